@@ -14,6 +14,11 @@ The archiver trusts the files, not its position. Each *round* does three things:
 
 Two rules make it safe to kill an archiver, and to run several. A file is named by its first offset, and is created only
 if it is missing, so files cannot overlap. Each commit is a compare-and-set, and whoever loses begins a new round.
+
+The *ledger* collects the notes that the log has on the archive's files. A note is *binding* if the archive must still
+have its file. Records below ``given_up`` may be dropped without a release. An *origin* is the name of a log in
+checkpoints; a restore changes it. A file has *parted* from the log if its later records differ, as after a restore from
+an older backup. A *break* is a place in the chain that cannot be mended.
 """
 
 from __future__ import annotations
@@ -195,7 +200,7 @@ class _ArchiveRound:
             # an archive of this log.
             self._position.commit(self._consumer.position, note=None)
         try:
-            self._walk(read_below=0)
+            self._walk(read_below=0)  # files that the listing shows as unchanged are not read
             self._extend(is_due)
             if is_release_due(self._consumer):
                 self._release()
@@ -233,7 +238,8 @@ class _ArchiveRound:
     def _extend(self, is_due: Callable[[Consumer], bool]) -> None:
         """Add files to the end of the chain while ``is_due``."""
         stop = self._consumer.commit_size  # on a busy log, a file may always be due
-        # `verify` accepts a file that was written again only when the archive has its new note.
+        # A file that was written again can have a new SHA-256. `verify` reads only the archive, and reports that file
+        # as replaced until the record with the new note (a correction) is archived too. So that record does not wait.
         while (self._end < stop and is_due(self._consumer)) or self._ledger.has_correction_from(self._end):
             if not self._take_file(must_read=False):
                 self._write(self._consumer.commit_size)
@@ -365,11 +371,12 @@ class _ArchiveRound:
     def _check_parting(self, note: FileNote) -> None:
         """Stop at a file with other records than the log has, unless the operator knows of that history."""
         place = f"{self._target}/{note.name.path}"
-        if (
-            note.name.directory == self._position.directory
-        ):  # it is forged, or it is the evidence that the log was rewritten
+        if note.name.directory == self._position.directory:
+            # Under one origin, a log only grows. So the file is forged, or is evidence that the log was rewritten.
             text = f"{place}: its records differ from those of the log from offset {note.end} on"
             raise VerificationError("root", f"{text}; find out who has written it, and move it out of the archive")
+        # The file is from before a restore. A restored cluster may be only a drill, which must not write to the real
+        # archive. So its first file needs an admin's consent: a reset of the consumer.
         has_own_files = self._position.directory in self._target.directories()
         if note.end >= self._end and not has_own_files and self._position.origin not in self._ledger.reset_in:
             raise CommandRefused(

@@ -1,4 +1,9 @@
-"""The program ``replicad-archive``. Its commands import what they need, so that ``--help`` works without the extra."""
+"""The program ``replicad-archive``. Its commands import what they need, so that ``--help`` works without the extra.
+
+TARGET is the archive's directory or bucket. A *policy* has the public keys that the user trusts. A *checkpoint* is a
+size and Merkle root of the log that the nodes have signed. An *origin* is the name of a log in checkpoints; a restore
+changes it. A *history* is a chain of files in which each continues the one before.
+"""
 # ruff: noqa: PLC0415
 
 from __future__ import annotations

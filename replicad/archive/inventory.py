@@ -10,6 +10,11 @@ the archive is. A file is recognized in the cheapest way that is enough:
 1. Its stamp is that of a note in the log: nobody has written to it. This needs only the listing.
 2. Its SHA-256 is that of a note. A release needs this, unless the file is in cold storage.
 3. Its batches are those of the log.
+
+The *ledger* collects the notes that the log has on the archive's files. A note is *binding* if the archive must still
+have its file. The *begin* is the oldest offset that retention has kept. With a *release*, the archiver states that it
+has just found expired records intact in the archive, so the nodes may drop them. Records below ``given_up`` may be
+dropped without a release. An *origin* is the name of a log in checkpoints; a restore changes it.
 """
 
 from __future__ import annotations
@@ -149,6 +154,7 @@ class Inventory:
             return Examination(FileState.FOREIGN)
         end = self._shared_end(reader, name)
         reader.check_encoding()
+        # A file that shares no record with the log gets a note that ends where it begins.
         note = FileNote(name, sha256, end or name.first, stored.stamp)
         is_whole = end == reader.footer.end
         if notes and not is_whole:

@@ -2,6 +2,10 @@
 
 The archiver stores them in TARGET. Anybody who can write there can change them, so they prove nothing: only the
 user's policy decides which records are true.
+
+TARGET is the archive's directory or bucket. A *policy* has the public keys that the user trusts. A *checkpoint* is a
+size and Merkle root of the log that the nodes have signed. Records are *proved* if a checkpoint that a policy accepts
+covers them. A key's ``line`` is its text form, as in a config.
 """
 
 from __future__ import annotations
@@ -47,6 +51,7 @@ def stored_keys(target: Target, cluster: str) -> Iterator[Verifier]:
     """Yield the keys of a cluster that can be read."""
     with suppress(TargetError):
         for stored in target.list(keys_prefix(f"{cluster}-")):
+            # Read the oldest version: the archiver never overwrites a file, so a later one may be somebody else's.
             with suppress(TargetError, KeyFileError), target.open(stored.path, stored.versions[0]) as file:
                 content = file.read(MAX_TEXT_BYTES) or b""  # a FIFO in place of the file can return None
                 for line in content.decode(errors="replace").splitlines():
@@ -95,7 +100,7 @@ class BatchKeys:
         """The keys that have signed a batch and are not in the config, sorted by node, the newest first."""
         return sorted(self._needed.values(), key=lambda key: (key.node, -key.until))
 
-    def signed(self, batch: Batch, *, is_proved: bool) -> Batch:
+    def verify_or_sign_again(self, batch: Batch, *, is_proved: bool) -> Batch:
         """Return the batch with a signature by a key of the config, or of :attr:`needed`.
 
         Args:

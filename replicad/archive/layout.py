@@ -3,6 +3,9 @@
     log=CLUSTER-LOGID-HISTORY/day=2026-01-31/00000000000000001000.parquet
 
 The first directory is the *origin* of the log, its name in checkpoints. The file is named by its first offset.
+
+A *checkpoint* is a size and Merkle root of the log that the nodes have signed. LOGID and HISTORY are random. The first
+is new after init or restore, the second whenever committed records may be lost.
 """
 
 from __future__ import annotations

@@ -19,6 +19,8 @@ Three things are proved, each in its own way:
 2. **A directory**: a policy accepts the checkpoint of one of its files, or a proved position record has its origin.
    Anybody can copy true rows into a directory with a made-up origin.
 3. **The bytes of a file**: a proved position record has a note with its path and its SHA-256.
+
+A *checkpoint* is a size and Merkle root of the log that the nodes have signed. Each file has one that covers its rows.
 """
 
 from __future__ import annotations
@@ -231,6 +233,7 @@ class Archive:
 
     1. ``files`` has one version of each path, the best proved, sorted by first offset.
     2. No history is the beginning of another, unless only the shorter one is proved.
+    3. ``histories`` has the proved ones first, and among equals the longest.
     """
 
     def __init__(self, entries: Iterable[PathVersions], *, has_policies: bool) -> None:
@@ -239,9 +242,8 @@ class Archive:
         versions = (file for entry in self.entries.values() for file in entry.files)
         self.proofs = Proofs(versions, has_policies=has_policies)
         self.files = self._best_versions()
-        self._passing: defaultdict[Point, list[ArchiveFile]] = defaultdict(
-            list
-        )  # the files that pass or end at each point
+        # The files that pass or end at each point.
+        self._passing: defaultdict[Point, list[ArchiveFile]] = defaultdict(list)
         for file in self.files:
             for point in file.points:
                 self._passing[point].append(file)

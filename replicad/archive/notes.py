@@ -55,9 +55,8 @@ class Ledger:
         self.newest: FileNote | None = None  # None after the consumer was moved back before it
         self.end = 0  # the greatest end of all notes
         self._correction_at: int | None = None  # the offset of the last note that is a correction
-        self.origins: set[str] = (
-            set()
-        )  # those in the position records, which the nodes set and an archiver cannot forge
+        # The origins in the position records. The nodes set them, so an archiver cannot forge one.
+        self.origins: set[str] = set()
         self.reset_in: set[str] = set()  # the origins in which an admin has set the position
         self._by_name: dict[FileName, list[FileNote]] = {}
 
@@ -78,6 +77,7 @@ class Ledger:
         """Return whether an archiver can have written the note. Whoever has its token can write any text."""
         if note.end > state.position:
             return False
+        # The same file cannot end at offset 100 in one note and at 200 in the next.
         for earlier in self.of(note.name):
             is_same_file = earlier.sha256 == note.sha256 or earlier.stamp == note.stamp
             if earlier.stamp and is_same_file and earlier.end != note.end:
@@ -106,6 +106,9 @@ class Ledger:
         return min((note for note in self.binding if note.name.first < end and first < note.end), default=None)
 
     def forget_below(self, offset: int) -> None:
-        """Forget the files that end below an offset."""
+        """Forget the files that end below an offset.
+
+        The archiver calls this with the oldest offset that the nodes keep: it cannot write older files again.
+        """
         self.binding = {note for note in self.binding if note.end >= offset}
         self._by_name = {name: notes for name, notes in self._by_name.items() if notes[-1].end >= offset}

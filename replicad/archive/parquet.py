@@ -8,6 +8,11 @@ signature. Parquet stores rows in *row groups*, and ours end with a batch. To li
 in *chunks*; when it is read, a batch can span several of them.
 
 pyarrow has no type hints, so its arrays, chunks and metadata are ``Any`` here.
+
+A *leaf* is the part of a record that the Merkle tree covers: its metadata, and hashes of its payload and headers. A
+*root* is the hash of the Merkle tree over all records up to some offset. The *head* of a batch is the batch without its
+records. The *footer* has the hashes that continue the tree before the file, and a signed checkpoint that covers its
+end.
 """
 
 from __future__ import annotations
@@ -291,7 +296,11 @@ class FileReader:
             return any(pc.any(pc.equal(chunk["id"], record_id)).as_py() for chunk in chunks)
 
     def ids_with_key(self, key: str) -> list[str]:
-        """Return the ids of a source's records with this key. It reads as :meth:`has_id` does."""
+        """Return the ids of a source's records with this key. It reads as :meth:`has_id` does.
+
+        A source is a log shipper, and the key is its own id of an event, from which the gateway derives the record's
+        id.
+        """
         record_ids: list[str] = []
         with _refusing_damage():
             for chunk in self._file.iter_batches(CHUNK_RECORDS, columns=["id"], use_threads=False):

@@ -2,6 +2,11 @@
 
 Each commit of a consumer is a *position record* in the log. Those of the archiver carry a note on one file (notes.py),
 so an archiver that starts learns from them which files must exist.
+
+The *ledger* collects the notes that the log has on the archive's files. A note is *binding* if the archive must still
+have its file. The *begin* is the oldest offset that retention has kept. With a *release*, the archiver states that it
+has just found expired records intact in the archive, so the nodes may drop them. TARGET is the archive's directory or
+bucket.
 """
 
 from __future__ import annotations
@@ -80,6 +85,7 @@ class ArchivePosition:
         start = max(self._read_size, self.consumer.begin)
         if start >= size:
             return
+        # min_offset keeps a node that lags from answering without the newest notes.
         for record in self._client.list(
             start, before_offset=size, min_offset=size - 1, headers={CONSUMER_HEADER: self._name}, include_system=True
         ):

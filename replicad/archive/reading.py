@@ -3,6 +3,11 @@
 The rows are verified while they are read, and are not kept. The model gets only what joins and proves the files: some
 *points* (a size of the log with its Merkle root), and the records that the log has about the archive and about
 retention.
+
+TARGET is the archive's directory or bucket. In a bucket, one path can have several *versions*. A *leaf* is the part of
+a record that the Merkle tree covers: its metadata, and hashes of its payload and headers. A *retain record* is the
+record in the log that allows nodes to drop the records below an offset. A *position record* is a commit of the
+archiver, with the SHA-256 of one file.
 """
 
 from __future__ import annotations
@@ -54,7 +59,7 @@ class ArchiveReader:
         # A file can have a million batches, so only the points at these sizes are kept.
         self._point_sizes = {*self._firsts, *(checkpoint.size for checkpoint in options.kept.values())}
 
-    def names_from(self, cluster: str, offset: int) -> list[FileName]:
+    def names_newest_first(self, cluster: str, offset: int) -> list[FileName]:
         """Return the files that can have records from this offset on, the newest first."""
         names = []
         complete: set[str] = set()  # the directories whose remaining files end before the offset
@@ -67,7 +72,7 @@ class ArchiveReader:
 
     def read_from(self, cluster: str, offset: int) -> Archive:
         """Return the model of the files that can have records from this offset on."""
-        names = self.names_from(cluster, offset)
+        names = self.names_newest_first(cluster, offset)
         for count, name in enumerate(names):
             if name not in self._entries:
                 self._progress(count / len(names))

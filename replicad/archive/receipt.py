@@ -5,6 +5,10 @@ A *receipt* is a record's Merkle leaf, the hashes that lead from it to a root, a
 
 The record's own file is enough: its footer has the tree's edge before it, and the proof from its end to a checkpoint.
 If the policy does not accept that checkpoint, because keys have changed since, the receipt gets that of a later file.
+
+The *edge* of a Merkle tree is its rightmost hashes, which are enough to append to it. A *history* is a chain of files
+in which each continues the one before. In the name ``_ids_with_key``, a *key* is the id that a log shipper gave to an
+event.
 """
 
 from __future__ import annotations
@@ -108,9 +112,9 @@ def _candidates(reader: ArchiveReader, id_or_offset: str | int) -> Iterator[_Ver
     """Yield the files that may have the record, the newest first. For an id, these are all: it can be used again."""
     for cluster in reader.clusters:
         if isinstance(id_or_offset, int):
-            names = [name for name in reader.names_from(cluster, id_or_offset) if name.first <= id_or_offset]
+            names = [name for name in reader.names_newest_first(cluster, id_or_offset) if name.first <= id_or_offset]
         else:
-            names = reader.names_from(cluster, 0)
+            names = reader.names_newest_first(cluster, 0)
         for name in names:
             yield from (_Version(name, version) for version in reader.stored[name].versions)
 

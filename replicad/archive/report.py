@@ -2,6 +2,10 @@
 
 Each log has a directory in the archive. A *history* is a chain of files, which passes several directories if the
 cluster was restored. model.py explains it, and what "proved" means.
+
+A *checkpoint* is a size and Merkle root of the log that the nodes have signed. A *policy* has the public keys that the
+user trusts. Records are *proved* if a checkpoint that a policy accepts covers them. The *begin* is the oldest offset
+that retention has kept. A *point* is a size of the log with its root.
 """
 
 from __future__ import annotations

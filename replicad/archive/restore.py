@@ -1,8 +1,18 @@
 """Turn one history of an archive into a backup file, from which ``replicad-cli restore`` restores the nodes.
 
-A *history* is a chain of files (model.py). An archive has several if the cluster was restored before, and gave up
-records then. The *begin* of a history is the oldest offset that the nodes still kept, according to its last *retain
-record*. A backup needs only the records from there on.
+Each *log* has a name, its *origin*, and one *directory* of files. A restore begins a new log, which continues the
+records of the old one. A *history* is a chain of files in which each continues the one before, also across directories.
+This cluster had 50 records, and was then restored from a backup with 35::
+
+    directory log=A   [0 ---- 20)[20 ---+--- 50)        history A: the two files of A
+    directory log=B                     [35 ---- 60)    history B: those of A up to 35, then the file of B
+
+A *point* is a size of the log with its Merkle root. The ``end`` of a file is a point, whereas the ``end`` of a batch is
+only the offset after its last record. A *policy* has the public keys that the user trusts. Records are *proved* if
+these keys have signed a point that covers them (model.py).
+
+The *begin* of a history is the oldest offset that the nodes still kept, according to its last *retain record*. A backup
+needs only the records from there on, and a *base*: the hashes that stand for the older ones.
 
 1. Read the newest files until the begin is known, and then the files from the begin on.
 2. Choose the history. Records are never left out silently: if that could happen, the user must choose.
@@ -51,10 +61,10 @@ def history_to_restore(reader: ArchiveReader, *, log: str | None, unproved: bool
 
     def choose_and_check(archive: Archive) -> tuple[Archive, History]:
         history = _history_of(archive, directory or _only_directory(archive, reader.listing.names), unproved=unproved)
-        later_directories = set()
+        possible_successors = set()
         if not directory:  # the user has not chosen, so any log that is known to exist may continue this one
-            later_directories = {*archive.proofs.directories, *map(directory_of, reader.options.origins)}
-        _check_end(archive, history, later_directories, unproved=unproved)
+            possible_successors = {*archive.proofs.directories, *map(directory_of, reader.options.origins)}
+        _check_end(archive, history, possible_successors, unproved=unproved)
         _check_whole(archive, history)
         return archive, history
 
@@ -69,10 +79,11 @@ def history_to_restore(reader: ArchiveReader, *, log: str | None, unproved: bool
 def _read_to_begin(reader: ArchiveReader) -> Archive:
     """Read ever more of the newest files until one has a retain record, and then those from its begin on."""
     cluster = reader.options.cluster
-    firsts = [name.first for name in reader.names_from(cluster, 0)]
+    starts_newest_first = [name.first for name in reader.names_newest_first(cluster, 0)]
     count = 1
-    while count < len(firsts):
-        histories = reader.read_from(cluster, firsts[count - 1]).histories
+    while count < len(starts_newest_first):
+        histories = reader.read_from(cluster, starts_newest_first[count - 1]).histories
+        # Histories are sorted: proved ones first, and then the longest. So the first is the likely choice.
         if histories and histories[0].retain:
             return reader.read_from(cluster, histories[0].begin)
         count += 1 + count // 8  # the steps grow, because each one builds the model again
@@ -86,10 +97,12 @@ def _only_directory(archive: Archive, names: Sequence[FileName]) -> str:
     """Return the directory of the history that leaves no records out. Raises CommandRefused if there is none."""
     if not archive.histories:
         raise _no_choice_error(archive)
-    best, *others = archive.histories
-    # A history that ends before this log began and before its begin is a predecessor whose records were dropped.
-    dropped = min(best.begin, *(name.first for name in names if name.directory == best.directory))
-    if any(other.directory != best.directory and other.size > dropped for other in others):
+    best, *others = archive.histories  # proved ones come first, and then the longest
+    # Suppose that the directory of `best` starts at offset 500, and its begin is 800. Another history that ends at 400
+    # is only an old part of the archive, of which the backup needs nothing. One that ends at 600 may have records that
+    # an earlier restore gave up, so the user must choose.
+    irrelevant_below = min(best.begin, *(name.first for name in names if name.directory == best.directory))
+    if any(other.directory != best.directory and other.size > irrelevant_below for other in others):
         raise _no_choice_error(archive)
     return best.directory
 
@@ -124,6 +137,7 @@ def _history_of(archive: Archive, directory: str, *, unproved: bool) -> History:
     candidates = proved if proved and not unproved else files
     last = max(candidates, key=lambda file: file.end.size)
     history = archive.history_to(last)
+    # A proved file that this history does not pass shows that the nodes have signed two different logs.
     for file in proved:
         if file.end not in history.points and file.end.size > history.begin:
             text = f"{file.name.path} is proved, and contradicts {history.last.name.path}"
@@ -131,28 +145,34 @@ def _history_of(archive: Archive, directory: str, *, unproved: bool) -> History:
     return history
 
 
-def _check_end(archive: Archive, history: History, later_directories: set[str], *, unproved: bool) -> None:
-    """Raise an error if the history is not proved, or if files that may continue it would be left out."""
+def _check_end(archive: Archive, history: History, possible_successors: set[str], *, unproved: bool) -> None:
+    """Raise an error if the history is not proved, or if files that may continue it would be left out.
+
+    ``possible_successors`` are the directories of logs that may have continued this one after a restore. ``unproved``
+    is the user's permission to restore records without a proof.
+    """
     files = archive.by_directory[history.directory]
-    doubtful = [file for file in files if file.end.size > history.size]
+    unproved_files = [file for file in files if file.end.size > history.size]
     if not archive.proofs.is_proved(history.last):
-        doubtful = files
-    if doubtful and not unproved:
-        first = doubtful[0].name.first
+        unproved_files = files
+    if unproved_files and not unproved:
+        first = unproved_files[0].name.first
         leave_out = f"--before {first} to leave them out, " if first else ""
         if archive.proofs.is_proved(history.last) and first < history.size:
             # The file overlaps proved ones, which --before could leave out with it.
             first = history.size
-            leave_out = f"a copy of the archive without {doubtful[0].name.path}, "
-        text = f"the records from offset {first} on are not proved: {doubtful[-1].refusal}"
+            leave_out = f"a copy of the archive without {unproved_files[0].name.path}, "
+        text = f"the records from offset {first} on are not proved: {unproved_files[-1].refusal}"
         raise VerificationError("unproved", f"{text}; give the --policy of that time, {leave_out}or --unproved")
     for entry in archive.unusable:
         name = entry.name
         if name.directory == history.directory and name.first >= history.size:
             raise _unusable_error(archive, name, f"to restore only the records before it, give --before {name.first}")
-        # The unreadable end of another log can hide any number of records.
+        # If the last file of another log is unusable, that log may be the newer one, with any number of records. It is
+        # ignored only if it starts before the part that is restored: below the begin, or before a gap in this history.
+        # _check_whole reports such a gap if its records are needed.
         is_last = all(file.name < name for file in archive.by_directory.get(name.directory, ()))
-        is_other_log = name.directory != history.directory and name.directory in later_directories
+        is_other_log = name.directory != history.directory and name.directory in possible_successors
         if is_other_log and is_last and name.first >= max(history.begin, history.unbroken_from):
             raise _unusable_error(archive, name, f"to restore without it, give --log {history.directory}")
 
@@ -204,7 +224,8 @@ def write_backup(
                     if archived.first_offset < history.begin:
                         dropped.append(leaf_hashes_of(archived))
                         continue
-                    batch = keys.signed(archived, is_proved=archived.end <= proved_size)
+                    # If no known key matches its signature, a proved batch gets a new one. Any other is refused.
+                    batch = keys.verify_or_sign_again(archived, is_proved=archived.end <= proved_size)
                     if history.retain and not store.begin:  # the first batch of a log that has dropped records
                         copy.begin_at(_base_before(batch, history.retain, dropped), batch)
                     else:
@@ -218,6 +239,7 @@ def write_backup(
             raise VerificationError("root", "the archive has changed while it was read")
         copy.flush()
         store.set_commit_size(copy.tree.size)
+        # A valid log has accepted (promised) at least the epoch of its last record.
         store.set_promise(copy.last_epoch, last_signer, Membership(last.name.log_id))
 
 

@@ -2,6 +2,9 @@
 
 Object Lock protects a version, not a name: a plain PUT or DELETE still changes what readers get. So listings have all
 versions.
+
+A DELETE only adds a *delete marker*, which hides the versions. *Retention* here is S3's term for the duration of a
+lock. A file's *stamp* is its size and ETag, by which the archiver notices a change without a download.
 """
 
 from __future__ import annotations
@@ -49,7 +52,7 @@ class S3Bucket:
 
     def prepare(self) -> None:
         """Raises OperatorError if the server would let one archiver replace the file of another, or cannot lock."""
-        # The probe can be created at most once: now, or by an earlier run.
+        # Create the same object twice, each time only if it is missing. A correct server refuses at least the second.
         if self._put(PROBE, BytesIO()) and self._put(PROBE, BytesIO()):
             raise OperatorError(f"{self} ignores If-None-Match, so files could be replaced; use a newer S3 server")
         if self._lock_s is not None:

@@ -1,11 +1,16 @@
 """Judge an archive (:mod:`replicad.archive.model`). Nothing here does I/O.
 
 If there is no problem, queries return only records that a cluster of the policies has committed, none twice, and none
-is missing before the end of each history. Each function below checks one part of that promise: its
+is missing before the end of each history. Each function below checks one part of that guarantee: its
 docstring states what must hold, and it yields a problem for each violation.
 
 A *policy* has the public keys that the user trusts, and a *history* is a chain of files. "Queries" are those of SQL
 engines, which read all files of the archive and verify nothing.
+
+A *checkpoint* is a size and Merkle root of the log that the nodes have signed. Records are *proved* if a checkpoint
+that a policy accepts covers them. An *origin* is the name of a log in checkpoints; a restore changes it. In a bucket,
+one path can have several *versions*. A *point* is a size of the log with its root. A *cold* file is in a storage class
+from which it must be retrieved before it can be read.
 """
 
 from __future__ import annotations
@@ -46,7 +51,7 @@ class VerifyOptions:
 class Listing(NamedTuple):
     """What TARGET has, by the paths alone."""
 
-    names: Sequence[FileName]
+    names: Sequence[FileName]  # sorted by first offset
     unknown: Sequence[str]  # other paths that queries can read
 
 
@@ -124,7 +129,10 @@ def _check_of(error: Exception) -> str:
 
 
 def is_needless(entry: PathVersions, archive: Archive, options: VerifyOptions) -> bool:
-    """Return whether a cold file lies before ``from_offset``. Its own end is unknown, so a later file tells."""
+    """Return whether a cold file lies before ``from_offset``. Its own end is unknown, so a later file tells.
+
+    With ``--from 500``, a cold file at offset 100 is not needed if another file begins at 400: it must end by then.
+    """
     if not isinstance(entry.error, ColdFileError):
         return False
     return any(entry.name.first < file.name.first <= options.from_offset for file in archive.files)

@@ -1,4 +1,9 @@
-"""Read batches from the cluster, and make a file of them."""
+"""Read batches from the cluster, and make a file of them.
+
+The *edge* of a Merkle tree is its rightmost hashes, which are enough to append to it. The *head* of a batch is the
+batch without its records. The *draft* is the file in a temporary place, before it is stored. The resulting *note* has
+its path and SHA-256, for the log, and its *stamp*: its size with its ETag or time.
+"""
 
 from __future__ import annotations
 

@@ -5,6 +5,9 @@ nodes must keep. A node may then drop all records below it. Two things are still
 
 - the right *edge* of their Merkle tree, because every later root also covers the dropped records;
 - the first record of the epoch in which the log now begins, because it names the voters.
+
+An *epoch* is the number of a master's term. A *tile* has up to 256 neighboring hashes of the log's Merkle tree. An
+*Append* is a batch with the ids and tree hashes that a store writes with it.
 """
 
 from __future__ import annotations

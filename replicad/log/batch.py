@@ -1,4 +1,8 @@
-"""A batch: the unit of group commit, signing, replication and storage."""
+"""A batch: the unit of group commit, signing, replication and storage.
+
+An *epoch* is the number of a master's term. The *tree* is the Merkle tree over all records of the log, and its *root*
+identifies their content.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,9 @@
 """Encode and decode the body of a batch.
 
 The master encodes a body once. The same bytes are stored, replicated and sent to readers.
+
+A *leaf* is the part of a record that the Merkle tree covers: its metadata, and hashes of its payload and headers. A
+*body* has, for each record, its leaf, the random salt of those hashes, its payload and its headers.
 """
 
 from __future__ import annotations

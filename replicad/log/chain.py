@@ -1,4 +1,9 @@
-"""Check consecutive batches, each against the log that the earlier ones have built."""
+"""Check consecutive batches, each against the log that the earlier ones have built.
+
+An *epoch* is the number of a master's term. Retention drops old records. The *begin* is the oldest offset that is kept,
+and the *base* has the hashes that stand for the records below it. An *Append* is a batch with the ids and tree hashes
+that a store writes with it.
+"""
 
 from __future__ import annotations
 

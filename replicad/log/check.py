@@ -2,6 +2,9 @@
 
 They form a chain: the signature covers the root of the Merkle tree, the root covers the *leaf* of each record, and a
 leaf has the digests of the record's payload and headers (:mod:`replicad.log.record`).
+
+An *epoch* is the number of a master's term. An *Append* is a batch with the ids and tree hashes that a store writes
+with it.
 """
 
 from __future__ import annotations
@@ -59,6 +62,7 @@ def check_batch(
         raise PeerError(
             "malformed", f"the batch at offset {batch.first_offset} has a list of headers, but all are empty"
         )
+    # Only the first batch of an epoch names the voters.
     lists = _voter_lists(batch, ids[0], records) if batch.epoch > last_epoch else None
     after = tree.copy()
     tiles = after.append(leaf_hashes(records.leaves))
@@ -129,7 +133,10 @@ def check_records(batch: Batch, records: Records) -> list[str]:
 
 
 def first_invalid_offset(batch: Batch) -> int:
-    """Return the offset of the first invalid record of a refused batch; the batch's own if no single one is invalid."""
+    """Return the offset of the first invalid record of a refused batch; the batch's own if no single one is invalid.
+
+    ``verify`` uses it to name the damaged record, because a batch can have thousands.
+    """
     try:
         records = decode_body(batch)
     except DamagedError:

@@ -11,6 +11,9 @@ A checkpoint is accepted if a key of the log has signed it and the quorum is met
 witnesses are the voting nodes, and each of them also has a line ``log``, because each can be the master.
 
 Source: C2SP tlog-policy at commit 5ba5ee8.
+
+A *checkpoint* is a size and Merkle root of the log that the nodes have signed. An *origin* is the name of a log in
+checkpoints; a restore changes it. A *cosignature* is a voter's signature on a checkpoint, with a time.
 """
 
 from __future__ import annotations
@@ -99,7 +102,10 @@ class Policy:
         return Cosigned(checkpoint, cosigners, len(nodes))
 
     def lacks_signatures(self, checkpoint: Checkpoint) -> bool:
-        """Return whether it refuses the checkpoint only because signatures of its keys are missing, not wrong."""
+        """Return whether it refuses the checkpoint only because signatures of its keys are missing, not wrong.
+
+        A client can then ask again for a checkpoint with more signatures.
+        """
         try:
             self.verify(checkpoint)
         except VerificationError as error:

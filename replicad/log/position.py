@@ -2,6 +2,9 @@
 
 The records of a name are numbered, and the number is part of the id. The log has each id only once, so a post of the
 next number is a compare-and-set.
+
+A *consumer* is a reader whose progress the cluster keeps, such as the archiver. If two processes have read state 7 and
+both post state 8, only the first succeeds.
 """
 
 from __future__ import annotations

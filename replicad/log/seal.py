@@ -1,4 +1,9 @@
-"""Make a signed batch from messages: leaves, Merkle root and signature."""
+"""Make a signed batch from messages: leaves, Merkle root and signature.
+
+A *leaf* is the part of a record that the Merkle tree covers: its metadata, and hashes of its payload and headers. An
+*epoch* is the number of a master's term. An *Append* is a batch with the ids and tree hashes that a store writes with
+it.
+"""
 
 from __future__ import annotations
 

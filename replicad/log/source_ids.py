@@ -4,6 +4,8 @@ A *source* is a log shipper that sends events to the gateway. A large event is s
 
 A sender knows only its own id of an event, the key. NAME is made from the key alone, so the records of a key are
 neighbors in the index of ids (docs/understand/formats.md).
+
+For example, the key ``order:7`` has the NAME ``order%3A7``. No cryptographic key is involved.
 """
 
 from __future__ import annotations

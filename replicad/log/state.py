@@ -1,4 +1,8 @@
-"""The state of a node's log on disk, from which the core's state machine starts."""
+"""The state of a node's log on disk, from which the core's state machine starts.
+
+An *epoch* is the number of a master's term. A node's *promise* is the highest epoch (a master's term) that it has
+accepted, with the master of that epoch. The *commit size* is the number of records that a majority is known to have.
+"""
 
 from __future__ import annotations
 

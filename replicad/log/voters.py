@@ -4,6 +4,9 @@ An operator may change the voters in the config at any time, one node at a time.
 the first record of each epoch has the list of voters that its master uses, and all earlier lists that may still be in
 force. A new master needs a quorum of each of them. docs/understand/adr/0023 has the rule and its proof, and
 docs/understand/formats.md describes the record's payload.
+
+An *epoch* is the number of a master's term. A *voter* is a node that counts in majorities, and a *quorum* of a list is
+a majority of it. The *history* is the random part of the log's name in checkpoints.
 """
 
 from __future__ import annotations

@@ -8,6 +8,10 @@ SQLite's online backup is not suitable: it restarts whenever the daemon commits 
 under load. In a single transaction it would make the write-ahead log grow, and eventually block the daemon. Instead,
 this module makes many short reads. They are consistent because the log only grows. The exception is a former master
 that truncates uncommitted records; a comparison of the roots at the end detects that.
+
+Retention drops old records. The *begin* is the oldest offset that is kept, and the *base* has the hashes that stand for
+the records below it. A *retain record* is the record in the log that allows nodes to drop the records below an offset.
+A node's *promise* is the highest epoch (a master's term) that it has accepted, with the master of that epoch.
 """
 
 from __future__ import annotations

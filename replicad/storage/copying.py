@@ -1,4 +1,9 @@
-"""Check batches and copy them into a new store: for a backup, a restore from an archive, and a rebuild."""
+"""Check batches and copy them into a new store: for a backup, a restore from an archive, and a rebuild.
+
+Retention drops old records. The *begin* is the oldest offset that is kept, and the *base* has the hashes that stand for
+the records below it. A node's *promise* is the highest epoch (a master's term) that it has accepted, with the master of
+that epoch. The *checks of a worker* are those for a batch from the master: its offsets, signature and hashes.
+"""
 
 from __future__ import annotations
 
@@ -51,7 +56,7 @@ class LogCopy:
 
     def flush(self) -> None:
         """Write all batches that were added."""
-        self._store.append(self._unwritten, commit_size=0)
+        self._store.append(self._unwritten, commit_size=0)  # 0 leaves it unchanged
         self._forget_unwritten()
 
     def _forget_unwritten(self) -> None:

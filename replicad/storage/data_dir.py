@@ -19,12 +19,15 @@ def open_log(data_dir: Path) -> Iterator[LogReader]:
     path = database.existing_database(data_dir)
     with closing(LogReader(path)) as log:
         with opening(path):
-            log.prepare(1)
+            log.prepare(connections=1)  # so that a file that cannot be opened fails here
         yield log
 
 
 def reusable_bytes(data_dir: Path) -> int:
-    """Return the free space within the log's file; 0 if it cannot be read."""
+    """Return the free space within the log's file; 0 if it cannot be read.
+
+    The file does not shrink when retention drops records. New records use that space before they need any of the disk.
+    """
     with suppress(StorageError, DataDirectoryError, OSError):
         path = database.existing_database(data_dir)
         with open_read_only(path) as connection, opening(path):

@@ -23,6 +23,7 @@ def check_free_space(source: Path, directory: Path, *, remedy: str) -> None:
             free = shutil.disk_usage(directory).free
         except FileNotFoundError as exc:
             raise DataDirectoryError(f"{directory} does not exist: create it, or use another one") from exc
+        # While the copy is written, it also has a write-ahead log, which may keep twice its usual size.
         needed = source.stat().st_size + 2 * database.WAL_BYTES
     if free < needed:
         raise DiskFullError(f"{directory} has {free >> 20} MiB free, but {needed >> 20} MiB may be needed: {remedy}")

@@ -2,6 +2,10 @@
 
 Signatures of batches show that a copy is undamaged, but any one node's key can make them. A checkpoint needs the keys
 of a majority, and proves the records below its size. Keys never come from the copy.
+
+A *checkpoint* is a size and Merkle root of the log that the nodes have signed. A *policy* has the public keys that the
+user trusts. A *kept* checkpoint is one that the operator has saved outside the copy. A *note* is the text of a
+checkpoint.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""The time of a node's last backup: a file in the data directory, which the backup writes and the daemon reads."""
+"""The time of a node's last backup: a file in the data directory, which the backup writes and the daemon reads.
+
+The node's metrics and ``replicad-cli doctor`` report it, so that an operator notices if backups stop.
+"""
 
 from __future__ import annotations
 

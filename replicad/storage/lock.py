@@ -76,7 +76,10 @@ def check_directory(directory: Path) -> None:
 
 
 def check_one_instance(directory: Path, node: str) -> None:
-    """Raise DataDirectoryError, with the remedy, if the node has stopped as a second instance."""
+    """Raise DataDirectoryError, with the remedy, if the node has stopped as a second instance.
+
+    A second instance is another process under the same node name, such as a cloned host. Both could vote as that node.
+    """
     marker = directory / ANOTHER_INSTANCE_NAME
     if os.path.exists(marker):  # noqa: PTH110 - never raises
         raise DataDirectoryError(f"{marker} exists: another instance of {node} was running; {ONE_INSTANCE}")

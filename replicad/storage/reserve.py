@@ -1,4 +1,8 @@
-"""Keep some disk space free for a node's own state."""
+"""Keep some disk space free for a node's own state.
+
+A node's *promise* is the highest epoch (a master's term) that it has accepted, with the master of that epoch. Without
+storing it, the node could not take part in an election.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,13 @@
 
 The new database is built in a subdirectory, and replaces the old one in one step. The old file is kept under another
 name. A rebuild keeps the node's *promise*, the highest epoch that it has accepted, so that the node may still vote.
+
+An operator empties a log with ``replicad-cli reset --follow``: after a *fork*, in which this node has committed other
+records than the cluster, or to use a copy of a node in place of the original. That discards the promise. It is safe
+because the node then counts as one with a new disk: it has no vote until the master has sent it the log.
+
+An *epoch* is the number of a master's term. The *commit size* is the number of records that a majority is known to
+have. The *membership* says to which log the node belongs, and whether its vote counts.
 """
 
 from __future__ import annotations
@@ -97,12 +104,15 @@ def _give_to_owner(file: Path, *, of: Path) -> None:
 def _finish(old: Salvaged, store: SqliteStore) -> None:
     """Check that the new log is not too short, and store the old one's promise, membership and commit size."""
     state = store.load()
+    # The node may have acknowledged every record that it had. The old size is None if both the last batch and the index
+    # of ids are unreadable. The caller then asks the master for the size, and only the commit size can be checked here.
     min_size = old.commit_size if old.size is None else old.size
     if state.size < min_size:
         raise DamagedError(f"only {state.size} of {min_size} records could be recovered")
     if state.last_epoch > old.promised_epoch:
-        # Other nodes supplied records of a later epoch, and a promise must not be lower than the epoch of a record.
-        # It never names this node: an election would take that to mean that this node was the master.
+        # Other nodes supplied records of a later epoch, and a promise must not be lower than the epoch of a record. If
+        # this node signed them, the promise names nobody (""). With a promise to itself, the node would start as the
+        # former master, and could campaign without an operator even if failover is manual.
         master = batch_at(store, state.size - 1).signer
         store.set_promise(state.last_epoch, "" if master == old.node else master, old.membership)
     else:

@@ -1,4 +1,8 @@
-"""Find out which keys signed which batches. This also works while the daemon runs."""
+"""Find out which keys signed which batches. This also works while the daemon runs.
+
+The *begin* is the oldest offset that retention has kept. An *epoch* is the number of a master's term. The *end* of a
+batch is the offset after its last record.
+"""
 
 from __future__ import annotations
 
@@ -18,6 +22,8 @@ def last_signed(data_dir: Path, *, cluster: str, node: str, keys: Sequence[Trust
 
     Searches backwards from the end of the log until all keys are found, and verifies each batch with each missing key.
     Raises DataDirectoryError if there is no log, or it cannot be opened; StorageError if it cannot be read.
+
+    A key rotation needs these offsets: an old key must stay valid up to there, and no further.
     """
     missing = {key.key_id: key for key in keys}
     with signed_by(database.existing_database(data_dir), node) as signed:
@@ -37,5 +43,7 @@ def epoch_boundary_batches(data_dir: Path, *, cluster: str) -> Iterator[tuple[Ba
     These show every key that signed the log without reading all of it, except a key that was both introduced and
     replaced within one epoch. ``data_dir`` may be a backup. Raises DataDirectoryError if there is no log of
     ``cluster``; StorageError.
+
+    They are used to tell the operator which public keys the config lacks.
     """
     yield from ends_of_epochs(database.existing_database(data_dir), cluster=cluster)

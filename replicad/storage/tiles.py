@@ -3,6 +3,9 @@
 A *tile* has up to 256 neighboring hashes. Those of level 0 are leaf hashes, and each hash of the next level covers one
 full tile (:mod:`replicad.log.tree`). A store keeps all tiles except the last one of level 0, which changes with every
 append until it is full. Its hashes are computed from the last records instead.
+
+Retention drops old records. The *begin* is the oldest offset that is kept, and the *base* has the hashes that stand for
+the records below it. Its *edge* is the last tile of each level at the begin.
 """
 
 from __future__ import annotations

@@ -7,6 +7,11 @@ There are two levels:
    the cluster decided to drop the older records.
 2. Whoever has the key of one node can write an undamaged log. Records are *proved* only by a checkpoint, which a
    majority of the nodes has signed (:mod:`replicad.storage.evidence`).
+
+Retention drops old records. The *begin* is the oldest offset that is kept, and the *base* has the hashes that stand for
+the records below it. A *tile* has up to 256 neighboring hashes of the log's Merkle tree. A node's *promise* is the
+highest epoch (a master's term) that it has accepted, with the master of that epoch. A *surplus* row is one that no
+verified record accounts for.
 """
 
 from __future__ import annotations

@@ -6,6 +6,10 @@ ranges, and match its checksum. The readers differ in what they do with a batch 
 - :func:`batches_from` raises DamagedError. It is for normal reads.
 - :func:`stored_batches` yields it with a flag, for callers that look for damage.
 - :func:`intact_before` and :func:`intact_after` skip it, to find the borders of a damaged range.
+
+An *epoch* is the number of a master's term. Retention drops old records. The *begin* is the oldest offset that is kept,
+and the *base* has the hashes that stand for the records below it. A *leaf* is the part of a record that the Merkle tree
+covers: its metadata, and hashes of its payload and headers.
 """
 
 from __future__ import annotations

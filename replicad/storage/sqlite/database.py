@@ -3,6 +3,9 @@
 The database is in WAL mode (https://www.sqlite.org/wal.html). A commit appends the changed pages, as *frames*, to the
 write-ahead log (WAL), a second file. A *checkpoint* later copies them into the database. A *torn* commit is one that a
 power loss interrupted; it was never acknowledged, and SQLite rightly ignores it.
+
+A node's *promise* is the highest epoch (a master's term) that it has accepted, with the master of that epoch.
+PromiseLostError means that it cannot be read, so the node must not vote with this file.
 """
 
 from __future__ import annotations
@@ -67,7 +70,10 @@ def existing_database(data_dir: Path) -> Path:
 
 
 def written_ms(database: Path) -> int:
-    """Return when the database was last written, in ms since 1970; 0 if it is missing."""
+    """Return when the database was last written, in ms since 1970; 0 if it is missing.
+
+    Retention compares it with the clock at the start, to notice a jump of the clock while the node was stopped.
+    """
     latest_ns = 0
     for path in (database, wal_path(database)):
         with contextlib.suppress(OSError):

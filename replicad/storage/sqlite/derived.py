@@ -1,4 +1,9 @@
-"""Compare the indexes and the tree's tiles, which are derived from the log, with verified batches."""
+"""Compare the indexes and the tree's tiles, which are derived from the log, with verified batches.
+
+A *tile* has up to 256 neighboring hashes of the log's Merkle tree. An *Append* is a batch with the ids and tree hashes
+that a store writes with it. The regular check for damage (scrub.py) and ``verify`` need this, because no signature or
+checksum covers these rows.
+"""
 
 from __future__ import annotations
 
@@ -52,7 +57,11 @@ def find_time_index_damage(connection: sqlite3.Connection, batch: Batch) -> Corr
 
 
 def repaired_tiles(connection: sqlite3.Connection, append: Append) -> list[Tile]:
-    """Return the batch's tiles, each followed by the stored hashes that later batches have added."""
+    """Return the batch's tiles, each followed by the stored hashes that later batches have added.
+
+    A repair writes an old batch again. If a tile had 10 hashes after that batch and has 40 now, writing only the
+    batch's version would lose 30.
+    """
     tiles = []
     for tile in append.tiles:
         stored = None

@@ -60,7 +60,10 @@ def last(connection: sqlite3.Connection, start: str, stop: str, *, begin: int, s
 
 
 def greatest_posted(connection: sqlite3.Connection) -> str:
-    """Return the greatest id, in string order, that a client posted; "" for none."""
+    """Return the greatest id, in string order, that a client posted; "" for none.
+
+    Any greater id is new, so the master need not look it up on disk.
+    """
     row = connection.execute(_GREATEST_ID, _RESERVED).fetchone()
     greatest: str = check_types(row, (str,), "ids")[0]
     return greatest

@@ -3,6 +3,9 @@
 The sqlite3 module releases the GIL for every step of a statement, and may wait milliseconds for it while the event loop
 is busy in another thread. So the batches are inserted into a temporary view, a trigger distributes them over the
 tables, and json_each() turns a list of ids into rows inside SQLite.
+
+A *tile* has up to 256 neighboring hashes of the log's Merkle tree. An *Append* is a batch with the ids and tree hashes
+that a store writes with it. The *commit size* is the number of records that a majority is known to have.
 """
 
 from __future__ import annotations

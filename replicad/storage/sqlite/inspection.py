@@ -3,6 +3,10 @@
 The indexes and tiles are derived from the batches, and no signature covers them. So they must match exactly: each
 verified batch must have its entries, and at the end, counts show that there are no other rows. Rows of dropped records
 are ignored, because the node may not have deleted all of them yet.
+
+A *tile* has up to 256 neighboring hashes of the log's Merkle tree. Retention drops old records. The *begin* is the
+oldest offset that is kept, and the *base* has the hashes that stand for the records below it. An *Append* is a batch
+with the ids and tree hashes that a store writes with it.
 """
 
 from __future__ import annotations
@@ -112,6 +116,7 @@ class Inspection:
         for tile in self._last_tiles.values():
             if damage := find_tile_damage(self._connection, tile):
                 raise InvalidLogError(damage.offset, damage.reason)
+        # Each level must have the tiles from the one with the begin to the last. Older ones may still await deletion.
         first_kept = {level: index for level, index, _length in partial_tiles(self.begin)}
         expected = sum(tile.index + 1 - first_kept.get(tile.level, 0) for tile in self._last_tiles.values())
         (tiles,) = self._connection.execute("SELECT count(*) FROM tiles").fetchone()

@@ -1,4 +1,9 @@
-"""Read and change the names and the state in a database that no store has open: for init, backup and restore."""
+"""Read and change the names and the state in a database that no store has open: for init, backup and restore.
+
+A node's *promise* is the highest epoch (a master's term) that it has accepted, with the master of that epoch. The
+*state* is that promise, the number of committed records, and the log's id. A *signed note* states the size and Merkle
+root of the log.
+"""
 
 from __future__ import annotations
 

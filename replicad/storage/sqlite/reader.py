@@ -2,6 +2,10 @@
 
 Each call takes a connection from a pool, so reads never block the writer or each other. A call sees one committed state
 of the log, which is on disk.
+
+Retention drops old records. The *begin* is the oldest offset that is kept, and the *base* has the hashes that stand for
+the records below it. The *commit size* is the number of records that a majority is known to have. A *root* is the hash
+of the Merkle tree over all records up to some offset.
 """
 
 from __future__ import annotations
@@ -21,7 +25,7 @@ from replicad.log.tree import Hashes, root_at
 from replicad.storage.errors import translated
 from replicad.storage.sqlite import database, id_index, schema
 from replicad.storage.sqlite.batches import batches_from, log_end
-from replicad.storage.sqlite.state import StoredState, checked_base, intact_state, stored_base
+from replicad.storage.sqlite.state import StoredState, base_unless_expired, intact_state, stored_base
 from replicad.storage.sqlite.tree import tree_hashes
 from replicad.storage.store import records_from_batches
 
@@ -147,7 +151,7 @@ class LogReader:
         remaining_bytes = max_bytes
         offset = from_offset
         with self.snapshot() as connection:
-            checked_base(connection, from_offset)
+            base_unless_expired(connection, needed_offset=from_offset)  # only to raise OffsetExpired
             while True:
                 # Read batches in order while they match, then find the next match in the index.
                 search_from = None  # set at a batch whose time does not match
@@ -212,7 +216,7 @@ class LogReader:
         with self.snapshot() as connection:
             log_size = log_end(connection).size
             invariant(0 <= size <= log_size, f"no root at size {size}: the log has {log_size} records")
-            checked_base(connection, size)
+            base_unless_expired(connection, needed_offset=size)  # only to raise OffsetExpired
             return use(tree_hashes(connection, log_size))
 
     def close(self) -> None:

@@ -2,6 +2,9 @@
 
 Lost batches can come from other nodes. The node's promise (the highest epoch that it has accepted) cannot, so nothing
 is salvaged without it.
+
+Retention drops old records. The *begin* is the oldest offset that is kept, and the *base* has the hashes that stand for
+the records below it. The *WAL* is SQLite's write-ahead log, a second file with the newest commits.
 """
 
 from __future__ import annotations
@@ -95,6 +98,7 @@ def _former_size(connection: sqlite3.Connection) -> int:
     except sqlite3.DatabaseError as exc:
         errors.append(str(exc))
     try:
+        # From this offset on, each record has exactly one row in the index of ids.
         ids_from = id_index.complete_from(connection)
         query = 'SELECT count(*) FROM ids WHERE "offset" NOT BETWEEN 0 AND ? - 1'
         (count,) = connection.execute(query, (ids_from,)).fetchone()

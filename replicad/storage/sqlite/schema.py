@@ -1,6 +1,9 @@
 """The tables of the database, and the checks that a file has these tables and belongs to this node.
 
 :mod:`replicad.storage.sqlite` describes what the tables contain and how they are written.
+
+A *tile* has up to 256 neighboring hashes of the log's Merkle tree. Retention drops old records. The *begin* is the
+oldest offset that is kept, and the *base* has the hashes that stand for the records below it.
 """
 
 from __future__ import annotations

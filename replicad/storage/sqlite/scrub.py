@@ -2,6 +2,9 @@
 
 A scrub checks each batch's checksum, that it continues the previous batch, and its entries in the indexes and tiles. It
 changes nothing. It does not check signatures, which detect forged records: :mod:`replicad.storage.verify` does that.
+
+A *tile* has up to 256 neighboring hashes of the log's Merkle tree. The *begin* is the oldest offset that retention has
+kept. A ``tree`` covers the records that are checked so far, so its size is the next offset to check.
 """
 
 from __future__ import annotations
@@ -18,13 +21,13 @@ from replicad.log.tree import Tree, leaf_hashes
 from replicad.storage.sqlite import id_index
 from replicad.storage.sqlite.batches import intact_after, intact_before, stored_batches
 from replicad.storage.sqlite.derived import find_entry_damage, find_time_index_damage
-from replicad.storage.sqlite.state import checked_base, stored_begin
+from replicad.storage.sqlite.state import base_unless_expired, stored_begin
 from replicad.storage.store import Corruption, Gap, ScrubStep
 
 
 def scrub_step(connection: sqlite3.Connection, tree: Tree, *, until: int, max_bytes: int) -> ScrubStep:
     """Check the batches that follow ``tree``. Stop at offset ``until``, after ``max_bytes``, or at the first damage."""
-    begin = begin_of(checked_base(connection, tree.size))
+    begin = begin_of(base_unless_expired(connection, needed_offset=tree.size))
     checked_bytes = 0
     try:
         ids_from = id_index.complete_from(connection)

@@ -1,4 +1,8 @@
-"""Select batches by their signer or epoch, for :mod:`replicad.storage.signatures`."""
+"""Select batches by their signer or epoch, for :mod:`replicad.storage.signatures`.
+
+An *epoch* is the number of a master's term. The *signer* of a batch is the node that was master then. A batch is *kept*
+until retention drops it, and *intact* if it matches its checksum.
+"""
 
 from __future__ import annotations
 
@@ -56,6 +60,7 @@ def ends_of_epochs(path: Path, *, cluster: str) -> Iterator[tuple[Batch, int]]:
         schema.read_meta(connection, path, cluster=cluster)  # checks the cluster
         begin = stored_begin(connection)
         borders = {begin, log_end(connection).size}
+        # The first record of each epoch has an id with EPOCH_PREFIX, so the index of ids shows where epochs begin.
         for (offset,) in connection.execute(_OFFSETS_OF_IDS, (EPOCH_PREFIX, _AFTER_EPOCH_IDS)):
             borders.add(max(begin, offset))
         for first, stop in pairwise(sorted(borders)):

@@ -4,6 +4,10 @@ No signature covers them, and other nodes have no copy of the state. So each has
 
 The *promise* is the highest epoch that the node has accepted, with the master of that epoch. The *base* stands for the
 records that retention has dropped (:mod:`replicad.log.base`).
+
+The *commit size* is the number of records that a majority is known to have. The *begin* is the oldest offset that
+retention has kept. A *retain record* is the record in the log that allows nodes to drop the records below an offset.
+The *edge* of a Merkle tree is its rightmost hashes, which are enough to append to it.
 """
 
 from __future__ import annotations
@@ -123,8 +127,8 @@ def stored_begin(connection: sqlite3.Connection) -> int:
     return begin_of(stored_base(connection))
 
 
-def checked_base(connection: sqlite3.Connection, offset: int) -> Base | None:
-    """Like :func:`stored_base`, but raise OffsetExpired if the record at ``offset`` was dropped."""
+def base_unless_expired(connection: sqlite3.Connection, *, needed_offset: int) -> Base | None:
+    """Like :func:`stored_base`, but raise OffsetExpired if the record at ``needed_offset`` was dropped."""
     base = stored_base(connection)
-    check_kept(offset, begin_of(base))
+    check_kept(needed_offset, begin_of(base))
     return base

@@ -7,6 +7,13 @@ steps:
 2. It writes one transaction.
 3. It updates the copies. So they always match the disk, also if the transaction fails.
 4. It lets the writer copy SQLite's write-ahead log (WAL) into the database, if that is due.
+
+Retention drops old records. The *begin* is the oldest offset that is kept, and the *base* has the hashes that stand for
+the records below it. A *retain record* is the record in the log that allows nodes to drop the records below an offset.
+A node's *promise* is the highest epoch (a master's term) that it has accepted, with the master of that epoch. The
+*commit size* is the number of records that a majority is known to have. A *tile* has up to 256 neighboring hashes of
+the log's Merkle tree. A *sweep* deletes dropped rows, a *scrub* looks for damage, and a *gap* is a damaged range. A
+*checkpoint* here is SQLite's: step 4.
 """
 
 from __future__ import annotations
@@ -307,7 +314,8 @@ class SqliteStore(LogReader):
         invariant(fills, f"batches of {first} to {end} do not fill {gap.start} to {gap.end}")
         if first < self._begin:  # dropped meanwhile; damage among the other records is found again
             return
-        # Committed records are the same on all nodes. For others, the remains of our row must identify the copy.
+        # Committed records are the same on all nodes. Above the commit size, another node may have different records at
+        # these offsets. Its batch is taken only if our damaged row still shows that it was the same one.
         if end > self._state.commit_size and not all(self._matches_stored_row(append.batch) for append in appends):
             raise DamagedError(
                 f"the damaged records from offset {first} on may not have been committed, so other nodes may have "
@@ -344,7 +352,7 @@ class SqliteStore(LogReader):
                     # Some entries are damaged, so only their offsets can find them. That is slow, but rare.
                     id_index.delete_offsets(connection, batch.first_offset, batch.end)
                 repaired = replace(append, ids=ids, tiles=repaired_tiles(connection, append))
-                insert_batches(connection, [repaired], self._state, commit_size=0)
+                insert_batches(connection, [repaired], self._state, commit_size=0)  # 0 leaves it unchanged
         if gap.end == self._size:
             self._last_epoch = appends[-1].batch.epoch
         self._writer.checkpoint_if_due()

@@ -3,6 +3,9 @@
 Posts wait while the writer deletes, so it works in steps of about 10 ms. Each step is in the caller's transaction.
 Batches and tiles are ordered by offset, so a step deletes the oldest ones. Ids are not, so their sweep walks through
 the whole table.
+
+A *tile* has up to 256 neighboring hashes of the log's Merkle tree. Retention *drops* records by raising ``begin``,
+which only hides them. This *sweep* frees their space.
 """
 
 from __future__ import annotations

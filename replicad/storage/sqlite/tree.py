@@ -1,7 +1,12 @@
 """The stored Merkle tree: the table ``tiles``, and the newest records.
 
-:mod:`replicad.storage.tiles` says which tiles are stored. The last tile of level 0 is not, so its leaf hashes are
-computed from the batches, or taken from the base if retention has dropped their records.
+A *leaf* is the part of a record that the tree covers. A *tile* has up to 256 neighboring hashes: of leaves on level 0,
+and of full tiles of the level below on the others. The *edge* is the last tile of each level, which is not full yet.
+If retention has dropped the records below an offset, the *begin*, the log keeps the edge at that offset in its *base*.
+
+All tiles are stored except the last one of level 0, which changes with every append. With 600 records, the hashes of
+0 to 511 are in two stored tiles, and those of 512 to 599 are computed from the batches. If the begin is 520, those of
+512 to 519 come from the base.
 """
 
 from __future__ import annotations
@@ -16,7 +21,7 @@ from replicad.log.limits import MAX_INT64
 from replicad.log.tree import HASH_BYTES, TILE_WIDTH, Hashes, Tree, edge_length, edge_start, leaf_hashes, tile_levels
 from replicad.storage.sqlite.batches import batches_from, log_end, stored_batches
 from replicad.storage.sqlite.schema import check_types
-from replicad.storage.sqlite.state import checked_base, stored_begin
+from replicad.storage.sqlite.state import base_unless_expired, stored_begin
 from replicad.storage.tiles import dropped_hashes, hash_in, partial_tiles, restore_tree, stored_hashes
 
 
@@ -29,14 +34,15 @@ def stored_tile(connection: sqlite3.Connection, level: int, index: int) -> bytes
 def _computed_leaf_hashes(
     connection: sqlite3.Connection, start: int, stop: int, *, accept_damage: bool = False
 ) -> list[bytes]:
-    """Return the leaf hashes of the records ``start`` to ``stop - 1``, which are in one tile, without that tile.
+    """Compute the leaf hashes of the records ``start`` to ``stop - 1``, which belong to one tile that is not stored.
 
-    ``accept_damage`` ignores checksums. It is for a caller that compares the root, which a damaged payload does not
-    change.
+    ``accept_damage`` ignores the checksums of batches, so that a damaged payload does not make the tree unreadable. A
+    leaf is stored beside its payload, with the hash of the original, and only leaves are read here. The caller must
+    compare the root with the signed one, which reveals a damaged leaf.
     """
     # The base has the hashes of dropped records only for the tile in which the log begins. Earlier tiles have expired.
     last_of_tile = edge_start(start, 0) + TILE_WIDTH - 1
-    hashes = dropped_hashes(checked_base(connection, last_of_tile), start, stop)
+    hashes = dropped_hashes(base_unless_expired(connection, needed_offset=last_of_tile), start, stop)
     first_kept = start + len(hashes)
     if accept_damage:
         batches = (batch for batch, _intact in stored_batches(connection, first_kept, until=stop))
@@ -55,13 +61,15 @@ def _computed_leaf_hashes(
 def read_tree(connection: sqlite3.Connection, size: int = MAX_INT64) -> Tree:
     """Return the tree over the log, or over its first ``size`` records, from tiles and the last records.
 
-    Raises DamagedError if a tile is missing, or the root is not the signed one. If the batch before ``size`` is
-    missing, there is no signed root to compare with.
+    Raises DamagedError if a tile is missing, or the root is not the signed one.
+
+    The root is compared only if a batch ends at ``size``. That batch can be missing when the check for damage (the
+    scrub) asks for the tree at the end of a range that it could not repair, in order to go on behind it.
     """
     end = log_end(connection, size)
     if size == MAX_INT64:
         size = end.size
-    base = checked_base(connection, size)
+    base = base_unless_expired(connection, needed_offset=size)
     if base and size == base.begin:
         return base.tree()
 
@@ -100,7 +108,7 @@ def tree_hashes(connection: sqlite3.Connection, log_size: int) -> Hashes:
 
 
 def cut_tiles(connection: sqlite3.Connection, size: int) -> None:
-    """Reduce the tiles to those of a log of ``size`` records: full ones, and partial ones above level 0.
+    """For a truncation, keep only the tiles of ``size`` records: full ones, and partial ones above level 0.
 
     The caller then reads the tree from them, which raises DamagedError if one is too short.
     """
