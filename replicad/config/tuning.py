@@ -85,6 +85,29 @@ class Tuning:
     #: The delay of each commit: an owner needs only the role reader, and must not be able to fill the disk.
     consumer_pace_s: float = 0.1
 
+    # --- search ---
+    #: The offsets that one file of the index covers. It is read only at the start.
+    index_file_records: int = 1 << 20
+    #: Between two looks for new records to index.
+    index_idle_s: float = 1.0
+    #: Until the next attempt after the index could not be written.
+    index_failed_s: float = 60.0
+
+    # --- audit ---
+    #: Events that may wait for the master; most have 200 bytes. That is enough for a change of all entries of the
+    #: largest config and tokens file. It is read only at the start.
+    audit_queue_events: int = 1024
+    #: Refused logins make at most one record in this time, so that attackers cannot fill the disk.
+    audit_logins_s: float = 60.0
+    #: For the connection to the master, and for its answer.
+    audit_call_s: float = 10.0
+    #: The first delay after a failed call. It doubles with each failure with the same master.
+    audit_retry_s: float = 0.2
+    #: The longest such delay.
+    audit_retry_max_s: float = 30.0
+    #: A stopping node waits this long for its events to reach the log. The rest is sent after its next start.
+    audit_flush_s: float = 1.0
+
     # --- retention ---
     #: How long a second of ``retention.keep`` lasts. With less, records expire within a test.
     retention_ms_per_s: float = 1000

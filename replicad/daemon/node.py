@@ -235,7 +235,7 @@ class Node:
         keyring = keyring_of(self._live.config)
         if isinstance(effect, Follow):
             return Worker(self._settings(), state, keyring=keyring, follow=effect)
-        self._services.audit.auditor.campaigns(self._runtime.machine, effect)
+        self._services.audit.recorder.campaigns(self._runtime.machine, effect)
         return Master(self._settings(), state, effect, sealer=self._sealer(), keyring=keyring)
 
     def _settings(self) -> CoreSettings:
@@ -256,7 +256,7 @@ class Node:
 
     def _state_changed(self, state: State, _detail: str) -> None:
         """Tell the audit of the new state, and systemd that the node is ready once it leads or follows."""
-        self._services.audit.auditor.state_changed(self._runtime.machine)
+        self._services.audit.recorder.state_changed(self._runtime.machine)
         if state in (State.OPEN, State.FOLLOWING) and not self._ending.done():
             self._supervision.ready()
         elif state is State.WAITING:  # there is no master, and an election needs the other nodes

@@ -72,7 +72,7 @@ class Services:
             self.monitoring,
             CallerService(node, gate, forwarder),
             ConsumerService(node, gate.access, post.rate_limits, retention),
-            ControlService(node, self.audit.auditor),
+            ControlService(node, self.audit.recorder),
             ProofService(node, self.keys, outcomes),
             ReadingService(node),
             RepairService(node, store, damage, fetch=same_log_fetcher(node.config, node.tls, store)),

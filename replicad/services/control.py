@@ -18,7 +18,7 @@ from replicad.errors import (
 )
 from replicad.log.parsing import parse_request
 from replicad.node.runtime import Machine
-from replicad.services.audit.auditor import Auditor
+from replicad.services.audit.recorder import AuditRecorder
 from replicad.services.context import NodeContext
 from replicad.services.service import Service
 from replicad.transport.call import Call, Methods
@@ -32,10 +32,10 @@ MAX_TIMEOUT_S = 600.0
 class ControlService(Service):
     """Passes the operator's commands to the core, and records them for the audit."""
 
-    def __init__(self, node: NodeContext, auditor: Auditor) -> None:
+    def __init__(self, node: NodeContext, recorder: AuditRecorder) -> None:
         self._node = node
         self._runtime = node.runtime
-        self._auditor = auditor
+        self._recorder = recorder
 
     def methods(self) -> Methods:
         return {rpcs.PROMOTE: self._promote, rpcs.SWITCHOVER: self._switchover}
@@ -48,7 +48,7 @@ class ControlService(Service):
         request = parse_request(pb.PromoteRequest, call.request)
         operator = call.principal.name
         name = self._node.config.node
-        with self._auditor.command("promote", by=operator, accept_data_loss=request.accept_data_loss) as audited:
+        with self._recorder.command("promote", by=operator, accept_data_loss=request.accept_data_loss) as audited:
             self._check_can_campaign(accept_data_loss=request.accept_data_loss)
             if not _leads(self._runtime.machine):
                 await self._campaign(request, operator)
@@ -109,7 +109,7 @@ class ControlService(Service):
 
         text = f"{operator} asks for a switchover to {request.to or 'any worker'}"
         self._node.logger.warning("switchover", text, principal=operator)
-        with self._auditor.command("switchover", by=operator, to=request.to or None) as audited:
+        with self._recorder.command("switchover", by=operator, to=request.to or None) as audited:
             successor = await self._runtime.switchover(request.to, _timeout_s(request.timeout_ms))
             audited["master"] = successor
         return pb.SwitchoverResponse(master=successor).SerializeToString()

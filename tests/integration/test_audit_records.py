@@ -21,8 +21,8 @@ from replicad.security import pki, tokens_file
 from replicad.security.roles import hash_of, new_token
 from replicad.services.audit.events import AuditEvent, AuditRequest, encode_audit_request
 from replicad.services.audit.queue import FILE_NAME
-from replicad.services.audit.service import AUDIT
 from replicad.v1 import log_pb2 as public
+from replicad.wire.rpcs import AUDIT
 from replicad.wire.v1 import control_pb2
 from tests.support.certificates import HOSTS, Shown
 from tests.support.commandline import CommandLine
@@ -37,11 +37,10 @@ ALICE = new_token()
 LONG_MS = int(PATIENCE_S * 1000)
 TUNING: dict[str, Any] = READY_AT_ONCE | {
     "own_commit_s": 0.0,  # the master appends, but its answer comes too early: nodes must send again
-    "services.audit.service.AUDIT": AUDIT,
-    "services.audit.service.RETRY_S": 0.02,
-    "services.audit.service.RETRY_MAX_S": 0.5,
-    "services.audit.auditor.LOGINS_S": 0.5,
-    "services.audit.queue.MAX_EVENTS": 6,
+    "audit_retry_s": 0.02,
+    "audit_retry_max_s": 0.5,
+    "audit_logins_s": 0.5,
+    "audit_queue_events": 6,
 }
 
 
@@ -139,7 +138,7 @@ async def test_each_event_is_recorded_once_and_its_record_cannot_be_forged(tmp_p
         await _a_switchover_and_a_killed_master(audited)
         waited = _an_outage_with_an_overflow(audited)
         _a_lost_answer_and_forgeries(audited, waited)
-        await _a_master_that_refuses_events(audited)
+        await _calls_to_the_master_that_fail(audited)
         await _a_stop_and_audit_switched_off(audited)
         _read_as_a_user(audited)
         cluster.stop(timeout_s=PATIENCE_S)
@@ -203,10 +202,10 @@ def _a_lost_answer_and_forgeries(audited: Audited, waited: list[AuditEvent]) -> 
     audited.switchover("node-2", "node-1")  # this master has the ids only on its disk
     audited.elected("node-1", "switchover")
     again = encode_audit_request(AuditRequest("dev", "node-3", waited))
-    assert audited.call("node-1", AUDIT, again, as_node="node-3") is grpc.StatusCode.OK
+    assert audited.call("node-1", AUDIT.path, again, as_node="node-3") is grpc.StatusCode.OK
     forged = encode_audit_request(AuditRequest("dev", "node-3", [waited[0]._replace(id="0" * 32)]))
-    assert audited.call("node-1", AUDIT, forged, as_node="node-2") is grpc.StatusCode.PERMISSION_DENIED
-    assert audited.call("node-1", AUDIT, forged, token=TOKEN) is grpc.StatusCode.UNAUTHENTICATED
+    assert audited.call("node-1", AUDIT.path, forged, as_node="node-2") is grpc.StatusCode.PERMISSION_DENIED
+    assert audited.call("node-1", AUDIT.path, forged, token=TOKEN) is grpc.StatusCode.UNAUTHENTICATED
     for fields in {"id": f"replicad:audit:node-3:{'0' * 32}"}, {"id": "x", "headers": {"replicad:type": "audit"}}:
         post = public.PostRequest(**fields)
         code = audited.call("node-1", "/replicad.v1.Log/Post", post.SerializeToString(), token=TOKEN)
@@ -214,9 +213,9 @@ def _a_lost_answer_and_forgeries(audited: Audited, waited: list[AuditEvent]) -> 
     audited.expect()
 
 
-async def _a_master_that_refuses_events(audited: Audited) -> None:
+async def _calls_to_the_master_that_fail(audited: Audited) -> None:
     cluster, node = audited.cluster, audited.cluster.node("node-3")
-    set_tuning(node.config_file, TUNING | {"services.audit.service.AUDIT": f"{AUDIT}NotInThisRelease"})
+    set_tuning(node.config_file, TUNING | {"audit_call_s": 0.0})
     now = datetime.now(UTC)
     authority, _ = pki.Authority.create(cluster.layout.pki, name="unused", days=pki.CA_DAYS, now=now)
     authority.issue(node.name, kind=pki.NODE, hosts=HOSTS, days=pki.LEAF_DAYS, now=now, force=True)
@@ -231,7 +230,7 @@ async def _a_master_that_refuses_events(audited: Audited) -> None:
 
 async def _a_stop_and_audit_switched_off(audited: Audited) -> None:
     cluster, file = audited.cluster, audited.cluster.node("node-3").config_file
-    slow = ("services.audit.auditor.LOGINS_S", "services.audit.service.FLUSH_S", "stop_s")
+    slow = ("audit_logins_s", "audit_flush_s", "stop_s")
     set_tuning(file, TUNING | dict.fromkeys(slow, 3600))
     await reload(cluster, "node-3")
     audited.refuse_login("node-3")

@@ -26,9 +26,9 @@ from tests.support.small_disk import fill, make_room, small_disk
 from tests.support.waiting import PATIENCE_S, eventually_true
 
 SMALL_FILES = {
-    "services.search.index.FILE_RECORDS": 512,
-    "services.search.indexer.IDLE_S": 0.05,
-    "services.search.indexer.FAILED_S": 0.1,
+    "index_file_records": 512,
+    "index_idle_s": 0.05,
+    "index_failed_s": 0.1,
 }
 
 

@@ -5,14 +5,13 @@ from __future__ import annotations
 import tempfile
 from contextlib import closing
 from pathlib import Path
-from unittest.mock import patch
 
 from hypothesis import given
 from hypothesis import strategies as st
 
 from replicad.log.words import words_in
-from replicad.services.search import index as search
-from replicad.services.search import searching
+from replicad.services.search.blocks import IndexLimits
+from replicad.services.search.searching import SearchLimits
 from replicad.wire.filters import Filter
 from tests.support.searching import SearchedLog
 
@@ -40,15 +39,21 @@ small = st.integers(1, 5)
 def test_the_index_and_a_scan_agree(
     log_batches: list[tuple[list[tuple[bytes, dict[str, str]]], str, int]], matches: list[Filter], data: st.DataObject
 ) -> None:
-    with (
-        patch.multiple(search, FILE_RECORDS=data.draw(st.integers(3, 20)), STEP_BYTES=300, WORDS_BYTES=20),
-        patch.multiple(search, BLOCK_RECORDS=data.draw(small), FOUND_BLOCKS=data.draw(small)),
-        patch.multiple(searching, SLICE_RECORDS=data.draw(small), BACK_RECORDS=data.draw(small), STEP_WORK=0),
-        patch.object(searching, "CALL_WORK", data.draw(st.sampled_from([1, 1 << 20]))),
-        patch.object(searching, "PAUSE_S", data.draw(st.sampled_from([0, 1]))),
-        tempfile.TemporaryDirectory() as directory,
-        closing(SearchedLog(Path(directory))) as log,
-    ):
+    index_limits = IndexLimits(
+        file_records=data.draw(st.integers(3, 20)),
+        step_bytes=300,
+        words_bytes=20,
+        block_records=data.draw(small),
+        look_up_blocks=data.draw(small),
+    )
+    limits = SearchLimits(
+        slice_records=data.draw(small),
+        back_records=data.draw(small),
+        step_work=0,
+        call_work=data.draw(st.sampled_from([1, 1 << 20])),
+        pause_s=data.draw(st.sampled_from([0, 1])),
+    )
+    with tempfile.TemporaryDirectory() as directory, closing(SearchedLog(Path(directory), index_limits, limits)) as log:
         log.restart(words=data.draw(st.sampled_from([True, True, False])))
         for batch, author, time_ms in log_batches:
             log.add(batch, author=author, time_ms=time_ms)

@@ -15,8 +15,9 @@ from replicad.log.tree import Tree
 from replicad.net.quota import Quota
 from replicad.services.context import NodeContext
 from replicad.services.reading.reader import LogReader
+from replicad.services.search.blocks import IndexLimits
 from replicad.services.search.index import SearchIndex
-from replicad.services.search.searching import Searching
+from replicad.services.search.searching import Searching, SearchLimits
 from replicad.storage.sqlite import SqliteStore
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
@@ -31,9 +32,15 @@ _NO_RETENTION = SimpleNamespace(config=SimpleNamespace(retention=None), tuning=T
 class SearchedLog:
     """It also stands for the runtime, of which a search needs only the store."""
 
-    def __init__(self, data_dir: Path) -> None:
+    def __init__(
+        self, data_dir: Path, index_limits: IndexLimits | None = None, limits: SearchLimits | None = None
+    ) -> None:
+        self.index_limits = index_limits or IndexLimits()
+        self.limits = limits or SearchLimits()
         self.data_dir, self.store, self.disk = data_dir, SqliteStore(data_dir, cluster="test", node="n1"), self
-        self.index, self.records, self._tree = SearchIndex(data_dir, self.store), list[Record](), Tree()
+        self.index = SearchIndex(data_dir, self.store, self.index_limits)
+        self.records = list[Record]()
+        self._tree = Tree()
         self._sealer = Sealer("test", "n1", lambda _: bytes(64), bytes)
 
     def add(
@@ -65,13 +72,13 @@ class SearchedLog:
 
     def restart(self, *, words: bool = True, max_age_s: float = 3600) -> list[str]:
         """Begin with a new index on the files as they are. Return the damage that it finds."""
-        self.index = SearchIndex(self.data_dir, self.store, words=words)
+        self.index = SearchIndex(self.data_dir, self.store, self.index_limits, words=words)
         return list(
             filter(
                 None,
                 [
                     self.index.check(path, commit_size=len(self.records), max_age_s=max_age_s)
-                    for path in self.index.unchecked()
+                    for path in self.index.begin_check()
                 ],
             )
         )
@@ -96,7 +103,7 @@ class SearchedLog:
     @property
     def searching(self) -> Searching:
         node = NodeContext(cast(Any, _NO_RETENTION), cast(Any, self), None, cast(Any, None))
-        return Searching(node.runtime, LogReader(node), self.index)
+        return Searching(node.runtime, LogReader(node), self.index, self.limits)
 
     async def read(self, function: Callable[[], T], principal: str = "") -> T:
         return function()

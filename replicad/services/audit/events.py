@@ -36,7 +36,7 @@ class AuditRequest(NamedTuple):
 
 def encode_audit_request(request: AuditRequest) -> bytes:
     """Encode an AuditRequest message."""
-    events = [pb.AuditEvent(id=each.id, name=each.name, payload=each.payload) for each in request.events]
+    events = [pb.AuditEvent(id=event.id, name=event.name, payload=event.payload) for event in request.events]
     return pb.AuditRequest(cluster=request.cluster, node=request.node, events=events).SerializeToString()
 
 
@@ -45,16 +45,21 @@ def decode_audit_request(data: bytes) -> AuditRequest:
     request = parse_request(pb.AuditRequest, data)
     if not 1 <= len(request.events) <= REQUEST_EVENTS:
         raise BadRequest(f"the request has {len(request.events)} events; send 1 to {REQUEST_EVENTS}")
-    events = [AuditEvent(each.id, each.name, each.payload) for each in request.events]
+    events = [AuditEvent(event.id, event.name, event.payload) for event in request.events]
     for index, event in enumerate(events):
-        if not (
-            re.fullmatch(f"[0-9a-f]{{{2 * ID_BYTES}}}", event.id)
-            and re.fullmatch("[a-z_]{1,32}", event.name)
-            and len(event.payload) <= PAYLOAD_BYTES
-            and re.fullmatch(r"\{[ -~]*\}", event.payload)
-        ):
+        if not _is_valid(event):
             raise BadRequest(f"event {index} has an invalid id, name or payload; see {pb.DESCRIPTOR.name}")
     return AuditRequest(request.cluster, request.node, events)
+
+
+def _is_valid(event: AuditEvent) -> bool:
+    """Check the form of each field. The payload is not parsed: it must be printable ASCII between braces."""
+    return bool(
+        re.fullmatch(f"[0-9a-f]{{{2 * ID_BYTES}}}", event.id)
+        and re.fullmatch("[a-z_]{1,32}", event.name)
+        and len(event.payload) <= PAYLOAD_BYTES
+        and re.fullmatch(r"\{[ -~]*\}", event.payload)
+    )
 
 
 def audit_messages(node: str, events: Sequence[AuditEvent]) -> Messages:

@@ -13,13 +13,14 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
+from replicad.config.tuning import Tuning
 from replicad.files import replace_atomically
 from replicad.process.logger import Logger
 from replicad.services.audit.events import ID_BYTES, PAYLOAD_BYTES, AuditEvent
 from replicad.wire.json_text import time_text, to_json
 
 FILE_NAME = "audit-queue"
-MAX_EVENTS = 1024  # most have 200 bytes; enough for a change of all entries of the largest config and tokens file
+MAX_EVENTS = Tuning().audit_queue_events
 
 Entries = dict[str, dict[str, Any]]  # the nodes, keys or tokens of a config, by a fingerprint of each
 
@@ -28,18 +29,22 @@ class AuditQueue:
     """The audit events that wait to be posted.
 
     1. An event keeps its id and payload until the master has confirmed it, so it can be sent any number of times.
-    2. At most MAX_EVENTS wait. Newer ones are dropped, and the event ``dropped`` follows as soon as there is room.
+    2. At most ``max_events`` wait. Newer ones are dropped, and the event ``dropped`` follows as soon as there is room.
     3. ``known`` is saved together with the events that report its changes, so no restart repeats or skips one.
     """
 
-    def __init__(self, data_dir: Path, *, log: Logger) -> None:
+    def __init__(self, data_dir: Path, *, log: Logger, max_events: int = MAX_EVENTS) -> None:
         """Load the saved queue from ``data_dir``, if there is one."""
-        self._path, self._log = data_dir / FILE_NAME, log
+        self._path = data_dir / FILE_NAME
+        self._log = log
+        self.max_events = max_events
         self.events: list[AuditEvent] = []  # oldest first
-        self.known: dict[str, Entries] = {}  # by kind of audit.events; replaced as a whole, together with an event
+        # The config as the events so far describe it, by kind of audit.events. It is replaced, never changed in place.
+        self.known: dict[str, Entries] = {}
         self.dropped = 0  # since the start of the process
         self._unreported = Counter[str]()  # dropped events by name
-        self._version = self._saved_version = 0
+        self._version = 0  # counts the changes
+        self._saved_version = 0  # at the last attempt to write the file
         self._write_failed = False
         self._thread = ThreadPoolExecutor(1, "audit")  # only one: a cancelled write continues, and must end first
         self._saving = asyncio.Lock()
@@ -75,14 +80,15 @@ class AuditQueue:
         """Remove the ``count`` oldest events, which are in the log."""
         del self.events[:count]
         if self._unreported and self.room:
-            unreported, self._unreported = self._unreported, Counter()
+            unreported = self._unreported
+            self._unreported = Counter()
             self.add("dropped", {"count": unreported.total(), "events": unreported})
         self._note_change()
 
     @property
     def room(self) -> int:
         """How many more events fit."""
-        return max(0, MAX_EVENTS - len(self.events))
+        return max(0, self.max_events - len(self.events))
 
     def _note_change(self) -> None:
         """Mark the file as out of date, and wake the waiters."""
@@ -91,10 +97,12 @@ class AuditQueue:
         self._changed.clear()
 
     async def wait_for_change(self) -> None:
+        """Return when the next event is added, dropped or confirmed."""
         await self._changed.wait()
 
     @property
     def is_saved(self) -> bool:
+        """Whether nothing has changed since the last write. A failed one counts, so that callers do not spin."""
         return self._saved_version == self._version
 
     async def save(self) -> None:
@@ -115,6 +123,7 @@ class AuditQueue:
             self._saved_version = version
 
     def _write(self, content: Mapping[str, object]) -> None:
+        """Replace the file with a CRC-32, a space, and the content as JSON."""
         text = to_json(content).encode()
         replace_atomically(self._path, b"%08x %s" % (zlib.crc32(text), text), mode=0o600)
 
@@ -123,8 +132,9 @@ class AuditQueue:
         if checksum != b"%08x" % zlib.crc32(text):
             raise ValueError("its checksum is wrong")
         content = json.loads(text)
-        self.events = [AuditEvent(*each) for each in content["events"]]
-        self._unreported, self.known = Counter(content["dropped"]), content["known"]
+        self.events = [AuditEvent(*fields) for fields in content["events"]]
+        self._unreported = Counter(content["dropped"])
+        self.known = content["known"]
 
 
 def now_text() -> str:

@@ -13,6 +13,7 @@ from functools import partial
 from typing import NamedTuple, TypeVar
 
 from replicad.config.live import LiveConfig
+from replicad.config.tuning import Tuning
 from replicad.config.units import DAY_S
 from replicad.errors import DamagedError, OffsetExpired
 from replicad.node.runtime import Runtime
@@ -21,38 +22,92 @@ from replicad.services.search.index import SearchIndex
 
 T = TypeVar("T")
 
-IDLE_S = 1.0  # between two looks for new records
-BUSY_REST = 29.0  # for each second of work while posts keep the node busy; so it takes a thirtieth of a core
+BUSY_REST = 29.0  # seconds of rest for each second of work while posts keep the node busy: a thirtieth of a core
 REST = 0.1  # the same at other times
 BUSY_LOAD = 0.1  # the part of a core from which a node whose log grows is busy
 SAMPLE_S = 0.25  # over which that is measured
 FREE_BYTES = 128 << 20  # with less than this and twice limits.disk_reserve, the index does not grow
 RETRY_S = 5.0  # after damaged records, which the scrub repairs
-FAILED_S = 60.0  # after any other failure
 CLOSE_S = 1.5  # for the open file at a stop; otherwise it is built again after the start
 
 
 class _Sample(NamedTuple):
-    at: float
+    at: float  # by the monotonic clock
     used_s: float  # the processor time of the node, without indexing
     size: int  # of the log
+
+
+class _PacedThread:
+    """A thread that rests after each piece of work: briefly on an idle node, and long while posts keep it busy."""
+
+    def __init__(self, runtime: Runtime, tuning: Tuning) -> None:
+        self._runtime = runtime
+        self._tuning = tuning
+        self._executor = ThreadPoolExecutor(1, "replicad-index")
+        self._used_s = 0.0  # the processor time of all work so far
+        self._sample = self._take_sample()
+        self._was_busy = False  # between the last two samples
+
+    async def run(self, work: Callable[[], T]) -> T:
+        """Run ``work`` in the thread, rest in proportion to its processor time, and return its result."""
+
+        def timed() -> tuple[T, float]:
+            before_s = time.thread_time()
+            return work(), time.thread_time() - before_s
+
+        result, used_s = await asyncio.wrap_future(self._executor.submit(timed))
+        self._used_s += used_s
+        rest_until = time.monotonic() + BUSY_REST * used_s
+        await asyncio.sleep(REST * used_s)
+        while self._is_node_busy():  # the long rest ends early if the posts end
+            wait_s = min(self._tuning.index_idle_s, rest_until - time.monotonic())
+            if wait_s <= 0:
+                break
+            await asyncio.sleep(wait_s)
+        return result
+
+    async def close(self, last_work: Callable[[], None]) -> None:
+        """Give ``last_work`` at most CLOSE_S, ignore its failure, and end the thread."""
+        with suppress(Exception):
+            await asyncio.wait_for(asyncio.wrap_future(self._executor.submit(last_work)), CLOSE_S)
+        self._executor.shutdown(wait=False)
+
+    def _is_node_busy(self) -> bool:
+        """Return whether the log grows, and the rest of the node uses more than BUSY_LOAD."""
+        sample = self._take_sample()
+        passed_s = sample.at - self._sample.at
+        if passed_s >= SAMPLE_S:
+            load = (sample.used_s - self._sample.used_s) / passed_s
+            self._was_busy = sample.size > self._sample.size and load > BUSY_LOAD
+            self._sample = sample
+        return self._was_busy
+
+    def _take_sample(self) -> _Sample:
+        return _Sample(time.monotonic(), time.process_time() - self._used_s, self._runtime.machine.log.stored_size)
+
+
+class _IndexProgress(NamedTuple):
+    commit_size: int
+    indexed_records: int
 
 
 class Indexer:
     """Checks the files after the start and as often as the log is scrubbed, and adds the committed records."""
 
     def __init__(self, live: LiveConfig, runtime: Runtime, index: SearchIndex, *, log: Logger) -> None:
-        self._live, self._runtime, self._index, self._log = live, runtime, index, log
-        self._thread = ThreadPoolExecutor(1, "replicad-index")
-        self._checked_at: float | None = None  # inf while the index catches up after a check
-        self._done = (-1, -1)  # with this commit size and so many indexed records, there was nothing to add
-        self._begin = 0  # of the log, when the files of dropped records were last deleted
-        self._forgotten = (0, -math.inf)  # the same for the file with the begin, and when that was, by the wall clock
-        self._used_s = 0.0  # the processor time of all steps
-        self._sample, self._is_busy = (
-            _Sample(time.monotonic(), time.process_time(), runtime.machine.log.stored_size),
-            False,
-        )
+        self._live = live
+        self._runtime = runtime
+        self._index = index
+        self._log = log
+        self._thread = _PacedThread(runtime, live.tuning)
+        self._was_checked = False  # since the start
+        # When the index had caught up after the last check; None until then. The interval to the next check begins
+        # only then, because a check discards the open file.
+        self._caught_up_at: float | None = None
+        self._idle_at: _IndexProgress | None = None  # in this state there was nothing to add
+        self._forgotten_to = 0  # the begin of the log when the files of dropped records were last deleted
+        self._partly_forgotten_to = 0  # the same for the file that has both dropped and kept records
+        self._partly_forgotten_at_s = -math.inf  # when that was, by the wall clock
 
     async def run(self) -> None:
         """Index until cancelled."""
@@ -61,32 +116,26 @@ class Indexer:
                 wait_s = await self._attempt()
                 await asyncio.sleep(wait_s)
         finally:
-            with suppress(Exception):
-                await asyncio.wait_for(asyncio.wrap_future(self._thread.submit(self._index.close_open_file)), CLOSE_S)
-            self._thread.shutdown(wait=False)
+            await self._thread.close(self._index.close_open_file)
 
     async def _attempt(self) -> float:
         """Do what is due. Return the seconds until the next attempt."""
         try:
-            if self._checked_at is None or time.monotonic() >= self._checked_at + self._interval_s:
+            if self._is_check_due():
                 await self._check()
             await self._forget()
-            while (size := self._runtime.commit_on_disk, self._index.records) != self._done:
-                await self._forget()
-                if not await self._step(partial(self._extend, size)):
-                    break
-            self._checked_at = min(self._checked_at or math.inf, time.monotonic())
+            await self._catch_up()
         except DamagedError as exc:
             self._runtime.damaged(exc)
             return RETRY_S
-        except OffsetExpired:
-            await self._step(self._index.discard_open_file)
+        except OffsetExpired:  # retention has dropped records while they were indexed
+            await self._thread.run(self._index.discard_open_file)
         except Exception as exc:
             text = f"the search index cannot be written: {exc}; searches read the records that it lacks"
             self._log.warning("index_failed", text)
-            await self._step(self._index.discard_open_file)
-            return FAILED_S
-        return IDLE_S
+            await self._thread.run(self._index.discard_open_file)
+            return self._live.tuning.index_failed_s
+        return self._live.tuning.index_idle_s
 
     @property
     def _interval_s(self) -> float:
@@ -94,49 +143,54 @@ class Indexer:
         config = self._live.config
         return config.timeouts.scrub_interval_s if config.limits.scrub_rate else math.inf
 
+    def _is_check_due(self) -> bool:
+        if not self._was_checked:
+            return True
+        return self._caught_up_at is not None and time.monotonic() >= self._caught_up_at + self._interval_s
+
     async def _check(self) -> None:
-        for path in await self._step(self._index.unchecked):
-            size, age_s = self._runtime.commit_on_disk, self._interval_s
-            if damage := await self._step(partial(self._index.check, path, commit_size=size, max_age_s=age_s)):
+        """Let the index use its intact files, and delete the others."""
+        for path in await self._thread.run(self._index.begin_check):
+            commit_size = self._runtime.commit_on_disk
+            check = partial(self._index.check, path, commit_size=commit_size, max_age_s=self._interval_s)
+            if damage := await self._thread.run(check):
                 self._log.warning("index_failed", f"{path} is damaged, and is built again: {damage}")
-        self._checked_at = math.inf
+        self._was_checked = True
+        self._caught_up_at = None
 
     async def _forget(self) -> None:
-        """Delete the words of dropped records. The file with the begin is built again, so only twice a day."""
-        begin, (forgotten, at_s) = self._runtime.store.begin, self._forgotten
-        partly = begin > forgotten and abs(time.time() - at_s) >= DAY_S / 2
-        if partly or begin > self._begin:
-            await self._step(partial(self._index.forget, partly=partly))
-            self._begin, self._forgotten = begin, (begin, time.time()) if partly else self._forgotten
-            self._done = (-1, -1)
+        """Delete the words of the records that retention has dropped.
+
+        A file that also has kept records must then be built again, so it is deleted at most twice a day.
+        """
+        begin = self._runtime.store.begin
+        partly = begin > self._partly_forgotten_to and abs(time.time() - self._partly_forgotten_at_s) >= DAY_S / 2
+        if partly or begin > self._forgotten_to:
+            await self._thread.run(partial(self._index.forget, partly=partly))
+            self._forgotten_to = begin
+            self._idle_at = None
+        if partly:
+            self._partly_forgotten_to = begin
+            self._partly_forgotten_at_s = time.time()
+
+    async def _catch_up(self) -> None:
+        """Add committed records to the index for as long as it grows."""
+        has_grown = True
+        while has_grown:
+            commit_size = self._runtime.commit_on_disk
+            if _IndexProgress(commit_size, self._index.records) == self._idle_at:
+                break
+            await self._forget()  # on a busy node, this loop may not end for a long time
+            has_grown = await self._thread.run(partial(self._extend, commit_size))
+        if self._caught_up_at is None:
+            self._caught_up_at = time.monotonic()
 
     def _extend(self, commit_size: int) -> bool:
+        """Index some records unless the disk is nearly full. Return whether the index has grown. This blocks."""
         config = self._live.config
         if shutil.disk_usage(config.data_dir).free < FREE_BYTES + 2 * config.limits.disk_reserve:
             return False
-        if not (has_grown := self._index.extend(commit_size)):
-            self._done = commit_size, self._index.records
+        has_grown = self._index.extend(commit_size)
+        if not has_grown:
+            self._idle_at = _IndexProgress(commit_size, self._index.records)
         return has_grown
-
-    async def _step(self, work: Callable[[], T]) -> T:
-        """Return ``work()`` from the thread, after a rest for its processor time, or when the node is idle."""
-
-        def timed() -> tuple[T, float]:
-            began = time.thread_time()
-            return work(), time.thread_time() - began
-
-        result, used_s = await asyncio.wrap_future(self._thread.submit(timed))
-        self._used_s += used_s
-        rest_until, wait_s = time.monotonic() + BUSY_REST * used_s, REST * used_s
-        while await self._is_busy_during(wait_s) and (wait_s := min(IDLE_S, rest_until - time.monotonic())) > 0:
-            pass
-        return result
-
-    async def _is_busy_during(self, wait_s: float) -> bool:
-        """Wait, and return whether posts keep the node busy."""
-        await asyncio.sleep(wait_s)
-        now = _Sample(time.monotonic(), time.process_time() - self._used_s, self._runtime.machine.log.stored_size)
-        if (passed_s := now.at - self._sample.at) >= SAMPLE_S:
-            self._is_busy = now.size > self._sample.size and now.used_s - self._sample.used_s > BUSY_LOAD * passed_s
-            self._sample = now
-        return self._is_busy

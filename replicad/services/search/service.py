@@ -12,9 +12,10 @@ from replicad.errors import (
 from replicad.process.metric import Metric, Values
 from replicad.services.context import NodeContext
 from replicad.services.reading.reader import TAIL_HEARTBEAT_S, LogReader
+from replicad.services.search.blocks import IndexLimits
 from replicad.services.search.index import SearchIndex
 from replicad.services.search.indexer import Indexer
-from replicad.services.search.searching import Searching
+from replicad.services.search.searching import Searching, SearchLimits
 from replicad.services.service import Service
 from replicad.transport.call import Call, Methods
 from replicad.v1 import log_pb2 as pb
@@ -33,8 +34,11 @@ class SearchService(Service):
         self._node = node
         self._runtime = node.runtime
         self._reader = LogReader(node)
-        self._index = SearchIndex(Path(node.config.data_dir), node.runtime.store, words=node.config.search.words)
-        self._searching = Searching(node.runtime, self._reader, self._index)
+        limits = IndexLimits(file_records=node.tuning.index_file_records)
+        self._index = SearchIndex(
+            Path(node.config.data_dir), node.runtime.store, limits, words=node.config.search.words
+        )
+        self._searching = Searching(node.runtime, self._reader, self._index, SearchLimits())
 
     def methods(self) -> Methods:
         return {rpcs.LIST: self._list, rpcs.TAIL: self._tail, rpcs.HISTOGRAM: self._histogram}

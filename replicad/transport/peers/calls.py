@@ -52,24 +52,34 @@ def token_metadata(config: Config) -> tuple[tuple[str, str], ...]:
 
 
 @asynccontextmanager
-async def calling(config: Config, name: str, tls: NodeTls | None) -> AsyncIterator[aio.Channel]:
+async def calling(
+    config: Config, name: str, tls: NodeTls | None, *, timeout_s: float = PEER_TIMEOUT_S
+) -> AsyncIterator[aio.Channel]:
     """Connect to the node ``name``. Failed calls and timeouts within the block are raised as ServiceError."""
     node = node_named(config, name)
     if node is None:
         raise Unavailable(f"{name} is not in the config of {config.node}")
     try:
-        async with connected(node, tls, timeout_s=PEER_TIMEOUT_S) as channel:
+        async with connected(node, tls, timeout_s=timeout_s) as channel:
             yield channel
     except aio.AioRpcError as exc:
         raise error_of_call(exc) or Unavailable(f"{exc.code().name}: {exc.details()}") from exc
     except ConnectionError as exc:
         raise Unavailable(str(exc)) from exc
     except TimeoutError as exc:
-        raise Unavailable(f"no answer from {name} within {PEER_TIMEOUT_S:g} s") from exc
+        raise Unavailable(f"no answer from {name} within {timeout_s:g} s") from exc
 
 
-async def call_node(name: str, rpc: Rpc[Any, Any], request: bytes, *, config: Config, tls: NodeTls | None) -> bytes:
+async def call_node(
+    name: str,
+    rpc: Rpc[Any, Any],
+    request: bytes,
+    *,
+    config: Config,
+    tls: NodeTls | None,
+    timeout_s: float = PEER_TIMEOUT_S,
+) -> bytes:
     """Return the response of node ``name`` to a unary call, over a new connection. Raises ServiceError."""
-    async with calling(config, name, tls) as channel, asyncio.timeout(PEER_TIMEOUT_S):
+    async with calling(config, name, tls, timeout_s=timeout_s) as channel, asyncio.timeout(timeout_s):
         method: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(rpc.path)
         return await method(request, metadata=token_metadata(config))

@@ -22,7 +22,7 @@ from replicad.log.record import MAX_ID_BYTES, check_encoded_headers, id_fault
 from replicad.process.logger import get_logger
 from replicad.security.roles import hash_of
 from replicad.security.signing_key import load_signer
-from replicad.services.audit.auditor import Auditor
+from replicad.services.audit.entries import KeysInUse
 from replicad.services.audit.events import (
     AuditEvent,
     AuditRequest,
@@ -31,6 +31,7 @@ from replicad.services.audit.events import (
     encode_audit_request,
 )
 from replicad.services.audit.queue import FILE_NAME, AuditQueue
+from replicad.services.audit.recorder import AuditRecorder
 from tests.support.waiting import eventually
 
 LOG = get_logger("test")
@@ -39,13 +40,13 @@ SHOWN = {"name": "shop", "roles": ["writer"]}
 
 
 class Host:
-    """The auditor of a node with this config, as after a start."""
+    """The recorder of a node with this config, as after a start."""
 
     def __init__(self, config: Config) -> None:
         self.live, self.refused = LiveConfig(config), Counter[str]()
-        keys = (load_signer(config.key_file, config.node), None)
-        self.auditor = Auditor(self.live, own_keys=lambda: keys, refused_logins=lambda: self.refused, log=LOG)
-        self.queue = self.auditor.queue
+        keys = KeysInUse(load_signer(config.key_file, config.node), None)
+        self.recorder = AuditRecorder(self.live, own_keys=lambda: keys, refused_logins=lambda: self.refused, log=LOG)
+        self.queue = self.recorder.queue
         self.reload()
 
     def reload(self, **changes: Any) -> None:
@@ -118,16 +119,13 @@ def test_an_invalid_request_is_refused(events: list[AuditEvent]) -> None:
 # --- the queue -------------------------------------------------------------------------------------------------------
 
 
-async def test_a_restart_keeps_ids_and_the_number_of_dropped_events(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("replicad.services.audit.queue.MAX_EVENTS", 2)
-    queue = AuditQueue(tmp_path, log=LOG)
+async def test_a_restart_keeps_ids_and_the_number_of_dropped_events(tmp_path: Path) -> None:
+    queue = AuditQueue(tmp_path, log=LOG, max_events=2)
     for name in ("first", "second", "late", "late", "later"):
         queue.add(name, {})
     assert (len(queue.events), queue.dropped) == (2, 3)
     await queue.save()
-    again = AuditQueue(tmp_path, log=LOG)
+    again = AuditQueue(tmp_path, log=LOG, max_events=2)
     assert again.events == queue.events
     again.confirm(1)
     assert taken(again) == [{"event": "second"}, {"event": "dropped", "count": 3, "events": {"late": 2, "later": 1}}]
@@ -159,10 +157,10 @@ async def test_without_the_section_nothing_is_recorded_or_written(config: Config
     host = Host(replace(config, audit=Audit()))
     host.reload(principals=())
     host.refused["wrong"] += 1
-    with host.auditor.command("promote", by="alice"):
+    with host.recorder.command("promote", by="alice"):
         pass
-    await host.auditor.close()
-    assert host.auditor.waiting == 0
+    await host.recorder.close()
+    assert host.recorder.waiting == 0
     assert not (tmp_path / FILE_NAME).exists()
 
 
@@ -171,7 +169,7 @@ async def test_a_failed_queue_write_is_retried(host: Host, tmp_path: Path) -> No
     host.queue.add("promote", {})
     await host.queue.save()
     (tmp_path / FILE_NAME).rmdir()
-    await host.auditor.close()
+    await host.recorder.close()
     assert Host(host.live.config).queue.events == host.queue.events
 
 
@@ -185,7 +183,7 @@ def test_a_replaced_token_is_recorded_without_its_hash(host: Host) -> None:
 
 
 async def test_changes_while_the_node_was_stopped_are_recorded_once_even_if_audit_is_off(host: Host) -> None:
-    await host.auditor.close()
+    await host.recorder.close()
     own, other = host.live.config.nodes
     nodes = (replace(own, former_keys=(FormerKeyEntry("old", 7),)), replace(other, voter=False))
     edited = replace(host.live.config, nodes=nodes, principals=(), audit=Audit())
@@ -197,7 +195,7 @@ async def test_changes_while_the_node_was_stopped_are_recorded_once_even_if_audi
         {"event": "keys", "added": [{"former_key": "old", "until": 7}]},
         {"event": "tokens", "removed": [SHOWN]},
     ]
-    await host.auditor.close()
+    await host.recorder.close()
     assert not Host(edited).queue.events
 
 
@@ -205,14 +203,14 @@ def test_the_largest_tokens_file_fits(host: Host) -> None:
     largest = Principal("n" * 64, frozenset(Role), certificate="c" * 253, expires_at=2e9, rate=10**9, rate_bytes=10**9)
     host.reload(principals=tuple(replace(largest, name=f"{number:064}") for number in range(MAX_PRINCIPALS)))
     assert sum(len(each["added"]) for each in taken(host.queue)) == MAX_PRINCIPALS
-    assert host.auditor.dropped == 0
+    assert host.recorder.dropped == 0
 
 
 def test_a_command_is_recorded_with_its_result_even_if_its_caller_leaves(host: Host) -> None:
-    with host.auditor.command("promote", by="alice") as result:
+    with host.recorder.command("promote", by="alice") as result:
         result["epoch"] = 3
     for error in (Unavailable("no majority"), asyncio.CancelledError()):
-        with pytest.raises(type(error)), host.auditor.command("promote", by="alice"):
+        with pytest.raises(type(error)), host.recorder.command("promote", by="alice"):
             raise error
     events, ended = taken(host.queue), {"event": "promote_ended", "by": "alice"}
     assert events[::2] == [{"event": "promote", "by": "alice"}] * 3
@@ -223,23 +221,23 @@ def test_a_command_is_recorded_with_its_result_even_if_its_caller_leaves(host: H
     ]
 
 
-async def test_logins_and_changes_wait_outside_a_crowded_queue(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("replicad.services.audit.queue.MAX_EVENTS", 6)
-    monkeypatch.setattr("replicad.services.audit.auditor.LOGINS_S", 0.0)
+async def test_logins_and_changes_wait_outside_a_crowded_queue(host: Host) -> None:
+    host.queue.max_events = 6
+    host.live.tuning.audit_logins_s = 0.0
 
     async def is_saved() -> bool:
         return host.queue.is_saved
 
     async def has_all() -> bool:
-        return host.auditor.waiting == 3
+        return host.recorder.waiting == 3
 
     for _ in range(6):
         host.queue.add("filler", {})
     host.reload(principals=())
-    running = asyncio.create_task(host.auditor.run())
+    running = asyncio.create_task(host.recorder.run())
     host.refused.update(wrong=1000, expired=1)
-    await eventually(is_saved, what="the auditor has looked")
-    assert host.auditor.dropped == 1
+    await eventually(is_saved, what="the recorder has looked")
+    assert host.recorder.dropped == 1
     assert len(taken(host.queue)) == 6
     await eventually(has_all, what="the events that had no room")
     running.cancel()

@@ -20,9 +20,8 @@ from replicad.log.base import Retain
 from replicad.log.words import words_in
 from replicad.net.quota import Quota
 from replicad.services.retention.expiry import base_for
-from replicad.services.search import index as search
-from replicad.services.search import searching
-from replicad.services.search.index import Wanted
+from replicad.services.search.blocks import IndexLimits, IndexQuery
+from replicad.services.search.searching import SearchLimits
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
 from replicad.wire.public import Query
@@ -42,10 +41,9 @@ def fill(log: SearchedLog, word: bytes = b"rare") -> SearchedLog:
 
 
 @pytest.fixture
-def log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[SearchedLog]:
+def log(tmp_path: Path) -> Iterator[SearchedLog]:
     """Two finished files, and an open one."""
-    monkeypatch.setattr(search, "FILE_RECORDS", 384)
-    with closing(SearchedLog(tmp_path / "data")) as made:
+    with closing(SearchedLog(tmp_path / "data", IndexLimits(file_records=384))) as made:
         yield fill(made)
 
 
@@ -53,7 +51,7 @@ def files_of(log: SearchedLog) -> list[Path]:
     return sorted((log.data_dir / "search").iterdir())
 
 
-def candidates(log: SearchedLog, wanted: Wanted) -> int:
+def candidates(log: SearchedLog, wanted: IndexQuery) -> int:
     count, left = 0, range(log.index.records)
     while left:
         found, left = log.index.find(wanted, left)
@@ -116,10 +114,10 @@ def test_searches_agree_with_grep_except_for_separators(tmp_path: Path) -> None:
 
 def test_each_condition_narrows_the_candidates(log: SearchedLog) -> None:
     assert log.index.records == 960  # the last block is not full
-    assert candidates(log, Wanted(words=[b"rare"])) == 4 * 64
-    assert candidates(log, Wanted(headers={"n": "500"})) == 64
-    assert candidates(log, Wanted(author="nobody")) == candidates(log, Wanted(words=[b"event", b"none"])) == 0
-    assert candidates(log, Wanted(since_ms=400, until_ms=401)) == 128
+    assert candidates(log, IndexQuery(words=[b"rare"])) == 4 * 64
+    assert candidates(log, IndexQuery(headers={"n": "500"})) == 64
+    assert candidates(log, IndexQuery(author="nobody")) == candidates(log, IndexQuery(words=[b"event", b"none"])) == 0
+    assert candidates(log, IndexQuery(since_ms=400, until_ms=401)) == 128
 
 
 def test_a_stop_keeps_all_files_and_a_crash_the_finished_ones(log: SearchedLog) -> None:
@@ -190,7 +188,7 @@ def test_a_file_that_fails_during_a_search_is_scanned_and_built_again(log: Searc
 
 def test_files_of_another_log_or_format_are_not_used(log: SearchedLog, tmp_path: Path) -> None:
     log.index.close_open_file()
-    with closing(SearchedLog(tmp_path / "restored")) as other:
+    with closing(SearchedLog(tmp_path / "restored", log.index_limits)) as other:
         shutil.copytree(log.data_dir / "search", other.data_dir / "search")
         assert (other.restart(), files_of(other)) == ([], [])  # its log is shorter
         fill(other, b"other").index.discard_open_file()
@@ -199,7 +197,7 @@ def test_files_of_another_log_or_format_are_not_used(log: SearchedLog, tmp_path:
         assert (other.restart(), other.index.records, other.search(Filter.of(text="other"))) == ([], 0, RARE_OFFSETS)
     assert (log.restart(words=False), log.index.records) == ([], 0)
     log.build()
-    assert (candidates(log, Wanted(words=[b"rare"])), log.search(RARE)) == (960, RARE_OFFSETS)
+    assert (candidates(log, IndexQuery(words=[b"rare"])), log.search(RARE)) == (960, RARE_OFFSETS)
 
 
 def test_a_record_with_200000_different_words_is_found_by_each(tmp_path: Path) -> None:
@@ -217,7 +215,7 @@ def test_one_call_does_a_bounded_amount_of_work(tmp_path: Path) -> None:
         assert 0 < len(asyncio.run(log.searching.fill(pb.ListResponse(), query, range(60_000), share))) < 60_000
 
 
-def test_a_histogram_counts_in_bounded_steps(log: SearchedLog, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_histogram_counts_in_bounded_steps(log: SearchedLog) -> None:
     def call(**fields: object) -> pb.HistogramResponse:
         request = pb.HistogramRequest(**fields).SerializeToString()  # type: ignore[arg-type]
         return pb.HistogramResponse.FromString(asyncio.run(log.searching.histogram(request, "reader")))
@@ -225,7 +223,7 @@ def test_a_histogram_counts_in_bounded_steps(log: SearchedLog, monkeypatch: pyte
     log.add([(b"the clock was set back", {})], time_ms=50)
     whole = call(buckets=4)
     assert (whole.bucket_ms, list(whole.counts), whole.HasField("next_time")) == (226, [301, 200, 200, 300], False)
-    monkeypatch.setattr(searching, "HISTOGRAM_BATCHES", 4)
+    log.limits = SearchLimits(histogram_batches=4)
     parts = [call(buckets=4)]
     while parts[-1].HasField("next_time"):
         parts.append(call(buckets=4, since=whole.since, until=whole.until, from_time=parts[-1].next_time))
@@ -240,7 +238,7 @@ def test_the_index_forgets_dropped_records_and_no_search_skips_them(log: Searche
     assert (len(files_of(log)), log.search(RARE, range(500, 1000))) == (2, [607, 907])
     log.index.forget(partly=True)
     log.build()
-    assert log.index.find(Wanted(headers={"n": "450"}), range(384, 768))[0] == []
+    assert log.index.find(IndexQuery(headers={"n": "450"}), range(384, 768))[0] == []
     assert (log.index.records > 900, log.search(RARE, range(500, 1000)[::-1])) == (True, [907, 607])
     for offsets in (range(499, 1000), range(499, 1000)[::-1]):
         with pytest.raises(OffsetExpired):
@@ -248,15 +246,12 @@ def test_the_index_forgets_dropped_records_and_no_search_skips_them(log: Searche
 
 
 @pytest.mark.parametrize("key_records", [2, 100], ids=["too many for the index", "by the index"])
-def test_an_id_finds_the_records_of_a_source_unless_one_has_it_exactly(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, key_records: int
-) -> None:
-    monkeypatch.setattr(searching, "KEY_RECORDS", key_records)
+def test_an_id_finds_the_records_of_a_source_unless_one_has_it_exactly(tmp_path: Path, key_records: int) -> None:
     digest = "a" * 24
     matching = [f"ev-1~{digest}{suffix}" for suffix in ("~2", ".1", "", ".12~3")]
     others = [f"ev-10~{digest}", f"ev-1~b~{digest}", "ev-1~2"]
     match = Filter.of(id="ev-1")
-    with closing(SearchedLog(tmp_path / "data")) as log:
+    with closing(SearchedLog(tmp_path / "data", limits=SearchLimits(key_records=key_records))) as log:
         log.add([(b"", {})] * 7, ids=matching + others)
         assert log.search(match, limit=1) == [0, 1, 2, 3]
         assert log.search(match, range(7)[::-1]) == [3, 2, 1, 0]

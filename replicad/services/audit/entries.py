@@ -1,0 +1,111 @@
+"""Describe a config for audit records, and find what has changed in it.
+
+An *entry* is a JSON object for one node, key, token or setting of retention. Entries are compared by a fingerprint, so
+a changed entry appears as one that was removed and one that was added.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from hashlib import sha256
+from typing import Any, NamedTuple
+
+from cryptography.hazmat.primitives.hashes import SHA256
+
+from replicad.config.model import Config
+from replicad.config.principals import SHARED_NAME, Principal, time_text
+from replicad.security.certificates import Identity, parse_certificates
+from replicad.security.roles import ALL_ROLES, ANONYMOUS, hash_of
+from replicad.security.signing_key import Signer
+from replicad.services.audit.queue import Entries
+from replicad.wire.json_text import to_json
+
+RECORD_ENTRIES = 32  # at most in one record; each has less than 1 KiB
+RETENTION = "retention"  # recorded whenever any kind of audit.events is: it decides how long all the others last
+
+
+class KeysInUse(NamedTuple):
+    """This node's signing key, and its certificate if it uses TLS."""
+
+    signer: Signer
+    identity: Identity | None
+
+
+def changes_between(before: Entries | None, now: Entries) -> Iterator[dict[str, list[Any]]]:
+    """Yield the fields of the records that show the difference; without ``before``, all entries."""
+    if before is None:
+        changes = [("present", entry) for entry in now.values()]
+    else:
+        changes = [("removed", entry) for key, entry in before.items() if key not in now]
+        changes += [("added", entry) for key, entry in now.items() if key not in before]
+    for start in range(0, len(changes), RECORD_ENTRIES):
+        fields: dict[str, list[Any]] = {}
+        for change, entry in changes[start : start + RECORD_ENTRIES]:
+            fields.setdefault(change, []).append(entry)
+        yield fields
+
+
+def entries_of(kind: str, config: Config, keys: KeysInUse) -> Entries:
+    """Return the entries of a kind of ``audit.events``. The kinds "master" and "logins" have none."""
+    if kind == "nodes":
+        return {_fingerprint(entry): entry for entry in _nodes(config)}
+    if kind == "keys":
+        return {_fingerprint(entry): entry for entry in _keys(config, keys.signer, keys.identity)}
+    entries: Entries = {}
+    if kind == "tokens":
+        for principal in _principals(config):
+            entry = _principal(principal)
+            entries[_fingerprint(entry, secret=principal.hash)] = entry
+    elif kind == RETENTION and config.retention:
+        entry = {"keep_s": round(config.retention.keep_s), "wait_for": config.retention.consumers}
+        entries[_fingerprint(entry)] = entry
+    return entries
+
+
+def _fingerprint(entry: Mapping[str, Any], *, secret: str = "") -> str:
+    """Return what identifies an entry. With ``secret``, a new token is a change although no record shows its hash."""
+    return sha256(to_json([entry, secret]).encode()).hexdigest()
+
+
+def _nodes(config: Config) -> Iterator[dict[str, Any]]:
+    for node in config.nodes:
+        mutual = {"mutual_address": node.mutual_address} if node.mutual_address else {}
+        yield {"name": node.name, "address": node.address, **mutual, "voter": node.voter, "priority": node.priority}
+
+
+def _keys(config: Config, signer: Signer, identity: Identity | None) -> Iterator[dict[str, Any]]:
+    """Yield an entry for each key that this node trusts or uses. None contains a secret."""
+    for node in config.nodes:
+        yield {"public_key": node.public_key}
+        yield from ({"former_key": key.public_key, "until": key.until} for key in node.former_keys)
+    for former_node in config.former_nodes:
+        yield from ({"former_key": key.public_key, "until": key.until} for key in former_node.keys)
+    if config.id_key_fingerprint:
+        yield {"id_key": config.id_key_fingerprint}
+    yield {"signs_with": signer.verifier.line}
+    if identity is not None:
+        yield {"certificate": parse_certificates(identity.certificate_pem)[0].fingerprint(SHA256()).hex()}
+        yield from ({"ca": ca.fingerprint(SHA256()).hex()} for ca in identity.cas)
+
+
+def _principals(config: Config) -> Iterator[Principal]:
+    """Yield all who may call this node. Without tokens and TLS, that is everybody."""
+    if config.auth_token:
+        yield Principal(SHARED_NAME, ALL_ROLES, hash=hash_of(config.auth_token))
+    elif not config.tokens_file and config.tls is None:
+        yield ANONYMOUS
+    yield from config.principals
+
+
+def _principal(principal: Principal) -> dict[str, Any]:
+    """Return the entry for a principal, with only the fields that are set."""
+    entry: dict[str, Any] = {"name": principal.name, "roles": sorted(role.value for role in principal.roles)}
+    if principal.certificate:
+        entry["certificate"] = principal.certificate
+    if principal.expires_at:
+        entry["expires"] = time_text(principal.expires_at)
+    if principal.rate:
+        entry["rate"] = principal.rate
+    if principal.rate_bytes:
+        entry["rate_bytes"] = principal.rate_bytes
+    return entry
