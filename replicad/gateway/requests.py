@@ -117,6 +117,8 @@ def _fill_from_headers(post: pb.PostRequest, http_headers: Iterable[tuple[str, s
     items = [item.strip(" \t") for item in ",".join(header_lists).split(",")]
     for encoded_key, encoded_value in _pairs(item for item in items if item).items():
         key = percent_decoded(encoded_key)
+        if key in post.headers:  # one key in two spellings, such as a and %61
+            raise BadRequest(f"header {key[:32]!r} is repeated; give each key once")
         post.headers[key] = percent_decoded(encoded_value)
     post.write_concern = checked_concern(options.get("replicad-write-concern"))
     post.timeout_ms = _number(options, "replicad-timeout-ms", least=1, most=MAX_TIMEOUT_MS) or 0

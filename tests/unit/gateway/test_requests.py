@@ -1,0 +1,16 @@
+"""The headers and the query of HTTP requests."""
+
+from __future__ import annotations
+
+import pytest
+from aiohttp.test_utils import make_mocked_request
+
+from replicad.errors import BadRequest
+from replicad.gateway import requests
+from replicad.v1 import log_pb2 as pb
+
+
+def test_a_header_key_in_two_spellings_is_refused() -> None:
+    request = make_mocked_request("POST", "/v1/messages", {"Replicad-Headers": "a=1,%61=2"})
+    with pytest.raises(BadRequest, match="each key once"):
+        requests.fill_post(request, pb.PostRequest())
