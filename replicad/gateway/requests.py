@@ -372,6 +372,9 @@ def _number(options: Mapping[str, str], name: str, *, least: int = 0, most: int 
 
 def _filtered(request: web.BaseRequest, *known: str) -> tuple[dict[str, str], Filter]:
     """Return the ``known`` options of a read, and its filter."""
+    # aiohttp decodes the invalid text=caf%E9 as "caf" and U+FFFD, so the search would be for another word.
+    for option in request.rel_url.raw_query_string.split("&"):
+        percent_decoded(option)  # raises unless it is UTF-8
     options, headers = _options(_query_without(request, "text"), (*known, *_FILTERS), repeatable="header")
     return options, Filter.of(
         id=options.get("id"),

@@ -14,3 +14,10 @@ def test_a_header_key_in_two_spellings_is_refused() -> None:
     request = make_mocked_request("POST", "/v1/messages", {"Replicad-Headers": "a=1,%61=2"})
     with pytest.raises(BadRequest, match="each key once"):
         requests.fill_post(request, pb.PostRequest())
+
+
+@pytest.mark.parametrize("option", ["text=", "header=place="])
+def test_a_filter_must_be_utf8(option: str) -> None:
+    requests.list_request(make_mocked_request("GET", f"/v1/records?{option}caf%C3%A9%EF%BF%BD"))
+    with pytest.raises(BadRequest, match="is not UTF-8"):
+        requests.list_request(make_mocked_request("GET", f"/v1/records?{option}caf%E9"))
