@@ -146,8 +146,9 @@ def _header_value(request: web.BaseRequest, name: str) -> str:
         raise BadRequest(f"{name[:32]!r} is not the name of an HTTP header; write one like X-GitHub-Event")
     if name.lower() in _SECRET_HEADERS:
         raise BadRequest(f"the header {name} is secret, and the log cannot forget it; name another header")
-    text = short_text(", ".join(request.headers.getall(name, ())).strip(" \t"))
-    return without_tokens(text.encode()).decode()
+    text = ", ".join(request.headers.getall(name, ())).strip(" \t")
+    # Tokens are removed first: one that the cut has shortened would not be recognized.
+    return short_text(without_tokens(text.encode(errors="replace")).decode())
 
 
 def batch_parser(request: web.BaseRequest) -> Parser:

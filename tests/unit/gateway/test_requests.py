@@ -7,6 +7,8 @@ from aiohttp.test_utils import make_mocked_request
 
 from replicad.errors import BadRequest
 from replicad.gateway import requests
+from replicad.log.record import MAX_HEADER_VALUE_BYTES
+from replicad.security.roles import new_token
 from replicad.v1 import log_pb2 as pb
 
 
@@ -21,3 +23,12 @@ def test_a_filter_must_be_utf8(option: str) -> None:
     requests.list_request(make_mocked_request("GET", f"/v1/records?{option}caf%C3%A9%EF%BF%BD"))
     with pytest.raises(BadRequest, match="is not UTF-8"):
         requests.list_request(make_mocked_request("GET", f"/v1/records?{option}caf%E9"))
+
+
+def test_a_token_at_the_cut_of_a_long_header_is_not_stored() -> None:
+    token = new_token()
+    padding = "." * (MAX_HEADER_VALUE_BYTES - len(token) + 1)
+    request = make_mocked_request("POST", "/v1/messages?header=url:X-Url", {"X-Url": padding + token})
+    post = pb.PostRequest()
+    requests.fill_post(request, post)
+    assert post.headers["url"] == f"{padding}[token]"
