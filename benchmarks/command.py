@@ -131,7 +131,7 @@ Examples:
     help="Directory for the cluster's data. Use a real disk, not tmpfs.",
 )
 @click.option("--tls", is_flag=True, help="Use TLS for all connections.")
-@partial(common_options, address="a cluster of its own")
+@partial(common_options, address_help="a cluster of its own")
 @click.pass_obj
 def command(
     session: Session,

@@ -88,7 +88,8 @@ class Auditor:
             CommandRefused: The file of the sightings is damaged.
             ServiceError: The cluster does not answer.
         """
-        lock = take_lock(self._lock_file)  # a slower run must not save an older checkpoint
+        # If two runs overlapped, the slower one could replace the saved checkpoint with an older one.
+        lock = take_lock(self._lock_file)
         try:
             return self._check_and_save()
         finally:
@@ -103,7 +104,9 @@ class Auditor:
         try:
             checkpoint = self._successor_of(saved)
         except OutdatedPolicyError as error:
-            if saved:  # a change of keys must not hide a drop
+            # The cluster has new keys, and each run fails until the policy is updated. Records could be dropped early
+            # in that time, so the sighting is still noted.
+            if saved:
                 self._add_sighting(parse_checkpoint(error.checkpoint), asked_at_s, self._saved_sightings())
             raise
         earlier = self._saved_sightings() if saved else None
@@ -157,7 +160,8 @@ class Auditor:
     def _saved_sightings(self) -> Sightings:
         try:
             return sightings_of(self.sightings_file.read_bytes())
-        except FileNotFoundError:  # any checkpoint that somebody has kept can serve as the state
+        # The user may begin with a checkpoint from elsewhere, such as that of a backup. It has no sightings.
+        except FileNotFoundError:
             return Sightings()
         except ValueError as exc:
             raise CommandRefused(

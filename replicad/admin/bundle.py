@@ -6,6 +6,10 @@ are those of FILES, so a bundle chooses no path, owner or mode.
 :func:`create` runs on the operator's machine, and writes a bundle for each host. The operator copies it there, and runs
 :func:`install` as root. That writes the node's config last, so a host without the config has at most an interrupted
 installation, which can be repeated.
+
+The *id key* is a secret that all gateways share. They hash each event with it to make the event's id, so a retry gets
+the same id, but an outsider cannot use that id to test guesses of the content. KEY is another secret: the node's own
+signing key.
 """
 
 from __future__ import annotations

@@ -2,6 +2,8 @@
 
 The command is started for each group of records, and reads them as JSON lines. The consumer's position moves only after
 the command has ended with status 0. So a failure or a crash can repeat records, but never skips one.
+
+A *consumer* is a named reader whose *position*, the offset of its next record, is stored in the log.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Choose the policy and the checkpoints with which a copy of the log is compared."""
+"""Choose the policy and the checkpoints with which a copy of the log is compared.
+
+A *checkpoint* is the log's name (its *origin*), size and Merkle root, signed by the master and *cosigned* by the nodes.
+A *policy* lists the public keys that a verifier trusts, and how many cosignatures it requires. ``verify`` and
+``restore`` need them, because one node's key suffices to rewrite a copy and sign its batches again.
+"""
 
 from __future__ import annotations
 

@@ -5,6 +5,9 @@ is in sync. It keeps no promise, because an epoch may mean different things in t
 
 A *fork* means that two nodes have different committed records. Those that only this node has are not lost: they go to
 the *quarantine*, a signed copy in the data directory.
+
+A *promise* is a node's stored vow to accept no master of a lower epoch. The *begin* is the oldest offset that a log
+still keeps.
 """
 
 from __future__ import annotations

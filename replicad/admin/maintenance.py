@@ -1,4 +1,7 @@
-"""Which nodes are in sync, and which may be restarted or removed now. ``replicad-cli status`` reports it."""
+"""Which nodes are in sync, and which may be restarted or removed now. ``replicad-cli status`` reports it.
+
+A *voter* is a node that counts for the majority. A master is *open* once it accepts posts.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Create the keys, certificates and configs of a new cluster: for bundles, ``replicad dev`` and compose.yaml."""
+"""Create the keys, certificates and configs of a new cluster: for bundles, ``replicad dev`` and compose.yaml.
+
+The *id key* is a secret that all gateways share. They hash each event with it to make the event's id, so a retry gets
+the same id, but an outsider cannot use that id to test guesses of the content. The nodes get only its fingerprint.
+"""
 
 from __future__ import annotations
 

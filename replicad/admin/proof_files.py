@@ -1,4 +1,9 @@
-"""Read and write the files of proofs: policies, checkpoints, receipts and payloads. Any of them may be a pipe."""
+"""Read and write the files of proofs: policies, checkpoints, receipts and payloads. Any of them may be a pipe.
+
+A *checkpoint* is the log's name (its *origin*), size and Merkle root, signed by the master and *cosigned* by the nodes.
+A *policy* lists the public keys that a verifier trusts, and how many cosignatures it requires. A *receipt* proves
+offline that one record is in the log.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,9 @@
 """Restore a node from a backup, but only while its whole cluster is stopped.
 
 :mod:`replicad.storage.restore` verifies and copies the records.
+
+A *checkpoint* is the log's name (its *origin*), size and Merkle root, signed by the master and *cosigned* by the nodes.
+A *policy* lists the public keys that a verifier trusts, and how many cosignatures it requires.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Post quarantined records again under their old ids, so that the log recognizes those that it has already."""
+"""Post quarantined records again under their old ids, so that the log recognizes those that it has already.
+
+The *quarantine* has the records that a node removed from its log, because the cluster went on without them.
+"""
 
 from __future__ import annotations
 

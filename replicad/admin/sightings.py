@@ -54,7 +54,8 @@ class Sightings:
     def after(self, sighting: Sighting, drop: Drop) -> Sightings:
         """Return a copy with the result of one more run. ``drop`` counts only if the begin has moved."""
         sizes = self.sizes
-        # The new sighting replaces the last one if that proves less (the same size, earlier), or to save space.
+        # "10 records on Tuesday" shows that record 10 is younger than "10 records on Monday" does, so it replaces that
+        # sighting. One that follows too closely replaces the last one, too, to save space.
         is_unchanged = bool(sizes) and sizes[-1].size == sighting.size
         is_dense = len(sizes) > 1 and sighting.time_s - sizes[-2].time_s < STEP_S
         if is_unchanged or is_dense:

@@ -1,4 +1,8 @@
-"""Verify a copy of the log offline, and tell a damaged copy from a config that lacks a key."""
+"""Verify a copy of the log offline, and tell a damaged copy from a config that lacks a key.
+
+The *keyring* has the nodes' public keys, which verify each batch. The *evidence* has checkpoints, the log's size and
+root as several nodes have signed them, which show that the copy was not rewritten.
+"""
 
 from __future__ import annotations
 

@@ -175,12 +175,12 @@ def run(
     target = _open_target(url, timeout_s, lock_s)
     from replicad.archive.service import ArchiveService
     from replicad.cli.connect import node_addresses
-    from replicad.cli.consumers import without_remedy
+    from replicad.cli.consumers import consumer_remedies
     from replicad.client import Client
 
     addresses = node_addresses(session)
     client = Client(addresses, timeout_s=timeout_s, ca=session.ca, certificate=session.certificate, key=session.key)
-    with client, without_remedy(consumer):
+    with client, consumer_remedies(consumer):
         # It is safe to stop at any moment. That is how a service ends, but with --once it leaves work undone.
         exit_code = TERMINATED if once else ExitCode.OK
         signal.signal(signal.SIGTERM, lambda *_: os._exit(exit_code))

@@ -1,4 +1,9 @@
-"""``replicad-cli backup``. :mod:`replicad.admin.backup` does the work."""
+"""``replicad-cli backup``. :mod:`replicad.admin.backup` does the work.
+
+A *checkpoint* is the log's name (its *origin*), size and Merkle root, signed by the master and *cosigned* by the nodes.
+Its *note* is that signed text. A *policy* lists the public keys that a verifier trusts, and how many cosignatures it
+requires. The *begin* is the oldest offset that a log still keeps.
+"""
 
 from __future__ import annotations
 
@@ -71,6 +76,7 @@ def command(session: Session, *, config_file: Path, out: Path, checkpoint_out: P
     from replicad.admin.backup import back_up_node  # noqa: PLC0415 - slow to import
 
     output = Output(session)
+    # Copying neither signs nor connects (dials) as the node, so the config may lack its private keys.
     config = load_config(config_file, signs=False, dials=False)
     require_keys(config, config_file)
     began = time.monotonic()

@@ -1,4 +1,8 @@
-"""``replicad-cli bundle``. :mod:`replicad.admin.bundle` does the work."""
+"""``replicad-cli bundle``. :mod:`replicad.admin.bundle` does the work.
+
+The *id key* is a secret that all gateways share. They hash each event with it to make the event's id, so a retry gets
+the same id, but an outsider cannot use that id to test guesses of the content.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""``replicad-cli checkpoint``. With ``--state``, :mod:`replicad.admin.auditor` does the work."""
+"""``replicad-cli checkpoint``. With ``--state``, :mod:`replicad.admin.auditor` does the work.
+
+A *checkpoint* is the log's name (its *origin*), size and Merkle root, signed by the master and *cosigned* by the nodes.
+A *policy* lists the public keys that a verifier trusts, and how many cosignatures it requires. The *begin* is the
+oldest offset that a log still keeps. A *sighting* is the size that one run has seen, with the time.
+"""
 
 from __future__ import annotations
 
@@ -109,6 +114,7 @@ class _Cluster:
         note = since.note if since else None
 
         async def ask(client: AsyncClient) -> Checkpoint:
+            # all_voters waits briefly for every node's signature: a later verifier may require more than we do.
             return await client.checkpoint(policy=self._policy, since=note, cosigners=self._cosigners, all_voters=True)
 
         return run_with_client(self._session, ask, timeout_s=self._timeout_s)

@@ -154,8 +154,8 @@ def run_with_client(
     return run(connect_and_call())
 
 
-def run_posts(work: Coroutine[Any, Any, _Result]) -> _Result:
-    """Run work that posts. SIGTERM cancels it as Ctrl-C does, so that the caller can report what was not posted."""
+def run_until_signal(work: Coroutine[Any, Any, _Result]) -> _Result:
+    """Run work that SIGTERM cancels as Ctrl-C does, so that the caller can clean up or report what was not posted."""
 
     async def until_sigterm() -> _Result:
         loop = asyncio.get_running_loop()

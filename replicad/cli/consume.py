@@ -1,4 +1,7 @@
-"""``replicad-cli consume``. :mod:`replicad.admin.delivery` runs the command."""
+"""``replicad-cli consume``. :mod:`replicad.admin.delivery` runs the command.
+
+A *consumer* is a named reader whose *position*, the offset of its next record, is stored in the log.
+"""
 
 from __future__ import annotations
 
@@ -10,8 +13,8 @@ from typing import Any
 import click
 
 from replicad.admin.delivery import deliver
-from replicad.cli.connect import DEFAULT_TIMEOUT, find_encryption, make_client, run_posts
-from replicad.cli.consumers import note_archive, without_remedy
+from replicad.cli.connect import DEFAULT_TIMEOUT, find_encryption, make_client, run_until_signal
+from replicad.cli.consumers import consumer_remedies, note_archive
 from replicad.cli.errors import TERMINATED, Interrupted
 from replicad.cli.listing import KEY_FILE_HELP, filter_options, note_operators
 from replicad.cli.options import Session, common_options, epilog, key_file_option, timeout_option
@@ -79,6 +82,7 @@ def command(
     encryption = find_encryption(key_file)
     note_operators(output, read_options)
 
+    # `read_options` are the filters and --max-records, under the names of the library's arguments.
     async def work() -> None:
         async with (
             make_client(session, timeout_s=timeout_s, encryption=encryption) as client,
@@ -91,8 +95,8 @@ def command(
     if signal.getsignal(signal.SIGHUP) is signal.SIG_DFL:
         signal.signal(signal.SIGHUP, lambda *_: signal.raise_signal(signal.SIGTERM))
     try:
-        with without_remedy(name):
-            run_posts(work())
+        with consumer_remedies(name):
+            run_until_signal(work())
     except Interrupted as stop:
         if stop.exit_code != TERMINATED:  # SIGTERM is the normal end of a service
             raise

@@ -1,4 +1,9 @@
-"""``replicad-cli consumers``."""
+"""``replicad-cli consumers``.
+
+A *consumer* is a named reader whose *position*, the offset of its next record, is stored in the log. The *begin* is the
+oldest offset that a log still keeps. Retention can wait for a consumer before it drops records. For an archiver, it
+waits for a *release*: the statement that the records are intact in the archive.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +32,7 @@ _PLACE = "start|end|OFFSET|TIME"
 
 
 @contextmanager
-def without_remedy(name: str = "") -> Iterator[None]:
+def consumer_remedies(name: str = "") -> Iterator[None]:
     """Replace the usual remedies, which are about messages and tokens, in the errors about a consumer.
 
     ``name`` is the consumer whose records are being read, if any.
@@ -48,7 +53,7 @@ def without_remedy(name: str = "") -> Iterator[None]:
 
 def _ask(session: Session, timeout_s: float, call: Callable[[AsyncClient], Awaitable[T]]) -> T:
     """Return the result of one call about consumers."""
-    with without_remedy():
+    with consumer_remedies():
         return run_with_client(session, call, timeout_s=timeout_s)
 
 

@@ -1,6 +1,9 @@
 """Error messages and exit codes: turn an exception into what standard error shows.
 
 A message has up to three parts: what happened, whether the posted message was applied, and what to do.
+
+*Applied* means that the message is in the log. After a timeout that can be unknown, and a script must then repeat the
+post with the same id, or risk storing it twice.
 """
 
 from __future__ import annotations

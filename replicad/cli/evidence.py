@@ -1,4 +1,10 @@
-"""The options with which ``verify`` and ``restore`` compare a copy of the log with checkpoints, and the result."""
+"""The options with which ``verify`` and ``restore`` compare a copy of the log with checkpoints, and the result.
+
+A *checkpoint* is the log's name (its *origin*), size and Merkle root, signed by the master and *cosigned* by the nodes.
+A *policy* lists the public keys that a verifier trusts, and how many cosignatures it requires. Records are *proved* if
+a valid checkpoint covers them. Others are at best *undamaged*: their hashes fit, but the holder of one node's key could
+have rewritten them.
+"""
 
 from __future__ import annotations
 

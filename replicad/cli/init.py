@@ -1,4 +1,7 @@
-"""``replicad-cli init``. :mod:`replicad.storage.bootstrap` does the work."""
+"""``replicad-cli init``. :mod:`replicad.storage.bootstrap` does the work.
+
+The *log id* is a random number for the new log. Nodes with different ones never follow each other.
+"""
 
 from __future__ import annotations
 
@@ -40,6 +43,7 @@ def command(session: Session, *, config_file: Path) -> None:
     """
     from replicad.storage.bootstrap import mark_new_cluster  # noqa: PLC0415 - slow to import
 
+    # This command neither signs nor connects (dials) as the node, so the config may lack its private keys.
     config = load_config(config_file, signs=False, dials=False)
     if config.role != "master":
         raise Failure(

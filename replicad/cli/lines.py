@@ -22,7 +22,7 @@ from functools import partial
 import click
 
 from replicad.admin.text import count_text
-from replicad.cli.connect import DEFAULT_TIMEOUT_S, make_client, run_posts
+from replicad.cli.connect import DEFAULT_TIMEOUT_S, make_client, run_until_signal
 from replicad.cli.errors import RAISE_LIMIT, Failure, Interrupted, input_failure, service_failure
 from replicad.cli.options import Session
 from replicad.cli.output import Output, posted_json
@@ -89,7 +89,7 @@ def post_lines(
                         show_progress(poster.counts.confirmed, poster.counts.confirmed_bytes)
 
     try:
-        run_posts(post_and_report())
+        run_until_signal(post_and_report())
     except (ServiceError, UnreadableInput, Failure, Interrupted) as error:
         raise _with_progress(_failure_of(error, poster), poster, is_file=is_file) from error
     finally:
@@ -138,6 +138,7 @@ class _DelayNotes:
 
 
 def _note_taken_ids(output: Output, conflicts: Sequence[IdConflict]) -> None:
+    """Report lines whose derived ids belong to other messages. They are posted under substitute ids."""
     first = conflicts[0]
     output.note(
         f"another writer took the id of {count_text(len(conflicts), 'line')}, first {first.id} at offset "

@@ -187,6 +187,7 @@ def command(session: Session, /, *, timeout_s: float, key_file: Path | None, **r
     The first node that answers serves them, in the order of their offsets. It may be a worker that lags behind the
     master: see --level and --min-offset. With filters, --last and --limit count the records that match.
     """
+    # --from 0 excludes no record, so it does not contradict --last.
     if read_options["last"] is not None and read_options["from_offset"]:
         raise click.UsageError(FROM_AND_LAST_ERROR)
     output = Output(session)

@@ -103,19 +103,20 @@ def _set_file(ctx: click.Context, parameter: click.Parameter, value: str | None)
 def common_options(
     function: _Function,
     *,
-    address: str = f"REPLICAD_ADDRESS, else the nodes in {DEFAULT_CONFIG}, else {DEFAULT_ADDRESS}",
-    ca: str = "that of this host's node, else no TLS",
+    address_help: str = f"REPLICAD_ADDRESS, else the nodes in {DEFAULT_CONFIG}, else {DEFAULT_ADDRESS}",
+    ca_help: str = "that of this host's node, else no TLS",
     formats: Sequence[str] = FORMATS,
 ) -> _Function:
     """Add the options of all commands that connect to nodes.
 
-    ``address`` describes the default of --address, ``ca`` that of --ca without REPLICAD_CA.
+    ``address_help`` describes the default of --address, ``ca_help`` that of --ca without REPLICAD_CA.
+    Both are only text for --help, and set no value.
     """
     function = output_option(function, formats)
     for name, help_text in (
         ("key", "Private key of the client certificate.  [default: REPLICAD_KEY]"),
         ("certificate", "Client certificate, for nodes' mutual_address.  [default: REPLICAD_CERTIFICATE]"),
-        ("ca", f"CA bundle of the nodes; turns on TLS.  [default: REPLICAD_CA, else {ca}]"),
+        ("ca", f"CA bundle of the nodes; turns on TLS.  [default: REPLICAD_CA, else {ca_help}]"),
     ):
         function = click.option(
             f"--{name}",
@@ -131,7 +132,7 @@ def common_options(
         metavar="HOST:PORT",
         callback=_add_addresses,
         expose_value=False,
-        help=f"Address of a node; can be repeated.  [default: {address}]",
+        help=f"Address of a node; can be repeated.  [default: {address_help}]",
     )(function)
 
 

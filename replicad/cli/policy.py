@@ -1,4 +1,8 @@
-"""``replicad-cli policy``."""
+"""``replicad-cli policy``.
+
+A *policy* lists the public keys that a verifier trusts, and how many cosignatures it requires. A *cosignature* is a
+node's signature on the log's size and Merkle root.
+"""
 
 from __future__ import annotations
 

@@ -12,7 +12,7 @@ from typing import TextIO
 import click
 
 from replicad.admin.proof_files import write_file
-from replicad.cli.connect import DEFAULT_TIMEOUT_S, find_encryption, make_client, run_posts
+from replicad.cli.connect import DEFAULT_TIMEOUT_S, find_encryption, make_client, run_until_signal
 from replicad.cli.errors import (
     NOTHING_APPLIED,
     Failure,
@@ -210,6 +210,7 @@ def _post_one(
                 payload, id=message_id, headers=headers, expected_size=expected_size, write_concern=write_concern
             )
             if receipt_file is not None:
+                # all_voters waits briefly for every node's signature: a later verifier may require more than we do.
                 receipt, record = await client.receipt(message_id, cosigners=cosigners, all_voters=True)
                 plain = encryption.open(record) if encryption else record
                 if plain.payload != payload or plain.headers != headers:
@@ -220,7 +221,7 @@ def _post_one(
             return acknowledged
 
     try:
-        posted = run_posts(post_and_prove(_payload(text)))
+        posted = run_until_signal(post_and_prove(_payload(text)))
     except (ReplicadError, OSError) as error:
         if acknowledged is not None:
             raise _receipt_failure(error, acknowledged) from error

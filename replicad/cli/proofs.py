@@ -1,4 +1,9 @@
-"""What the commands for receipts, checkpoints and copies of the log share. Imports neither gRPC nor the storage."""
+"""What the commands for receipts, checkpoints and copies of the log share. Imports neither gRPC nor the storage.
+
+A *receipt* proves offline that one record is in the log. A *checkpoint* is the log's name (its *origin*), size and
+Merkle root, signed by the master and *cosigned* by the nodes. A *policy* lists the public keys that a verifier trusts,
+and how many cosignatures it requires.
+"""
 
 from __future__ import annotations
 

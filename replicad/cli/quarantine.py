@@ -1,6 +1,9 @@
 """``replicad-cli quarantine``: list, show and resubmit quarantined records.
 
 :mod:`replicad.admin.quarantine` reads them, and :mod:`replicad.cli.resubmit` posts them.
+
+The *quarantine* has the records that a node removed from its log, because the cluster went on without them. Each
+removal is an *entry*: a file with the records, and a signed *manifest* that describes them.
 """
 
 from __future__ import annotations
@@ -75,6 +78,7 @@ Examples:
 def list_(session: Session, *, config_file: Path) -> None:
     """List the entries and verify each of them."""
     output = Output(session)
+    # These commands neither sign nor connect (dial) as the node, so the config may lack its private keys.
     entries = quarantine_entries(load_config(config_file, signs=False, dials=False))
     output.table(COLUMNS, [(_row(entry), _fields(entry)) for entry in entries])
     if not entries and not session.json:
@@ -147,7 +151,7 @@ Examples:
 @_config_option
 @write_concern_option("majority", "How many nodes must store each message.")
 @click.option("--yes", is_flag=True, help="Do not ask if the records are older than the begin of the log.")
-@partial(common_options, address="REPLICAD_ADDRESS, else the config's nodes", ca="the config's CA")
+@partial(common_options, address_help="REPLICAD_ADDRESS, else the config's nodes", ca_help="the config's CA")
 @click.pass_obj
 def resubmit(session: Session, *, name: str, config_file: Path, write_concern: str, yes: bool) -> None:
     """Post the messages of an entry again.

@@ -1,4 +1,7 @@
-"""``replicad-cli rebuild``. :mod:`replicad.node.rebuild` does the work."""
+"""``replicad-cli rebuild``. :mod:`replicad.node.rebuild` does the work.
+
+The *begin* is the oldest offset that a log still keeps. Its *base* is what it keeps in place of the older records.
+"""
 
 from __future__ import annotations
 
@@ -53,6 +56,7 @@ def command(session: Session, *, config_file: Path, drop_older: bool) -> None:
     from replicad.node.rebuild import rebuild  # noqa: PLC0415 - slow to import; --help does not need it
 
     output = Output(session)
+    # Nothing is signed here, so the config may lack the node's signing key.
     config = load_config(config_file, signs=False)
     client = repair_client(config)
     require_keys(config, config_file)

@@ -1,4 +1,8 @@
-"""``replicad-cli receipt``."""
+"""``replicad-cli receipt``.
+
+A *receipt* proves offline that one record is in the log. A *policy* lists the public keys that a verifier trusts, and
+how many cosignatures it requires.
+"""
 
 from __future__ import annotations
 
@@ -53,6 +57,7 @@ def command(
     policy = read_policy(policy_file).text if policy_file else None
 
     async def ask(client: AsyncClient) -> Receipt:
+        # all_voters waits briefly for every node's signature: a later verifier may require more than we do.
         return await client.receipt(
             message_id, offset=at, cosigners=cosigners, all_voters=True, bare=bare, policy=policy
         )

@@ -1,4 +1,8 @@
-"""``replicad-cli reset``. :mod:`replicad.admin.follow` does the work."""
+"""``replicad-cli reset``. :mod:`replicad.admin.follow` does the work.
+
+After a *fork*, two nodes have different committed records: two *histories*. The *quarantine* is a signed copy of the
+records that this node gives up.
+"""
 
 from __future__ import annotations
 
@@ -50,6 +54,7 @@ def command(session: Session, *, config_file: Path, name: str, key_file: Path | 
     from replicad.admin.peers import repair_client  # noqa: PLC0415
 
     output = Output(session)
+    # The config must name the signing key only if --key does not.
     config = load_config(config_file, signs=key_file is None)
     others = [node.name for node in config.nodes if node.name != config.node]
     if name not in others:

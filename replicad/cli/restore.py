@@ -1,4 +1,9 @@
-"""``replicad-cli restore``. :mod:`replicad.admin.restore` does the work."""
+"""``replicad-cli restore``. :mod:`replicad.admin.restore` does the work.
+
+A *checkpoint* is the log's name (its *origin*), size and Merkle root, signed by the master and *cosigned* by the nodes.
+A *policy* lists the public keys that a verifier trusts, and how many cosignatures it requires. Records are *proved* if
+a valid checkpoint covers them. The new *log id* keeps restored nodes from following a node that still has the old log.
+"""
 
 from __future__ import annotations
 
@@ -93,6 +98,7 @@ def command(
     An existing log is never overwritten: move it to another directory before you restore.
     """
     output = Output(session)
+    # This command neither signs nor connects (dials) as the node, so the config may lack its private keys.
     config = load_config(config_file, signs=False, dials=False)
     evidence = evidence_of(config, policy_file, checkpoint_files)
     if config.retention:

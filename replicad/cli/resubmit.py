@@ -1,4 +1,7 @@
-"""``replicad-cli quarantine resubmit``. :mod:`replicad.admin.resubmit` does the work."""
+"""``replicad-cli quarantine resubmit``. :mod:`replicad.admin.resubmit` does the work.
+
+The *quarantine* has the records that a node removed from its log, because the cluster went on without them.
+"""
 
 from __future__ import annotations
 
@@ -55,6 +58,7 @@ def post_again(
 
 
 def _confirm_dropped(begin: int) -> None:
+    """Ask before posting: the log forgets the ids of dropped records, so it would not recognize duplicates."""
     text = f"The log begins at offset {begin}, so these records may have been committed and dropped since."
     confirm(f"{text}\nPost them again?", "yes")
 

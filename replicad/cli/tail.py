@@ -88,6 +88,7 @@ def command(
     If a node fails, tail continues with another one, without a gap or a duplicate. If no node answers, it waits, and
     reports that on standard error. To stop it, press Ctrl-C; the exit code is then 130.
     """
+    # --from 0 excludes no record, so it does not contradict --last.
     if last is not None and start:
         raise click.UsageError(FROM_AND_LAST_ERROR)
     if start == "end":

@@ -1,4 +1,7 @@
-"""``replicad-cli tokens``: manage the entries of a tokens file. :mod:`replicad.admin.tokens` does the work."""
+"""``replicad-cli tokens``: manage the entries of a tokens file. :mod:`replicad.admin.tokens` does the work.
+
+A *principal* is the name and the roles that a token stands for.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,10 @@
-"""``replicad-cli verify``. :mod:`replicad.admin.verify` does the work."""
+"""``replicad-cli verify``. :mod:`replicad.admin.verify` does the work.
+
+A *checkpoint* is the log's name (its *origin*), size and Merkle root, signed by the master and *cosigned* by the nodes.
+A *policy* lists the public keys that a verifier trusts, and how many cosignatures it requires. Records are *proved* if
+a valid checkpoint covers them. The *begin* is the oldest offset that a log still keeps. A *VKEY* is a public key as
+text: NAME+ID+KEY.
+"""
 
 from __future__ import annotations
 
@@ -102,6 +108,7 @@ def command(
     output = Output(session)
     if config_file is not None and (key_lines or cluster):
         raise click.UsageError("--config already has the keys and the cluster's name: omit --key and --cluster.")
+    # This command neither signs nor connects (dials) as the node, so the config may lack its private keys.
     config = None if config_file is None else load_config(config_file, signs=False, dials=False)
     copy = _chosen_copy(data_dir, config, key_lines, cluster, policy_file)
     evidence = evidence_of(config, policy_file, checkpoint_files)

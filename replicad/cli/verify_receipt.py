@@ -1,4 +1,9 @@
-"""``replicad-cli verify-receipt``. :mod:`replicad.log.receipt` does the work."""
+"""``replicad-cli verify-receipt``. :mod:`replicad.log.receipt` does the work.
+
+A *receipt* proves offline that one record is in the log. A *policy* lists the public keys that a verifier trusts, and
+how many cosignatures it requires. The *origin* is the log's name, and the *cosigners* are the nodes that have signed
+its size and root.
+"""
 
 from __future__ import annotations
 
@@ -48,6 +53,7 @@ def command(
     """
     _, policy = read_policy(policy_file)
     payload = read_file(payload_file, MAX_PAYLOAD_BYTES) if payload_file else None
+    # None for the payload or the headers means that the user has given nothing to compare.
     verified = verify_receipt(read_file(receipt_file), policy, payload=payload, headers=headers or None)
     fields = verified._asdict() | {
         "time": time_text(verified.time_ms),
@@ -58,6 +64,7 @@ def command(
 
 
 def _text(verified: Verified, *, has_headers: bool) -> str:
+    """Return what is proved and what is not. ``has_headers`` is whether the user has given --header."""
     cosigners = verified.cosigners
     when = f", by {second_text(max(cosigners.values()))}" if cosigners else ""
     if has_headers:

@@ -9,6 +9,9 @@ DIR/NODE/replicad.yaml    the node's configuration with relative paths, so that 
 DIR/NODE/key              the node's signing key
 DIR/NODE/data/            the node's data directory
 DIR/NODE/pid, log         pid and output of the node's process
+
+The *id key* is a secret that all gateways share. They hash each event with it to make the event's id, so a retry gets
+the same id, but an outsider cannot use that id to test guesses of the content.
 """
 
 from __future__ import annotations

@@ -5,6 +5,10 @@ reserves memory, cluster.py calls a node, and responses.py sends the answer. Wor
 the token's *turn* (net/turns.py), which slows down a token that uses more than its share.
 
 ``peer`` is the client's address, written as gRPC names a peer.
+
+A *principal* is the name and the roles that a token stands for. The *begin* is the oldest offset that a log still
+keeps. A *source* is a route for the events of other programs, the *senders*. Their ids are derived from the event's
+identifying values (its *key*) and the gateways' shared secret (the *id key*).
 """
 
 from __future__ import annotations

@@ -130,7 +130,8 @@ class ClusterClient:
         """Return if a node knows this token, whatever its roles. Raises Unauthorized or another ServiceError."""
 
         async def attempt(connection: Connection, _: float) -> None:
-            # A short timeout would let a guesser skip the delay with which a node answers wrong tokens.
+            # A node accepts a right token at once, and delays its refusal of a wrong one. If the caller's timeout
+            # applied here, a guesser could choose 50 ms, take silence as a refusal, and skip that delay.
             await connection.unary(rpcs.STATUS.path, b"", token=token, timeout_s=self._status_timeout_s)
 
         with suppress(Forbidden):  # the node knows the token, which only lacks the role for this call
@@ -218,6 +219,7 @@ def _connections(ca_file: str) -> Connections:
 
 def _nodes(addresses: Sequence[str], connections: Connections, tuning: GatewayTuning) -> Nodes:
     # An attempt may take all the time: the health checks end the calls of a node that hangs.
+    """Return a client for these nodes with a new route, so that it chooses its node independently of the others."""
     return Nodes(addresses, connections, timeout_s=tuning.call_s, attempt_s=math.inf, retries=should_retry)
 
 

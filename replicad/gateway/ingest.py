@@ -6,6 +6,10 @@ An *entry* is one event of a body. sources/ has the parsers that find them, and 
 2. A failure that time or an operator can mend is answered with 503 or 429. After other statuses, senders drop their
    data.
 3. The next part of a body is read when the entries before it are committed. So a fast sender needs no more memory.
+
+A *source* is a route with its format, and a *sender* is a program that posts to it. A *principal* is the name and the
+roles that a token stands for. The *id key* is a secret that all gateways share. They hash each event with it to make
+the event's id, so a retry gets the same id, but an outsider cannot use that id to test guesses of the content.
 """
 
 from __future__ import annotations
@@ -89,7 +93,8 @@ class Ingest:
             async with self._limits.admitted(request, token, peer) as memory:
                 principal = await self._logins.principal(token)
                 principal_name = principal.name
-                # A request without entries reaches no node. It tests a sender's settings, so it must fail here.
+                # The nodes check the role with each post, but an empty request causes no post. Senders use one to test
+                # their settings, and it must not succeed with a token that cannot write.
                 require_role(principal, Role.WRITER)
                 sender = self._id_key.sender(principal)
                 parse = _parser(source, request)
@@ -107,7 +112,8 @@ class Ingest:
             # A request without any token gets the usual 401, which names the ways to authenticate.
             response = problem(error_for_sender(error) if token else error)
             if source is OTLP and response.status == Unavailable.code:
-                # The SDKs would obey it, and use up their six attempts in seconds. Their own pauses grow.
+                # OpenTelemetry's SDKs try six times, and then drop their data. With Retry-After: 1, they would give up
+                # within seconds; without it, their pauses grow.
                 del response.headers["Retry-After"]
             return response
         if delivery.warning:
@@ -178,6 +184,7 @@ async def _transfer(source: Source, body: Body, parse: Parser, delivery: Deliver
         try:
             for entry in entries:
                 if entry is not None:
+                    # The entry ended in this part, so at most this part is still pending.
                     pending_bytes = len(part)
                     await delivery.add(entry)
                 elif stream.is_waiting:  # the parser pauses for the next part; this loop resumes it later

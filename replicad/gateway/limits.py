@@ -1,4 +1,7 @@
-"""Each token's share of the gateway: of its requests, streams, memory and processor time."""
+"""Each token's share of the gateway: of its requests, streams, memory and processor time.
+
+Without shares, one busy client could starve all others. ``peer`` is the client's address.
+"""
 
 from __future__ import annotations
 
@@ -58,7 +61,7 @@ class Reservation:
                     await share.take(size_bytes)
         except TimeoutError as exc:
             text = "too many large requests are in flight; try again"
-            raise _refusal("memory", text, self._token_hash, self._peer) from exc
+            raise _logged_refusal("memory", text, self._token_hash, self._peer) from exc
 
     def close(self) -> None:
         """Return all memory."""
@@ -92,7 +95,9 @@ class TokenLimits:
         token_hash = hash_of(token)
         async with self._logins.verified(token, peer, timeout_s=timeout_s), while_connected(request):
             if not self._requests.has_room(token_hash, self._tuning.requests):
-                raise _refusal("calls", "this token has its share of the open requests; try again", token_hash, peer)
+                raise _logged_refusal(
+                    "calls", "this token has its share of the open requests; try again", token_hash, peer
+                )
             memory = Reservation(self._token_memory, self._memory, token_hash, peer, self._tuning.uncounted_bytes)
             with _held(self._requests, token_hash), closing(memory):
                 await memory.hold(size_bytes, timeout_s=timeout_s)
@@ -105,7 +110,7 @@ class TokenLimits:
         token_limit = self._tuning.token_streams
         if self._streams.total >= total_limit or self._streams.of(token_hash) >= token_limit:
             text = f"too many streams: the limits are {token_limit} for a token and {total_limit} in all; close one"
-            raise _refusal("streams", text, token_hash, peer)
+            raise _logged_refusal("streams", text, token_hash, peer)
         return _held(self._streams, token_hash)
 
 
@@ -119,7 +124,7 @@ def _held(shares: Shares, token_hash: str) -> Iterator[None]:
         shares.give(token_hash)
 
 
-def _refusal(limit: str, text: str, token_hash: str, peer: str) -> RateLimited:
+def _logged_refusal(limit: str, text: str, token_hash: str, peer: str) -> RateLimited:
     """Log that the token has reached a limit, and return the error for its request."""
     _log.warning("limit_reached", text, reason=limit, principal=token_hash[:HASH_CHARS], peer=host_of(peer))
     return RateLimited(text, retry_after_s=1)

@@ -4,6 +4,8 @@ A node sees all callers of the gateway as one address. It delays its answers to 
 answers to an address are delayed, it refuses new connections of that address. One caller who guesses tokens
 could thus lock out the whole gateway. So the gateway has fewer than AUTH_WAITING new tokens checked at a time, and
 itself delays and locks out the callers that send wrong ones.
+
+A *principal* is the name and the roles that a token stands for. ``peer`` is the caller's address.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""The gateway's metrics, and its log of refused senders. Many senders drop refused events without a message."""
+"""The gateway's metrics, and its log of refused senders. Many senders drop refused events without a message.
+
+A *sender* is a program that ships events (*entries*), and a *source* is the route that it posts to, such as otlp.
+``principal`` is the name of its token, and ``peer`` its address.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,14 @@
 
 An unknown or repeated option is an error: a misspelt filter or condition must not be ignored. Error messages quote
 only the first 32 characters of what the client has sent.
+
+The sender of a *webhook* lets its user choose only the URL. So the query selects values from the request:
+
+    /v1/messages?id=header:X-GitHub-Delivery&header=event:X-GitHub-Event
+
+The values that ``id=`` selects are the *event's key*. The record's id is derived from it, so a retry is stored once.
+``header=KEY:NAME`` copies the *HTTP header* NAME into a *record header*, a pair of key and value that is stored with
+the payload. A *batch* has many events in its body, and selects from each with JSON pointers: ``id=/uuid``.
 """
 
 from __future__ import annotations
@@ -81,7 +89,11 @@ def token_of(request: web.BaseRequest) -> str:
 
 
 def message_id(request: web.BaseRequest) -> str:
-    """Return the Idempotency-Key, or a new id. With ``id=``, that header is the sender's own, and is not used."""
+    """Return the Idempotency-Key, or a new id.
+
+    With ``id=``, the caller replaces this id with one derived from the event's key. A webhook's sender may set an
+    Idempotency-Key for its own purposes; that must neither become the id nor fail the post.
+    """
     keys = None if "id" in request.query else request.headers.getall("Idempotency-Key", None)
     if not keys:
         return PROCESS_IDS.one()
@@ -121,6 +133,7 @@ def _fill_from_headers(post: pb.PostRequest, http_headers: Iterable[tuple[str, s
             raise BadRequest(f"header {key[:32]!r} is repeated; give each key once")
         post.headers[key] = percent_decoded(encoded_value)
     post.write_concern = checked_concern(options.get("replicad-write-concern"))
+    # 0 means the gateway's default timeout.
     post.timeout_ms = _number(options, "replicad-timeout-ms", least=1, most=MAX_TIMEOUT_MS) or 0
     if (expected_size := _number(options, "replicad-expected-size")) is not None:
         post.expected_size = expected_size
@@ -175,6 +188,8 @@ def _selectors(request: web.BaseRequest, *known: str) -> _Selectors:
     if max(len(ids), len(headers)) > MAX_SELECTED:
         raise BadRequest(f"the query has more than {MAX_SELECTED} of id or of header; give fewer")
     for key in headers:
+        # The gateway sets OWN_HEADERS, such as part=2/3, and would overwrite a selected value. They prove nothing: any
+        # writer can set them in a single post.
         if key in OWN_HEADERS or len(key.encode()) > MAX_HEADER_KEY_BYTES:
             raise BadRequest(f"header {key[:32]!r} is reserved or too long; choose another key")
     return _Selectors(ids, headers, options)
@@ -202,7 +217,7 @@ def list_request(request: web.BaseRequest) -> tuple[pb.ListRequest, bool]:
         from_offset=_number(options, "from"),
         before_offset=_number(options, "before"),
         newest_first=_flag(options, "newest_first"),
-        scan=_flag(options, "scan"),
+        scan=_flag(options, "scan"),  # read all records instead of using the search index
         limit=_number(options, "limit", least=1, most=PAGE_RECORDS),
         level=level,
         min_offset=_number(options, "min_offset"),
@@ -218,6 +233,7 @@ def tail_range(request: web.BaseRequest) -> Range:
     last_received = _number(request.headers, "Last-Event-ID")  # a client sends it when it reconnects
     if last_received is not None:
         start = last_received + 1
+    # Without a start, the stream begins at the oldest record that retention has kept.
     return Range(start or 0, filter=record_filter, follow=True, from_begin=start is None)
 
 
@@ -230,6 +246,7 @@ def histogram_request(request: web.BaseRequest) -> pb.HistogramRequest:
         since=times.since if "since" in options else None,
         until=times.until if "until" in options else None,
         buckets=_number(options, "buckets", least=1, most=MAX_BUCKETS),
+        # Continues an incomplete answer at its next_time. If it is missing, this is 1970, and the node starts at since.
         from_time=Filter.of(since=_time(options, "from_time")).encode().since,
     )
 
@@ -251,12 +268,15 @@ def receipt_request(request: web.BaseRequest, record_id: str | None) -> pb.Recei
         cosigners=_cosigners(options),
         all_voters=_flag(options, "all_voters"),
         timeout_ms=_number(options, "timeout_ms", least=1, most=MAX_TIMEOUT_MS),
-        bare=_flag(options, "bare"),
+        bare=_flag(options, "bare"),  # without the salt of the record's hash, so it proves neither payload nor headers
     )
 
 
 def checkpoint_request(request: web.BaseRequest) -> pb.CheckpointRequest:
-    """Return the request for a checkpoint."""
+    """Return the request for a checkpoint.
+
+    With ``old_size``, the answer also proves that the log has only grown since it had that size.
+    """
     options, _ = _options(request.query.items(), ("old_size", "cosigners", "all_voters", "timeout_ms"))
     return pb.CheckpointRequest(
         old_size=_number(options, "old_size"),
@@ -273,19 +293,24 @@ def policy_cosigners(request: web.BaseRequest) -> int:
 
 
 def consumer_request(request: web.BaseRequest, name: str | None, action: str) -> Request:
-    """Return the request for one of CONSUMER_ACTIONS; with the action "", for one consumer or all of them."""
+    """Return the request for one of CONSUMER_ACTIONS; with the action "", for one consumer or all of them.
+
+    A *consumer* is a named reader whose *position*, the offset of its next record, is stored in the log.
+    """
     options, _ = _options(request.query.items(), CONSUMER_ACTIONS[action] if action else ())
     name = "" if name is None else checked_name(percent_decoded(name))
     warn_after_ms = _number(options, "warn_after_ms", least=1)
     place_text = options.get("from" if action == "add" else "to")
     place = None if place_text is None else place_of(place_text)
     owner = options.get("owner")
+    # A plain consumer is no archiver: its position alone lets retention drop records. None keeps the setting.
     plain = _flag(options, "plain") if "plain" in options else None
     if action == "add":
         return pb.AddConsumerRequest(
             name=name, place=place, owner=owner, warn_after_ms=warn_after_ms, plain=bool(plain)
         )
     if action == "reset":
+        # Retention may drop the records below this offset, even if they are not archived.
         give_up_below = _number(options, "give_up_below")
         reset = pb.ResetConsumerRequest(
             name=name, place=place, owner=owner, warn_after_ms=warn_after_ms, give_up_below=give_up_below
@@ -306,6 +331,7 @@ def consumer_request(request: web.BaseRequest, name: str | None, action: str) ->
 
 
 def _cosigners(options: Mapping[str, str]) -> int:
+    """Return how many nodes must sign a proof; 0 for a majority. ``all_voters`` also waits briefly for the rest."""
     return _number(options, "cosigners", least=1, most=MAX_VOTERS) or 0
 
 
@@ -316,7 +342,11 @@ def no_query(request: web.BaseRequest) -> None:
 
 
 def no_post_headers(request: web.BaseRequest) -> None:
-    """Check that the request has no header that only a single post can have."""
+    """Check that the request has no header that only a single post can have.
+
+    Batches call this: their sender must not believe that its write concern or condition applies. Idempotency-Key is
+    ignored there, as docs/use/sources.md says: each event has its own id.
+    """
     for name in request.headers:
         if _OURS.match(name):
             raise BadRequest(f"this path does not take the header {name[:32]!r}; omit it, or post to /v1/messages")
@@ -389,7 +419,11 @@ def _filtered(request: web.BaseRequest, *known: str) -> tuple[dict[str, str], Fi
 
 
 def _query_without(request: web.BaseRequest, repeatable: str) -> list[tuple[str, str]]:
-    """Return the query without an option that may be repeated, and that the caller reads itself."""
+    """Return the query without an option that may be repeated, and that the caller reads itself.
+
+    :func:`_options` allows only one repeatable option, and that is ``header``. Callers still list the removed one as
+    known, so that the error for a misspelt option names it among the valid ones.
+    """
     return [(name, value) for name, value in request.query.items() if name != repeatable]
 
 

@@ -30,6 +30,7 @@ async def send_json(request: web.BaseRequest, parts: Iterable[str]) -> web.Strea
     """Send a JSON text. A large one is encoded only as fast as the client reads it."""
     chunks = in_chunks(parts)
     first = next(chunks)
+    # Only the last chunk can be short, so this one is the whole text.
     if len(first) < WRITE_BYTES:
         return await send(request, json_response(first.decode()))
     response = web.StreamResponse(headers={**HEADERS, "Content-Type": "application/json"})
@@ -61,7 +62,9 @@ async def send(request: web.BaseRequest, response: web.StreamResponse) -> web.St
         # Basic is not offered after a bearer token: on the status page, the browser would show its own password dialog.
         response.headers.add("WWW-Authenticate", 'Basic realm="replicad"')
     if not request.content.is_eof():
-        response.force_close()  # the client may or may not send the rest of its body
+        # The body is unread, and the client may or may not send its rest. We could not tell where the next request
+        # begins.
+        response.force_close()
     await write(request, response, None)
     return response
 

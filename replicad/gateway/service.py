@@ -1,4 +1,8 @@
-"""Start, reload and stop the gateway."""
+"""Start, reload and stop the gateway.
+
+The *id key* is a secret that all gateways share. They hash each event with it to make the event's id, so a retry gets
+the same id, but an outsider cannot use that id to test guesses of the content.
+"""
 
 from __future__ import annotations
 
@@ -90,6 +94,7 @@ async def serve(settings: Settings, hangup: EarlySighup, tuning: GatewayTuning) 
 def _make_collections_rare() -> None:
     """Tune the garbage collector. The objects of open requests alone would start it every few requests."""
     gc.freeze()  # it skips the objects of the start from now on
+    # A collection starts after this many new objects; the default of Python 3.11 is 700.
     gc.set_threshold(20_000)
 
 

@@ -107,7 +107,9 @@ def key_of(values: Sequence[str]) -> str | None:
 
 def marked(entry: Entry, flaw: Flaw) -> Entry:
     """Return the entry with its flaw; if it has no key, also as a header."""
-    if entry.key is not None:  # headers are a part of the id, which must not depend on the request
+    # With a key, the id is a hash that covers the headers. An event that is sent again with a corrected each= loses its
+    # flaw; with the flaw as a header, it would get another id and be stored twice.
+    if entry.key is not None:
         return entry._replace(flaw=flaw)
     return entry._replace(flaw=flaw, headers={**entry.headers, UNRECOGNIZED: flaw.value})
 
@@ -152,7 +154,11 @@ def _hash(content: bytes, id_key: bytes | None) -> str:
 
 
 def id_after_conflict(taken_id: str) -> str:
-    """Return the id to try if the log has another message with this one: ID~2 to ID~4, then an unpredictable one."""
+    """Return the id to try if the log has another message with this one: ID~2 to ID~4, then an unpredictable one.
+
+    Another writer may have taken the id, which must not keep the event out of the log. The first substitutes are fixed,
+    so that a retry finds its earlier record. The last one cannot be taken in advance.
+    """
     suffix = _SUBSTITUTE.search(taken_id)
     if suffix is None:
         return f"{taken_id}~2"

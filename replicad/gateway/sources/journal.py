@@ -4,6 +4,9 @@ An entry is its fields and an empty line. A field is the line NAME=VALUE, or els
 u64 little-endian, the value, and a line feed. A name can occur several times in one entry.
 
 The functions are generators that pause, as stream.py explains.
+
+An entry's *key*, taken from its cursor, identifies it. entry.py derives the record's id from key and content, so both
+must be the same in a retry.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 Callers of the Kubernetes API choose much of an event, also its auditID. They must not be able to hide one by its size
 or its depth, so the list has no limits.
+
+An *entry* is one event of the body. Its *key* identifies it at the sender, and entry.py derives the record's id from
+it, so that a retry is not stored twice. The parser yields None to let other requests run, as stream.py explains.
 """
 
 from __future__ import annotations

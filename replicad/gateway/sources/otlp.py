@@ -10,6 +10,9 @@ Each log record becomes one entry. Its payload is JSON, the same for both encodi
 
 The request is taken apart down to its log records, and each is decoded alone. So one record that cannot be decoded
 costs no other one, and is itself kept as it was sent. The generators pause, as stream.py explains.
+
+An *entry* is one event of the body. Its *key* identifies it at the sender, and entry.py derives the record's id from
+it, so that a retry is not stored twice.
 """
 
 from __future__ import annotations
@@ -122,9 +125,8 @@ def _entry(record: Fields, request_hash: str, index: int) -> Entry:
     hash_in_key = ""
     if uid != "" and type(uid) in (str, int):  # isinstance() would also accept a bool
         key = short_text(str(uid))
-        record.pop(
-            "observed_time", None
-        )  # a sender that reads its file again has another one, which would change the id
+        # A sender that reads its file again reports a new observed time, which would change the id.
+        record.pop("observed_time", None)
     elif _has_precise_time(record):
         # An equal request is then a retry. With whole milliseconds, it could as well be a second, equal event.
         key = f"{request_hash}/{index:06x}"

@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 import pytest
 
-from replicad.cli.consumers import without_remedy
+from replicad.cli.consumers import consumer_remedies
 from replicad.cli.errors import EXIT_CODES, Failure, expected_failure, post_failure, service_failure, unexpected_failure
 from replicad.cli.main import cli, main
 from replicad.errors import (
@@ -239,6 +239,6 @@ def test_the_remedy_for_an_unknown_id_depends_on_the_variant() -> None:
     ],
 )
 def test_an_error_about_a_consumer_suggests_a_token_only_for_a_missing_role(error: ServiceError, remedy: str) -> None:
-    with pytest.raises(Failure) as raised, without_remedy():
+    with pytest.raises(Failure) as raised, consumer_remedies():
         raise error
     assert raised.value.remedy == remedy

@@ -110,7 +110,7 @@ def test_ctrl_c_before_any_line_leaves_nothing_unknown(
         work.close()
         raise Interrupted
 
-    monkeypatch.setattr(lines_module, "run_posts", run)
+    monkeypatch.setattr(lines_module, "run_until_signal", run)
     with Path(os.devnull).open() as nothing:
         monkeypatch.setattr("sys.stdin", nothing)
         assert main(["post", "--lines"]) == 130
