@@ -159,7 +159,7 @@ def logged_events() -> dict[str, set[str]]:
                 isinstance(function, ast.Attribute)
                 and function.attr in ("debug", "info", "warning", "error")
                 and isinstance(function.value, ast.Attribute | ast.Name)
-                and ast.unparse(function.value).endswith(("_log", "journal"))
+                and ast.unparse(function.value).endswith(("_log", ".logger", "._logger", "journal"))
             ):
                 level, event = function.attr, node.args[0]
             else:
