@@ -37,10 +37,6 @@ def set_tuning(config_file: Path, fields: Mapping[str, float]) -> bool:
 def _read_tuning(config_file: Path) -> Tuning:
     file = config_file.with_name("tuning.json")
     fields = json.loads(file.read_text()) if file.exists() else {}
-    for name in [name for name in fields if "." in name]:  # constants that Tuning does not have yet
-        module, _, constant = name.rpartition(".")
-        assert hasattr(import_module(f"replicad.{module}"), constant), name
-        setattr(import_module(f"replicad.{module}"), constant, fields.pop(name))
     return Tuning(**fields)
 
 
