@@ -106,13 +106,30 @@ class Dial:
         try:
             targets = await resolve(self._address)
             self.obstacle = f"{self._address}: no answer to a connection attempt"
-            channel = await first_success([partial(self._connect, target) for target in targets])
+            channel = await self._connect_to_any(targets)
         except ConnectionError as exc:
             self.obstacle = str(exc)
             self.is_wrong_port = isinstance(exc, _WrongPortError)
             raise
         self.obstacle = ""
         return channel
+
+    async def _connect_to_any(self, targets: Sequence[str]) -> aio.Channel:
+        """Return the channel of the IP:PORT that connects first. Close any other that connects at the same moment."""
+        unused: list[aio.Channel] = []
+
+        async def attempt(target: str) -> aio.Channel:
+            channel = await self._connect(target)
+            unused.append(channel)
+            return channel
+
+        try:
+            winner = await first_success([partial(attempt, target) for target in targets])
+            unused.remove(winner)
+            return winner
+        finally:
+            for channel in unused:
+                await channel.close()
 
     async def _connect(self, target: str) -> aio.Channel:
         """Return a channel that is connected to one IP:PORT. Raises ConnectionError."""

@@ -220,3 +220,21 @@ async def test_cancelling_the_caller_cancels_all_attempts() -> None:
         await asyncio.wait_for(first_success([attempt("hangs")]), 0.05)
     await asyncio.sleep(0)
     assert attempt.cancelled == ["hangs"]
+
+
+async def test_if_two_addresses_connect_together_the_unused_channel_is_closed(names: Resolved) -> None:
+    names["node"] = ["127.0.0.1", "127.0.0.2"]
+    together = asyncio.Barrier(2)
+    channels: list[grpc.aio.Channel] = []
+
+    class TiedDial(Dial):
+        async def _connect(self, target: str) -> grpc.aio.Channel:
+            channel = grpc.aio.insecure_channel(target)
+            channels.append(channel)
+            await together.wait()
+            return channel
+
+    async with await soon(TiedDial("node:1").connect()) as winner:
+        [loser] = [channel for channel in channels if channel is not winner]
+        assert loser.get_state() is grpc.ChannelConnectivity.SHUTDOWN
+        assert winner.get_state() is not grpc.ChannelConnectivity.SHUTDOWN
