@@ -467,7 +467,15 @@ class Poster:
         cause = None if task.cancelled() else task.exception()
         if cause is None and (self._closed or task is not self._send_task):
             return
-        self._closed = True  # a bug in this library: end all calls, because no answer can come
-        bug = InternalError(f"bug in the client library: {cause!r}")
-        bug.__cause__ = cause
-        self._fail_all(bug)
+        self._closed = True  # end all calls, because no answer can come
+        for other in self._tasks:
+            other.cancel()
+        for stream in self._streams:
+            stream.call.cancel()
+        reason: ServiceError
+        if cause is None:  # asyncio.run() cancels all tasks at its end, and so do some programs when they stop
+            reason = Unavailable("the client's task that sends posts was cancelled; create a new client")
+        else:
+            reason = InternalError(f"bug in the client library: {cause!r}")
+            reason.__cause__ = cause
+        self._fail_all(reason)

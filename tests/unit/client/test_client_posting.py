@@ -674,3 +674,24 @@ async def test_a_timed_out_oversized_message_does_not_fail_another_post(a: Scrip
         call = await a.call()
         call.accept(await call.frame(), first_offset=7, duplicate=True)
         assert (await soon(small)).offset == 7
+
+
+@pytest.mark.parametrize("crashes", [True, False])
+async def test_a_crashed_or_cancelled_poster_says_why_and_leaves_nothing_running(
+    a: ScriptedServer, client: AsyncClient, crashes: bool
+) -> None:
+    async def crash() -> None:
+        raise ValueError("planted")
+
+    poster = client._start_poster()
+    [post] = posting(client, "x")
+    await (await a.call()).frame()
+    tasks = list(poster._tasks)
+    if crashes:
+        poster._start_task(crash())
+    else:
+        poster._send_task.cancel()
+    error = await error_of(post)
+    assert error.applied is Applied.UNKNOWN
+    assert ("planted" if crashes else "was cancelled") in error.message
+    await soon(asyncio.wait(tasks))
