@@ -30,6 +30,7 @@ from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import chain
+from math import inf
 from random import Random
 
 import grpc.aio
@@ -269,6 +270,7 @@ class Poster:
                 if not stream.heard.is_set() and not stream.is_detour:
                     stream.epoch = epoch_of(data)
                 stream.heard_at = self._loop.time()
+                stream.unanswered_since = inf
                 stream.heard.set()
                 results = public_results(data) if stream.is_detour else decode_post_results(data)
                 for result in results:
@@ -414,9 +416,13 @@ class Poster:
             stream.unanswered_bytes = max(stream.unanswered_bytes, frame.size_bytes)
             frame.maybe_applied = True
         self._time_out(frame)
-        # Give up a stream that has had no answer at all since the frame was sent. The two times can be equal, because
-        # uvloop's clock has a resolution of 1 ms.
-        if stream is not None and stream.heard_at <= frame.sent_at:
+        # Equal times count as no answer since the frame was sent, because uvloop's clock has a resolution of 1 ms.
+        if stream is None or stream.heard_at > frame.sent_at:
+            return
+        # Give up the stream only if its silence lasts. One post with a timeout of 1 ms also expires on a healthy
+        # stream, and must not make all other posts start again. But many such posts must leave a node that hangs.
+        stream.unanswered_since = min(stream.unanswered_since, frame.sent_at)
+        if self._loop.time() - stream.unanswered_since >= self._timing.silence_s:
             silence = Unavailable(f"{stream.address} does not answer")
             self._availability.failed(silence, post=True)
             self._end(stream, silence)

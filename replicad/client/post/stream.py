@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
+from math import inf
 
 import grpc.aio
 
@@ -23,6 +24,8 @@ class PostStream:
         self.in_flight: dict[int, PendingFrame] = {}  # by sequence number, the oldest first
         self.heard = asyncio.Event()  # set by the first response, or by the end of the stream
         self.heard_at = 0.0  # the time of the latest response, by the loop's clock
+        # Of the frames that were sent since then and have timed out: when the first was sent. inf if there is none.
+        self.unanswered_since = inf
         self.epoch = 0  # of the master; 0 if it is not known
         self.draining = False  # nothing more is sent on it, but it may still have answers
         self.ended = False

@@ -695,3 +695,22 @@ async def test_a_crashed_or_cancelled_poster_says_why_and_leaves_nothing_running
     assert error.applied is Applied.UNKNOWN
     assert ("planted" if crashes else "was cancelled") in error.message
     await soon(asyncio.wait(tasks))
+
+
+async def test_one_very_short_timeout_does_not_end_the_shared_stream(a: ScriptedServer, client: AsyncClient) -> None:
+    client._start_poster(PostTiming(silence_s=60))
+    [patient] = posting(client, "patient")
+    call = await a.call()
+    frame = await call.frame()
+    [hasty] = posting(client, "hasty", timeout_s=0.05)
+    await error_of(hasty)
+    call.accept(frame, first_offset=7)
+    assert (await soon(patient)).offset == 7
+
+
+async def test_many_very_short_timeouts_leave_a_silent_node(a: ScriptedServer, b: ScriptedServer) -> None:
+    b.on_frame = lambda call, frame: call.accept(frame)
+    async with AsyncClient([a.address, b.address], token="", timeout_s=0.1) as client, asyncio.timeout(10):
+        result: object = None
+        while not isinstance(result, Posted):
+            [result] = await asyncio.gather(client.post("x"), return_exceptions=True)
