@@ -41,7 +41,10 @@ def join_address(host: str, port: int) -> str:
 
 
 def canonical_host(host: str) -> str:
-    """Return an IPv6 address as RFC 5952 writes it, and any other host unchanged."""
+    """Return an IPv6 address as RFC 5952 writes it, and any other host unchanged.
+
+    gRPC compares the IP addresses in certificates as text, so 0:0:0:0:0:0:0:1 must become ::1.
+    """
     return str(ipaddress.ip_address(host)) if _is_ip(host, version=6) else host
 
 
@@ -53,7 +56,10 @@ def is_loopback(host: str) -> bool:
 
 
 def is_local(address: str) -> bool:
-    """Return whether HOST:PORT is valid and has a loopback host."""
+    """Return whether HOST:PORT is valid and has a loopback host.
+
+    Only to such an address does a client send its token without TLS.
+    """
     split = split_address(address)
     return split is not None and is_loopback(split.host)
 

@@ -7,6 +7,11 @@ Each branch of the tree has its own cause: the configuration (:class:`OperatorEr
 Service errors are the same classes on both sides of the wire: the server raises them, the
 codec turns them into a gRPC status with an ``ErrorDetail``, and the client library raises the same class again.
 
+The master is the node that accepts posts. The write concern is how many nodes must have a message before its post
+succeeds. Retention drops old records, and the begin of a log is the oldest offset that it keeps. A checkpoint is a
+signed statement of the log's size and hash, a receipt proves one record, and a policy lists the keys that a verifier
+trusts. A promise is a node's vote for a master, kept on disk.
+
 Example:
     >>> posted = await client.post("first", id="order-19")
     >>> try:
@@ -49,7 +54,7 @@ class ExitCode(IntEnum):
     NO_POSTS = 12  # the nodes answer, but a post with the default write concern cannot commit
     CHECK_FAILED = 13  # a check of `replicad-cli doctor` failed
     POLICY_OUTDATED = 14  # the proof is consistent, but the policy does not know the keys that have signed it
-    DROPPED = 15  # the auditor's check has found a drop, and has no period to judge it by
+    DROPPED = 15  # an auditor's check has found dropped records, and has no retention period to judge them by
 
 
 class ReplicadError(Exception):

@@ -166,6 +166,8 @@ def access_of_others(path: Path, status: os.stat_result) -> int:
     """Return the permission bits that a file gives to other users than its owner, root and the user of this process.
 
     The bits of the group do not count if it is this process's own, as in a volume of Kubernetes with ``fsGroup``.
+
+    The checks of key files, the tokens file and the data directory use this to refuse unsafe permissions.
     """
     of_group = status.st_mode & stat.S_IRWXG
     of_world = status.st_mode & stat.S_IRWXO

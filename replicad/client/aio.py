@@ -4,6 +4,11 @@ The work is done elsewhere. :mod:`replicad.client.post.poster` sends posts, :mod
 :mod:`replicad.client.nodes` makes all other calls. A new method also needs a line in :mod:`replicad.client.sync`.
 
 In the examples, ``client`` is an :class:`AsyncClient`. tests/integration/test_docstring_examples.py runs them.
+
+A principal is a caller with a name and roles. A frame is a group of messages in one request, and its lane key is their
+write concern and timeout. A voter is a node that counts in majorities. A checkpoint states the log's size and Merkle
+root, and voters confirm it with cosignatures. A policy lists the public keys that a verifier trusts. ``never_free`` is
+no leak in this process: it only keeps a forked child from freeing objects that share sockets with its parent.
 """
 
 from __future__ import annotations

@@ -2,6 +2,10 @@
 
 The archiver copies signed batches as the nodes store them, and proves each file with a checkpoint. It keeps its
 progress as the position of a consumer.
+
+A batch is a run of records that were signed together. A checkpoint is a signed statement of the log's size and Merkle
+root. A consumer is a name with an offset that the cluster keeps. The archiver "releases" records when it has found them
+intact in the archive, which allows the nodes to drop them.
 """
 
 from __future__ import annotations

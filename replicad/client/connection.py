@@ -193,7 +193,10 @@ class Connection:
         return stream
 
     def _auth(self, token: str | None) -> tuple[tuple[str, str], ...]:
-        """Return the metadata of a call with this token; None is the client's own."""
+        """Return the metadata of a call with this token; None is the client's own.
+
+        The token is left out if it would travel to another machine unencrypted.
+        """
         token = self._token if token is None else token
         if token and self._is_private:
             return (("authorization", f"Bearer {token}"),)
@@ -246,7 +249,9 @@ async def first_ready(connections: Sequence[Connection], timeout_s: float | None
         return connections[0]
     try:
         async with asyncio.timeout(timeout_s):
-            await connections[0].prepare()  # this time must not count against the first node
+            # A forked client first starts its helper process. If that were part of the race below, the preferred node
+            # would lose its head start.
+            await connections[0].prepare()
             return await first_success([connection.ready for connection in connections])
     except TimeoutError:
         raise Unavailable(connections[0].obstacle) from None
@@ -280,7 +285,8 @@ class Connections:
             never_free(self)
         elif self._loop is not loop:
             raise RuntimeError("this client belongs to another event loop; create one client for each loop")
-        if self._is_outdated():
+        have_changed = self._refresh_settings()
+        if have_changed:
             self._retire()
         connection = self._by_address.get(address)
         if connection is None:
@@ -288,9 +294,9 @@ class Connections:
             self._by_address[address] = connection
         return connection
 
-    def _is_outdated(self) -> bool:
-        """Return whether new calls need new connections."""
-        return self._tls is not None and self._tls.renewed()
+    def _refresh_settings(self) -> bool:
+        """Read the TLS files again if they have changed. Return whether new calls need new connections."""
+        return self._tls is not None and self._tls.reload_if_changed()
 
     def _new(self, address: str) -> Connection:
         return Connection(address, self._token, self._tls, self._options)

@@ -3,6 +3,9 @@
 A consumer's position is the offset of the next record that it must process. The cluster keeps it in the log itself, as
 a position record, so the client writes it only every few seconds. Each write names the consumer's last version, and
 fails if somebody else has changed the consumer since.
+
+To "commit" here is to declare records as processed. Only ``commit_size`` has the other meaning: the number of records
+that a majority of the nodes has stored.
 """
 
 from __future__ import annotations
@@ -86,6 +89,8 @@ class _Position:
     async def write(self) -> None:
         """Send the position. An unchanged one adds no record, but the cluster checks it. Raises ServiceError."""
         self._check_at = asyncio.get_running_loop().time() + CHECK_S
+        # Before fetch() there is no version, and nothing to write. A second round is needed if the first one only
+        # repeats an unconfirmed request, and the program has processed more since.
         while self._version:
             if self._unconfirmed is None:
                 self._unconfirmed = pb.CommitConsumerRequest(
@@ -194,7 +199,9 @@ class AsyncSubscription:
         position = self._position
         consumer = await position.fetch()
         self._returned = consumer.position
-        await self.flush()  # a caller that may not commit must not process anything
+        # Write the unchanged position as a test. A caller without the right to commit must fail now; otherwise it would
+        # process the same records again at each start.
+        await self.flush()
 
         if self._follow:
             cursor = Search(Range(consumer.position, filter=self._match, follow=True))

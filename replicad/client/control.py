@@ -1,4 +1,8 @@
-"""The calls ``promote`` and ``switchover``, which change the master."""
+"""The calls ``promote`` and ``switchover``, which change the master.
+
+The master is the node that accepts posts, and its epoch is the number of its term. ``promote`` is for a cluster whose
+master has failed. In a ``switchover``, a running master hands over to another node.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +17,7 @@ from replicad.wire import rpcs
 from replicad.wire.v1 import control_pb2 as pb
 
 GRACE_S = 2.0  # extra time for the answer, after the node's own timeout
-POLL_INTERVAL_S = 0.02  # a new master opens its epoch in about this time
+POLL_INTERVAL_S = 0.02  # a new master accepts posts after about this time
 
 
 AskStatus = Callable[[str], Awaitable[Status]]

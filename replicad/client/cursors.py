@@ -6,6 +6,10 @@ gives each response to ``take()``.
 
 There are two ways to read. A :class:`Scan` downloads all records and filters them here. A :class:`Search` has the node
 filter them.
+
+A list stops at the end of the log; a tail waits for new records. Retention drops old records, and the "begin" is the
+oldest offset that a node still keeps. The "commit size" is the number of records that a majority has stored; only the
+level "local" reads beyond it. An ``end`` of MAX_INT64 means no limit.
 """
 
 from __future__ import annotations
@@ -49,6 +53,9 @@ class Range:
         A read of that part ends even if posts are faster than it. If it continues on a node that is behind, that node
         waits for the records, instead of ending the read early. It waits for the whole log, not only for the range: a
         later record with an exact id decides whether earlier ones match that id. The first size counts.
+
+        For example, a search for the id ``a`` returns ``a~1`` at offset 5 only if no record has the id ``a``. A node
+        that still lacks ``a`` at offset 90 would wrongly return it.
         """
         if self.knows_log_size:
             return self
@@ -116,7 +123,7 @@ class Cursor(ABC):
         if self.range.follow:
             raise Unavailable(f"{address} ended the tail")
 
-    def skips(self, error: OffsetExpired) -> bool:
+    def try_skip_dropped(self, error: OffsetExpired) -> bool:
         """Move past the records that retention has dropped, and return True; or return False if the read must fail.
 
         They may be left out only if the caller has not asked for a certain offset, and if that leaves no gap after

@@ -4,6 +4,9 @@ A caller wraps a coroutine in a :class:`Call`, appends it to a queue, wakes the 
 ``asyncio.run_coroutine_threadsafe`` would do the same, but with locks. A signal handler or ``__del__`` can call the
 client in the middle of another call, and would then wait for a lock that its own thread holds. So nothing here waits
 for a lock, and the order of the assignments matters. :mod:`replicad.net.threads` has the rules.
+
+``never_free`` is no leak in this process: it only keeps a forked child from freeing objects that share sockets with its
+parent.
 """
 
 from __future__ import annotations
@@ -108,6 +111,8 @@ class LoopThread:
                 raise Unavailable("the client cannot start its thread: the program ends, or has too many threads")
             self._is_started = True
         call = Call(self, coroutine)
+        # Append before the test of is_closed. Otherwise the thread could end in between, and nobody would begin or
+        # refuse this call.
         self._calls.append(call)
         if self.is_closed:
             self._take_calls()
@@ -123,6 +128,7 @@ class LoopThread:
     def close(self) -> None:
         """End all calls and the thread, and wait for that."""
         ended = threads.Flag()
+        # Register first. If the thread ends at this moment, either it sets our flag, or we see _has_ended below.
         self._closers.append(ended)
         self.is_closed = True
         self.call_soon(self._stop)

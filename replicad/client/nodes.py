@@ -6,6 +6,9 @@
 
 Only the stream of posts has a loop of its own (:mod:`replicad.client.post.poster`), with the same connections and
 rules.
+
+A tail is a read that waits for new records without end. A cursor keeps the position of a read. A cosignature is a
+node's signature on the size and hash of the log; the master collects them for proofs.
 """
 
 from __future__ import annotations
@@ -104,7 +107,7 @@ class Nodes:
             except ServiceError as error:
                 if not self._retries(error):
                     raise
-                delay_s = self._next_address(error, address)
+                delay_s = self._choose_node_and_delay(error, address)
                 if loop.time() + delay_s >= deadline:
                     self._availability.failed(error)
                     raise
@@ -179,7 +182,7 @@ class Nodes:
 
         while True:
             page = await self.retry(attempt)
-            if request.level == pb.LEVEL_LOCAL or not self._stale.leave(address, is_stale=page.stale):
+            if request.level == pb.LEVEL_LOCAL or not self._stale.leave_if_stale(address, is_stale=page.stale):
                 return page
 
     async def post(self, request: pb.PostRequest, *, token: str | None = None) -> pb.PostResponse:
@@ -238,6 +241,7 @@ class Nodes:
             try:
                 return decode(await connection.unary(path, request.SerializeToString(), token=token, timeout_s=wait_s))
             except ServiceError as error:
+                # An error of gRPC or of the network leaves open whether the node got the request.
                 is_lost = isinstance(error, Unavailable | InternalError) and not error.from_node
                 if is_lost or error.applied is not Applied.NO:
                     maybe_applied = True
@@ -280,14 +284,14 @@ class Nodes:
                 self.route.succeeded()
                 state.give_up_at = loop.time() + self._timeout_s
             except OffsetExpired as exc:
-                if not cursor.skips(exc):
+                if not cursor.try_skip_dropped(exc):
                     raise
             except ServiceError as exc:
                 if isinstance(exc.__cause__, TimeoutError):
                     state.timeouts += 1
                 if state.heard:
                     state.give_up_at = loop.time() + self._timeout_s
-                await self._pause(cursor, exc, address, state.give_up_at)
+                await self._pause_or_raise(cursor, exc, address, state.give_up_at)
                 outage.failed(exc, loop.time())
                 if cursor.waits_forever:
                     yield []
@@ -311,7 +315,7 @@ class Nodes:
         # The check for a stale node parses the response once more. So it is made only for the first response of a
         # call, and for the small ones of an idle tail.
         is_idle = cursor.range.follow and len(data) < EMPTY_BYTES
-        if (is_idle or not state.heard) and self._stale.leave(address, is_stale=cursor.is_stale(data)):
+        if (is_idle or not state.heard) and self._stale.leave_if_stale(address, is_stale=cursor.is_stale(data)):
             return None
 
         lists = cursor.take(data)
@@ -322,12 +326,12 @@ class Nodes:
         state.outage.over()
         return lists or [[]]
 
-    async def _pause(self, cursor: Cursor, error: ServiceError, tried: str, give_up_at: float) -> None:
+    async def _pause_or_raise(self, cursor: Cursor, error: ServiceError, tried: str, give_up_at: float) -> None:
         """Wait for the next attempt of a read that has failed. Raises ServiceError if there is none."""
         now = asyncio.get_running_loop().time()
         if not self._retries(error):
             raise error
-        delay_s = self._next_address(error, tried)
+        delay_s = self._choose_node_and_delay(error, tried)
         waits_forever = cursor.waits_forever
         cursor.failed(error, now)
         if cursor.damage is not None:  # other nodes get one timeout to supply the record; even a tail ends then
@@ -340,9 +344,10 @@ class Nodes:
         await asyncio.sleep(delay_s)
 
     def _candidates(self) -> list[Connection]:
+        """Return the connections to all nodes, in the order in which to try them."""
         return [self._connections.to(address) for address in self.route.candidates]
 
-    def _next_address(self, error: ServiceError, tried: str) -> float:
+    def _choose_node_and_delay(self, error: ServiceError, tried: str) -> float:
         """Choose the next address after an error. Return the seconds to wait first."""
         if isinstance(error, RateLimited):  # the node works, so stay with it
             return max(error.retry_after_s or 0.0, next_delay(0, self._rng))
@@ -384,7 +389,7 @@ class _StaleNodes:
         self._left: set[str] = set()  # the stale nodes that were left since a node in sync has answered
         self._used_until: dict[str, float] = {}  # until when a stale node is accepted, by the loop's clock
 
-    def leave(self, address: str, *, is_stale: bool) -> bool:
+    def leave_if_stale(self, address: str, *, is_stale: bool) -> bool:
         """Return whether to drop an answer of this node, and ask the route's current node."""
         now = asyncio.get_running_loop().time()
         if not is_stale:

@@ -3,6 +3,10 @@
 A checkpoint states the size and the Merkle root of the log. The master signs it, and the voters cosign it. A receipt
 proves that one record is under a checkpoint's root. A policy lists the keys that a verifier trusts, and how many
 cosignatures it requires. The node that answers may lie, so each answer is compared with what was asked.
+
+A voter is a node that counts in majorities. A leaf is the part of a record that the Merkle tree covers. The origin is
+the name of the log in checkpoints. A consistency proof shows that the log of a newer checkpoint begins with that of an
+older one. A "bare" receipt proves neither payload nor headers.
 """
 
 from __future__ import annotations
@@ -122,7 +126,9 @@ async def checkpoint(
         await asyncio.sleep(ASK_AGAIN_S)
         _, proof, newest = await _cosigned(request, policy, ask)
     try:
-        if since and old_size:  # first: a rewrite with new keys must not pass for an outdated policy
+        # Check this before the signatures. If an attacker has rewritten the log and signed it with new keys, the error
+        # must report the rewrite, and not advise the user to get a new policy.
+        if since and old_size:
             newest.check_extends(since, proof)
         times_s = sorted(_verified(policy, newest).cosigners.values()) if policy else []
     except VerificationError as error:

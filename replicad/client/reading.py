@@ -3,6 +3,10 @@
 A node reads from an offset, and does not know "the last N records". Without a filter, the offset follows from the size
 of the log. With one, the client searches backwards for N matches, and returns them in the order of the log. A tail then
 continues at that size. :mod:`replicad.client.cursors` keeps the position while the read runs.
+
+The level of a read says which records it sees: all that the node has ("local"), those that it knows a majority to have
+("committed"), or all that were committed before the call ("linearizable"). Only the master can confirm the last.
+Retention drops old records; ``begin`` is the oldest offset that is kept.
 """
 
 from __future__ import annotations
@@ -93,6 +97,7 @@ async def _read(
 
 
 def _cursor_for(read_range: Range) -> Cursor:
+    """Return the cheapest kind of cursor that can read the range."""
     if read_range.newest_first:
         return SearchBackwards(read_range)
     if _is_search(read_range):
@@ -122,7 +127,10 @@ def _report_progress(cursor: Cursor, progress: OnProgress) -> None:
 
 
 async def record_at(nodes: Nodes, offset: int | None) -> Record | None:
-    """Return the record, or None if the node that answers does not have it."""
+    """Return the record, or None if the node that answers does not have it.
+
+    After an IdConflict, the client compares this record with the message that it has tried to post.
+    """
     if offset is not None:
         with suppress(OffsetExpired):
             async with aclosing(list_or_tail(nodes, Range(offset, "local", limit=1, min_offset=offset))) as batches:
@@ -145,7 +153,9 @@ async def record_with_id(
         for record in page.records:
             if record.id == record_id:
                 return record_of(record)
-    if page.records:  # the id is the key of a source's event, whose records have the ids ID~...
+    # The gateway stores an event that a log shipper sent with the id ID as ID~..., and the filter also matches those
+    # ids. Name them, because the user probably means one of them.
+    if page.records:
         text = stored_as_text(record_id, [record.id for record in page.records], has_more=page.has_more)
         raise NotFound(text, variant=ErrorVariant.SOURCE_EVENT_ID)
     kept = f" from offset {page.begin} on, and older ones were dropped" if page.begin else ""

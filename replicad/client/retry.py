@@ -1,4 +1,8 @@
-"""Which errors to retry, after what delay, and at which address."""
+"""Which errors to retry, after what delay, and at which address.
+
+Only one node, the master, accepts posts. The others answer NotMaster, with its address if they know it. A message is
+"applied" if it is in the log.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +25,7 @@ from replicad.errors import (
 from replicad.log.voters import MAX_VOTERS
 from replicad.net.backoff import backoff_s
 
-FIRST_DELAY_S = 0.02  # a new master opens its epoch in about this time
+FIRST_DELAY_S = 0.02  # a newly elected master accepts posts after about this time
 MAX_DELAY_S = 1.0  # leaves time for several attempts within a usual timeout
 ELECTION_DELAY_S = 0.05  # the longest delay while nodes answer that they are not the master
 REPAIR_S = 10.0  # a full disk or a missing node takes at least this long to repair

@@ -1,4 +1,8 @@
-"""The settings of a client, from arguments or the environment, and checks of arguments."""
+"""The settings of a client, from arguments or the environment, and checks of arguments.
+
+The write concern is how many nodes must have a message before its post succeeds. ``key`` is the file with the private
+key of the client's TLS certificate.
+"""
 
 from __future__ import annotations
 
@@ -109,6 +113,7 @@ def _tls_files(ca: str | Path, certificate: str | Path, key: str | Path) -> TlsF
 
 def checked_timeout(timeout_s: float) -> float:
     """Return the timeout, at most MAX_TIMEOUT_S. Raises ValueError if it is not positive."""
+    # Unlike "<= 0", this also refuses NaN.
     if not timeout_s > 0:
         raise ValueError(f"timeout {timeout_s!r} is not a positive number of seconds")
     return float(min(timeout_s, MAX_TIMEOUT_S))

@@ -1,4 +1,8 @@
-"""New ids for messages whose id another writer has taken: all writers share the ids, and can predict some."""
+"""New ids for messages whose id another writer has taken: all writers share the ids, and can predict some.
+
+The log refuses a second message with the same id. Without a substitute, a hostile writer could keep an event out of the
+log by posting something else under its id first. The logging handler and ``post --lines`` use this.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,9 @@
 
 Most methods of :class:`Client` are made from those of :class:`AsyncClient` by the wrappers below, so that signatures
 and documentation exist only once. A thread does not survive a fork, so each call checks in which process it runs.
+
+``never_free`` is no leak in this process: it only keeps a forked child from freeing objects that share sockets with its
+parent.
 """
 
 from __future__ import annotations
@@ -20,7 +23,7 @@ from replicad.client.consumers import AsyncSubscription
 from replicad.client.encryption import Encryption
 from replicad.client.loop_thread import Call, LoopThread
 from replicad.client.nodes import Nodes
-from replicad.client.post.bulk import UnreadWarning, check_results, submitted
+from replicad.client.post.bulk import UnreadWarning, check_results, submit_ahead
 from replicad.client.post.frames import LaneKey
 from replicad.client.post.messages import BulkMessage, reject_single_message
 from replicad.client.types import NewMessage, PostResult, Record, RecordBatches
@@ -54,6 +57,7 @@ def _each_batch(
     @wraps(method)
     def call(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> RecordLists:
         batches = method(self._client, *args, **kwargs)
+        # The process id is taken now, because a generator's code first runs when it is read, perhaps after a fork.
         return self._read(os_fork.never_free(_Prefetcher(batches)), os.getpid())
 
     return call
@@ -212,7 +216,7 @@ class Client:
         """Yield the results. This is a separate generator, so that ``post_many`` checks its arguments at once."""
         unread.dismiss()
         pid = os.getpid()
-        with closing(submitted(messages, lambda part: self._start(self._client._post_part(part, key)))) as waiters:
+        with closing(submit_ahead(messages, lambda part: self._start(self._client._post_part(part, key)))) as waiters:
             for waiter in waiters:
                 results = waiter.result()
                 yield results
@@ -353,7 +357,10 @@ class Subscription:
 
 
 def post_within(client: Client, message: NewMessage, wait_s: float | None) -> None:
-    """Post, but wait at most ``wait_s``, even if the client's thread is blocked and cannot end the call itself."""
+    """Post, but wait at most ``wait_s``, even if the client's thread is blocked and cannot end the call itself.
+
+    A strict AuditHandler needs this: its caller may hold a lock for which that thread waits. None is no limit.
+    """
     post = client._client.post(message.payload, id=message.id, headers=message.headers)
     client._start(post).result(wait_s)
 
@@ -388,7 +395,10 @@ class _Prefetcher:
 
 
 def _check_process(pid: int) -> None:
-    """Raise RuntimeError unless this is the process with that id."""
+    """Raise RuntimeError unless this is the process with that id.
+
+    An iterator depends on the thread and the connections of its process, and a forked child has neither.
+    """
     if os.getpid() != pid:
         raise RuntimeError("this iterator belongs to the parent process; call the client's method again in the child")
 

@@ -69,7 +69,7 @@ class ClientTls:
     def shows_certificate(self) -> bool:
         return bool(self._files.certificate)
 
-    def renewed(self) -> bool:
+    def reload_if_changed(self) -> bool:
         """Read the files again if they have changed. Return whether ``credentials`` are new."""
         now = time.monotonic()
         if now - self._checked_at < self._check_interval_s:

@@ -1,4 +1,9 @@
-"""The values that the client library takes and returns."""
+"""The values that the client library takes and returns.
+
+The master is the node that accepts posts, and workers copy its log. An epoch is the number of a master's term; a node
+that has promised one accepts no lower one. A record is committed when a majority of the voting nodes has it.
+docs/understand/architecture.md has a glossary for the other terms of :class:`Status`.
+"""
 
 from __future__ import annotations
 

@@ -10,6 +10,9 @@ neither the log record nor the formatter. So the message carries what is needed,
    renderings, which the formatter has made from fewer extras.
 
 OMITTED_HEADER tells the reader of the log how many extras are missing.
+
+The spool is the file on the local disk in which messages wait to be posted. A member is one ``"key":value`` of a JSON
+object.
 """
 
 from __future__ import annotations

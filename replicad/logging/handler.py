@@ -272,6 +272,7 @@ class AuditHandler(logging.Handler):
         super().close()
 
     def _stop_in_background(self, closed: threads.Flag) -> None:
+        """Stop for a close() whose thread must not wait. :meth:`_exit` waits for ``closed`` instead."""
         self._stop(self._limits.close_timeout_s)
         self._closings.remove(closed)
         closed.set()
@@ -292,7 +293,9 @@ class AuditHandler(logging.Handler):
                 with suppress(OSError):
                     sender.stop()  # it closes the client
             elif clients:
-                threads.start(clients[0].close)  # logging.config holds a lock here that the client needs to log
+                # Close it in another thread. The client's thread may need the lock of the module logging to end, and
+                # logging.config holds that lock while it closes handlers.
+                threads.start(clients[0].close)
             stopped.set()
 
         is_open = bool(self._clients) or any(isinstance(job, _Entry) for job in self._jobs.unfinished())
@@ -384,7 +387,9 @@ class AuditHandler(logging.Handler):
     def _count_dropped(self, entry: _Entry) -> None:
         """Count and report a dropped record, inside an ``except`` block."""
         self.dropped += 1
-        if not entry.is_report:  # its report would cause the next one
+        # A program's handleError may log the loss. If the disk is full, that record is dropped, too, and reporting it
+        # would never end.
+        if not entry.is_report:
             self._report(entry.record)
 
     def _report(self, record: logging.LogRecord) -> None:

@@ -1,4 +1,8 @@
-"""The thread that posts the entries of a spool."""
+"""The thread that posts the entries of a spool.
+
+The spool is a directory on the local disk, in which log records of Python's ``logging`` wait as entries, in one file
+for each process. A file is orphaned if its process has ended. Extras are the ``extra`` values of a logging call.
+"""
 
 from __future__ import annotations
 
@@ -92,6 +96,7 @@ class Sender:
         return True
 
     def _report_once(self) -> None:
+        """Report that sending has stalled, but not again for each retry. Call this inside an ``except`` block."""
         if not self._reported:
             self._reported = True
             self._stalled(f"log records stay in {self.spool.directory} until they can be posted")

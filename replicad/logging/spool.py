@@ -79,7 +79,9 @@ class SpoolFile:
         """Open the file, with these flags of ``os.open`` added. The caller must :meth:`lock` it."""
         self.path = path
         self.sent_bytes = 0
-        with os_fork.NO_FORK:  # a child shares the lock until it closes the descriptor
+        # A forked child inherits the descriptor, and with it the lock. Unless the child closes it, nobody could take
+        # the file over after this process has ended. So no fork may happen before that is arranged.
+        with os_fork.NO_FORK:
             descriptor = os.open(path, flags | os.O_RDWR | os.O_APPEND | os.O_NOFOLLOW | os.O_NONBLOCK, 0o600)
             self._file = io.FileIO(descriptor, "r+")  # os.fdopen imports, which fails while the interpreter shuts down
             os_fork.reset_in_child(self, SpoolFile.close)

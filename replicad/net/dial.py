@@ -33,7 +33,9 @@ from replicad.wire import rpcs
 
 STAGGER_S = 0.25  # after this time the next address is tried as well (RFC 8305, section 5)
 FRESH_ANSWER_S = 0.25  # the longest wait for the resolver if it has answered before
-RESOLVER_S = 12.0  # the resolver waits 5 s for each dead nameserver, and asks at most three: resolv.conf(5)
+# The resolver asks at most three nameservers, and waits 5 s for each dead one: resolv.conf(5). This is enough for two
+# dead ones, and leaves 2 s for the answer of the third.
+RESOLVER_S = 12.0
 
 _PROBE_S = 1.0  # timeout of the call in Dial._raise_reason; without a connection, that call fails at once
 
@@ -137,6 +139,7 @@ class Dial:
             channel = aio.insecure_channel(target, options=self._options)
         else:
             channel = aio.secure_channel(target, self._credentials, options=self._options)
+        # This only affects a forked child, which shares the channel's socket. This process frees it as usual.
         never_free(channel)
         try:
             while (state := channel.get_state(try_to_connect=True)) is not grpc.ChannelConnectivity.READY:
@@ -167,7 +170,10 @@ class Dial:
 
 
 async def try_connect(targets: Sequence[str], timeout_s: float) -> None:
-    """Open a TCP connection to one of these IP:PORT, and close it. Raises OSError, which includes TimeoutError."""
+    """Open a TCP connection to one of these IP:PORT, and close it. Raises OSError, which includes TimeoutError.
+
+    Nodes use it to watch each other's ports, and ``doctor`` to probe them. It needs no credentials.
+    """
 
     async def connect(target: str) -> None:
         _, writer = await asyncio.open_connection(*_split(target))
@@ -208,7 +214,11 @@ async def resolve(address: str, *, fresh_answer_s: float = FRESH_ANSWER_S) -> li
 
 
 async def resolve_patiently(address: str) -> list[str]:
-    """Return the result of :func:`resolve`, if it comes within RESOLVER_S. Raises ConnectionError."""
+    """Return the result of :func:`resolve`, if it comes within RESOLVER_S. Raises ConnectionError.
+
+    That is patient enough to outlast two dead nameservers. It is for callers without a timeout for this step, because
+    :func:`resolve` itself waits for a host's first answer without a limit.
+    """
     try:
         return await asyncio.wait_for(resolve(address), RESOLVER_S)
     except TimeoutError:

@@ -7,6 +7,8 @@ so that an attacker at the same address cannot cut it off.
 
 A *peer* is gRPC's name for one connection, such as ``ipv4:192.0.2.1:40000``. Strangers can create any number of them,
 so every table by peer or address has a limit.
+
+A *principal* is the named caller to whom a token belongs.
 """
 
 from __future__ import annotations
@@ -95,7 +97,10 @@ class Guard:
             raise RateLimited(LOCKED_OUT, retry_after_s=1.0, variant=ErrorVariant.LOCKED_OUT)
 
     def has_failed(self, peer: str) -> bool:
-        """Return whether this peer's address has had a failure within FORGET_S."""
+        """Return whether this peer's address has had a failure within FORGET_S.
+
+        The gateway checks the tokens of such addresses in a separate queue.
+        """
         failures = self._failures.get(host_of(peer))
         return failures is not None and self._clock() - failures.latest_at <= FORGET_S
 

@@ -103,7 +103,10 @@ def needs_helper() -> bool:
 
 
 def never_free(value: T) -> T:
-    """Return the value. A forked child never frees it, so its destructors do not run there."""
+    """Return the value. A forked child never frees it, so its destructors do not run there.
+
+    This process keeps only a weak reference, and frees the value as usual.
+    """
     _never_freed.add(value)
     return value
 

@@ -56,6 +56,7 @@ class Share:
                 await memory.changed.wait()
             if self._closed:
                 raise asyncio.CancelledError
+            # A negative size takes the bytes.
             self.give(-size_bytes)
 
     def give(self, size_bytes: int) -> None:

@@ -80,7 +80,10 @@ def _gevent_hub() -> Any:
 
 
 def is_own(thread_id: int | None = None) -> bool:
-    """Return whether :func:`start` has started the thread; by default the current one."""
+    """Return whether :func:`start` has started the thread; by default the current one.
+
+    Code in such a thread must not wait for the library, because it might wait for itself.
+    """
     return (thread_id or current_id()) in _library_threads
 
 

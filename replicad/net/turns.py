@@ -91,6 +91,9 @@ class Turn:
     """One caller's use of the event loop: ``await turn.wait()``, then work ``with turn:``, without an await.
 
     The caller then owes a rest in proportion to the time of that work.
+
+    For example, 25 ms of work while others are active cost 25 ms of rest. With an allowance of 10 ms, the caller's next
+    step waits 15 ms.
     """
 
     def __init__(self, name: str, turns: Turns) -> None:
@@ -127,6 +130,7 @@ class Turn:
             self._turns.slowed(self._name)
 
     def __enter__(self) -> None:
+        """Start to measure a piece of the caller's work."""
         self._began = time.monotonic()
         self._began_cpu = time.thread_time()
 

@@ -1,6 +1,9 @@
 """The catalogue of events that the daemon logs: the journal's MESSAGE_ID for each, and its meaning for the man page.
 
 Operators search and alert by these ids (``journalctl MESSAGE_ID=...``), so an id never changes after a release.
+
+A word in capitals, such as PEER, is a field of the event. The glossary in docs/understand/architecture.md has the
+terms.
 """
 
 from __future__ import annotations

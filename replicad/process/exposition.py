@@ -53,6 +53,7 @@ class _Snapshot(Collector):
     def collect(self) -> Iterator[Family]:
         for metric in self._metrics:
             if (value := self._values[metric.name]) is not None:
+                # A metric without labels has one value, under the key "".
                 yield _family(metric, value if isinstance(value, Mapping) else {"": value})
 
 

@@ -1,4 +1,7 @@
-"""The optional libraries of the gateway."""
+"""The optional libraries of the gateway.
+
+Commands check for them before they start the HTTP gateway, so that the user gets a remedy instead of an ImportError.
+"""
 
 from __future__ import annotations
 

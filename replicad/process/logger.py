@@ -6,6 +6,9 @@ plain value. Any other object appears as the name of its type only, so that no k
 :class:`Logger` attaches the event's name and fields to a log record, as ``replicad_event`` and ``replicad_fields``;
 records of libraries lack both. :class:`RepeatLimit` may then drop the record, :class:`_Formatter` makes a line of it,
 and :class:`_LineHandler` writes that.
+
+"Log" and "record" here are those of ``logging``, not of the replicated log. A peer is another node or the address of a
+client, and a principal is an authenticated caller.
 """
 
 from __future__ import annotations
@@ -169,6 +172,7 @@ class _LineHandler(logging.StreamHandler[TextIO]):
         self._is_mid_line = False  # only the beginning of a line was written
 
     def emit(self, record: logging.LogRecord) -> None:
+        """Write one line. The first line after dropped ones reports their number, and ends a half-written line."""
         try:
             if self._send is not None:
                 self._send(*journal_fields(record, self.format(record), _plain_fields(record), self._program))

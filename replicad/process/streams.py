@@ -11,7 +11,10 @@ from replicad.errors import ExitCode
 
 
 def say(text: str, stream: TextIO | None = None) -> int:
-    """Print text on ``stream``, or on standard output, and flush it. Return the exit code."""
+    """Print text on ``stream``, or on standard output, and flush it. Return the exit code.
+
+    Unlike ``print``, it ends in no traceback if the disk is full or the pipe is closed.
+    """
     stream = stream or sys.stdout
     try:
         print(text, file=stream, flush=True)

@@ -1,4 +1,9 @@
-"""Consumers as clients get them, and the requests that change them."""
+"""Consumers as clients get them, and the requests that change them.
+
+A consumer is a reader's name with its position, which the cluster keeps in the log, as position records. To commit is
+to move that position. A place is a position as a user gives it: "start", "end", an offset or a time. Retention, which
+drops old records, can wait for consumers such as the archiver.
+"""
 
 from __future__ import annotations
 

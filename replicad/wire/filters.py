@@ -106,6 +106,7 @@ class Filter:
 
     @property
     def has_times(self) -> bool:
+        """Whether the filter has a ``since`` or an ``until``."""
         return (self.since_ms, self.until_ms) != (0, MAX_INT64)
 
     def select(self, records: list[Record]) -> list[Record]:
@@ -173,6 +174,7 @@ def _time_of(name: str, time: datetime | str | None, *, now: datetime) -> dateti
 
 
 def _timestamp(time: datetime | None) -> Timestamp | None:
+    """Return the time for a request. None leaves the field unset."""
     if time is None:
         return None
     seconds, rest = divmod(time - _EPOCH, timedelta(seconds=1))

@@ -6,6 +6,10 @@ of a known kind, that numbers are in range, and that hashes have the right lengt
 
 Most frames are copied field by field, by the tables at the top and at the end of this module. Only frames with batches
 and the most frequent ones have code of their own.
+
+A frame here is one message between the master, which accepts posts, and a worker, which copies its log. A batch is a
+run of records that are signed together, and a root is the Merkle hash of a log. A base replaces dropped records: its
+"retain" record says where the log begins, and its "edge" has the hashes from which the tree continues.
 """
 
 from __future__ import annotations
@@ -169,6 +173,7 @@ def _decode_kind(message: pb.MasterFrame | pb.WorkerFrame, kinds: dict[str, Any]
 
 
 def _batch(message: pb.Batch) -> Batch:
+    """Return the batch of a message, with its numbers checked. Its body and signature are not checked here."""
     if not message.count:
         raise malformed("a batch has no records")
     _int64(message.first_offset + message.count)  # the end of the batch must be in range, too

@@ -38,7 +38,10 @@ def record_json(record: Record) -> str:
 
 
 def record_parts(record: Record) -> Iterator[str]:
-    """Yield :func:`record_json` in small parts. As a whole it can have over seven times the size of the payload."""
+    """Yield :func:`record_json` in small parts. As a whole it can have over seven times the size of the payload.
+
+    The gateway sends the parts one by one, so that it need not keep the whole text in memory.
+    """
     payload = record.payload
     if len(payload) <= PART_BYTES:
         yield record_json(record)

@@ -2,6 +2,8 @@
 
 The decoders check every message. They check whole lists at once, because a Python step for each message would be slow,
 and single messages only to name the invalid one.
+
+A frame is the messages of one request. It must fit into a batch, the unit in which the master signs and stores records.
 """
 
 from __future__ import annotations
@@ -121,7 +123,10 @@ def decode_post_frame(data: bytes, *, payload_bytes: int, frame_bytes: int, admi
 
 
 def parse_frame(kind: type[F], data: bytes, *, fields: int) -> F:
-    """Parse a frame whose messages may have ``fields`` fields. Raises BadRequest, or FrameError if they have more."""
+    """Parse a frame whose messages may have ``fields`` fields. Raises BadRequest, or FrameError if they have more.
+
+    The limit is needed because a frame of millions of tiny fields would cost much time and memory to parse.
+    """
     try:
         return parse_request(kind, data, fields=fields + len(kind.DESCRIPTOR.fields), small_bytes=SMALL_FRAME_BYTES)
     except TooLarge as error:

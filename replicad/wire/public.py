@@ -1,4 +1,9 @@
-"""Encode and decode the messages of the public API (proto/replicad/v1/log.proto)."""
+"""Encode and decode the messages of the public API (proto/replicad/v1/log.proto).
+
+A frame is the messages of one request to post. A page is one response with records. The "begin" of the log is the
+oldest offset that a node keeps, and its "origin" is its name in signed checkpoints. ``payload_bytes`` limits one
+payload, and a whole frame may be larger by ``frame_bytes``.
+"""
 
 from __future__ import annotations
 
@@ -46,6 +51,7 @@ def decode_post(data: bytes, *, payload_bytes: int, frame_bytes: int) -> PostFra
     request = parse_request(pb.PostRequest, data)
     messages = checked_messages([request], payload_bytes=payload_bytes, frame_bytes=frame_bytes)
     expected_size = request.expected_size if request.HasField("expected_size") else None
+    # The sequence number is 0: only a stream needs one, to match results with requests.
     return PostFrame(0, messages, request.write_concern, request.timeout_ms, expected_size)
 
 

@@ -5,6 +5,9 @@ tree covers: a head of fixed size (version, epoch, offset, time, lengths and dig
 
 A Python step for each record would be most of the cost of a read. So a body is decoded into columns, such as all
 offsets and all ids, and ``zip`` makes records of them.
+
+A batch is a run of records that are signed and stored together. The commit size is the number of records that a
+majority of the nodes has stored. A response is stale if its node is not in sync with a master.
 """
 
 from __future__ import annotations
@@ -147,7 +150,10 @@ def decode_list_response(data: bytes) -> tuple[int, list[list[Record]]]:
 
 
 def stored_records(body: bytes, commit_size: int) -> Callable[[slice], list[Record]]:
-    """Return a function that decodes a slice of the records of a batch, which this node has checked and stored."""
+    """Return a function that decodes a slice of the records of a batch, which this node has checked and stored.
+
+    The body is parsed once, and a search then decodes only the records that it needs.
+    """
     return partial(_records_of, body_pb2.Records.FromString(body), commit_size)
 
 

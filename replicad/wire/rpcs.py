@@ -2,6 +2,8 @@
 
 The node's server, its access checks and its forwarding read this table, and so do all clients. A test compares it with
 the files in proto/, which describe what each method does.
+
+The master is the node that accepts posts; the other nodes are workers, which copy its log.
 """
 
 from __future__ import annotations

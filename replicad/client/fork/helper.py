@@ -1,4 +1,8 @@
-"""The helper process, which makes the gRPC calls of a forked client. See :mod:`replicad.client.fork.relay`."""
+"""The helper process, which makes the gRPC calls of a forked client. See :mod:`replicad.client.fork.relay`.
+
+gRPC cannot run in a process that was forked while it ran. So the client starts this fresh Python process, and sends it
+requests over a socket.
+"""
 
 from __future__ import annotations
 
@@ -86,6 +90,7 @@ def _exit() -> NoReturn:
 
 
 async def _serve(parent_pid: int) -> None:
+    """Perform requests, and exit when the client's process ends, so that no helper is left behind."""
     requests = Requests()
     await asyncio.get_running_loop().create_unix_connection(lambda: requests.link, sock=socket.socket(fileno=0))
     # The socket stays open after the end of the parent if that has forked without Python's fork handlers.

@@ -7,6 +7,9 @@ ids.
 The classes here stand in for those of :mod:`replicad.client.connection`. Each of their methods sends a request over a
 socket: a number, the name of a method of the helper, and its arguments. The answer has the same number. A gRPC method
 is only a path here, so a new one needs no change in this package.
+
+``never_free`` is no leak in this process: it only keeps a forked child from freeing objects that share sockets with its
+parent.
 """
 
 from __future__ import annotations
@@ -42,7 +45,9 @@ sys.path[:] = sys.argv[2:]
 from replicad.client.fork import helper
 helper.main(int(sys.argv[1]))
 """
-_PACKAGES = str(Path(__file__).absolute().parents[3])  # for a program that has changed its directory or sys.path
+# The directory that contains the package replicad. The helper must find it even if the program has changed its working
+# directory or sys.path since the import.
+_PACKAGES = str(Path(__file__).absolute().parents[3])
 
 _numbers = count()  # for requests, connections and streams alike
 
@@ -135,7 +140,8 @@ def _spawn_helper(link: socket.socket) -> int:
             (os.POSIX_SPAWN_DUP2, link.fileno(), 0),
             (os.POSIX_SPAWN_OPEN, 1, os.devnull, os.O_WRONLY, 0),
         ],
-        setpgroup=0,  # Ctrl-C is for the program, which may still want to post
+        # In its own process group, the helper survives Ctrl-C. The program may still want to post while it stops.
+        setpgroup=0,
     )
 
 
@@ -295,11 +301,12 @@ class RelayedConnections(Connections):
                 ) from exc
         return self.helper
 
-    def _is_outdated(self) -> bool:
-        if not self._relays and os_fork.needs_helper():  # a program can be patched after its first call
+    def _refresh_settings(self) -> bool:
+        """Also change to a helper if the process now needs one. Return whether new calls need new connections."""
+        if not self._relays and os_fork.needs_helper():  # gevent can patch a program after its first call
             self._relays = True
             return True
-        return super()._is_outdated()
+        return super()._refresh_settings()
 
     def _new(self, address: str) -> Connection:
         return RelayedConnection(address, self._token, self._tls, self) if self._relays else super()._new(address)

@@ -57,6 +57,7 @@ class TextIds:
 
     def __init__(self, headers: Mapping[str, str]) -> None:
         encoded = headers_bytes(headers)
+        # The length comes first, so that no other division into headers and text gives the same hash.
         self._headers_hash = sha256(len(encoded).to_bytes(8) + encoded)
 
     def is_taken(self, conflict: IdConflict, *, after_new_lines: bool) -> bool:

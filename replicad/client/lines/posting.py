@@ -195,6 +195,7 @@ class LinePoster:
 
 
 def _until_first_error(results: Sequence[PostResult]) -> list[Posted]:
+    """Return the results before the first error. Only these count as confirmed."""
     posted = []
     for result in results:
         if not isinstance(result, Posted):

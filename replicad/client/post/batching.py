@@ -90,6 +90,7 @@ class Lanes:
 
     def queue(self, frame: PendingFrame) -> None:
         """Queue a whole frame. One that was sent before precedes those that never were."""
+        # A frame that was never sent has the first_sequence 0, and goes to the end.
         insort(self.of(frame.key).ready, frame, key=lambda queued: queued.first_sequence or inf)
 
     def of(self, key: LaneKey) -> Lane:

@@ -65,7 +65,7 @@ class UnreadWarning:
             warnings.warn_explicit(text, RuntimeWarning, self._file, self._line)
 
 
-def submitted(messages: Iterable[BulkMessage], submit: Callable[[Part], W]) -> Generator[W, None, None]:
+def submit_ahead(messages: Iterable[BulkMessage], submit: Callable[[Part], W]) -> Generator[W, None, None]:
     """Submit the messages in frames and yield the futures in the order of the input.
 
     An error of the input, or of ``submit``, is raised after all futures of the frames before it: those frames may be in
@@ -95,7 +95,7 @@ async def post_iterable(
 ) -> AsyncGenerator[list[PostResult], None]:
     """Post the messages of an iterable, which is read only as fast as frames are answered."""
     unread.dismiss()
-    with closing(submitted(messages, submit)) as waiters:
+    with closing(submit_ahead(messages, submit)) as waiters:
         for waiter in waiters:
             results = await waiter
             yield results

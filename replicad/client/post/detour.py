@@ -1,6 +1,9 @@
 """Post through a worker, if the client cannot connect to the master.
 
 Workers forward only the public PostStream. It costs more for each message, so it is not the usual way.
+
+A worker is a node that is not the master. The functions here translate between the library's own frames (groups of
+messages) and the messages of that public method.
 """
 
 from __future__ import annotations

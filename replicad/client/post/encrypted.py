@@ -4,6 +4,9 @@ Ciphertexts of the same message differ. If a program posts a message again after
 can report a conflict though the message is the same. The client then reads the record and compares the plaintexts.
 
 Whole frames and large payloads take milliseconds, so a thread encrypts and decrypts them.
+
+To seal is to encrypt, and to open is to decrypt. A frame is a group of messages in one request. An argument ``key`` is
+no encryption key, but the write concern and timeout of a post.
 """
 
 from __future__ import annotations
@@ -70,7 +73,8 @@ class EncryptedPosts:
         async with self._order_lock:
             try:
                 sealed = await asyncio.to_thread(self._seal_all, messages)
-            except TooLarge as error:  # such a message has a frame of its own
+            # Such a large message is alone in its frame, so one error is the complete list of results.
+            except TooLarge as error:
                 return [error]
             waiters = [self._poster.submit(key, part) for part in split(sealed)]
         results = list(chain.from_iterable(await asyncio.gather(*waiters)))

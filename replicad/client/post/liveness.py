@@ -2,6 +2,8 @@
 
 Silence alone does not show it: a post that waits for a worker that is down makes the stream silent, too. So the client
 opens a PostStream at the other nodes. Only a master accepts it, and its first response has its epoch.
+
+An epoch is the number of a master's term. Of two nodes that claim to be the master, the higher epoch wins.
 """
 
 from __future__ import annotations

@@ -115,7 +115,9 @@ def iter_frames(messages: Iterable[BulkMessage], ids: UuidV7Source) -> Iterator[
         messages_read: list[BulkMessage] = []
         try:
             messages_read.extend(islice(iterator, read_count))
-        except Exception:  # the input may be a queue, which cannot be read again
+        # Post what was read before the error. If the input is a queue, these messages have left it, and would otherwise
+        # be lost.
+        except Exception:
             if messages_read:
                 yield from parts_of(messages_read, ids)
             raise

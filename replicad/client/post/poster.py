@@ -16,7 +16,7 @@ Messages travel in groups, called frames. A message is "applied" if the master h
 5. **Retry.** If the stream breaks, or the server refuses a frame for a temporary reason, the frame is queued again
    with the same ids, so the log recognizes duplicates. The retries end at the frame's deadline.
 6. **Report.** An error shows whether the message is in the log. It is "not applied" only if no attempt can have been
-   applied; otherwise it is OutcomeUnknown.
+   applied; otherwise its outcome is unknown. ``frame.fail()`` corrects each error by ``frame.maybe_applied``.
 
 A stream that stays silent may belong to a node that hangs or is cut off. :meth:`Poster._watch` then looks for a newer
 master (:mod:`replicad.client.post.liveness`). With encryption, :mod:`replicad.client.post.encrypted` comes before step
@@ -64,7 +64,8 @@ from replicad.net.calls import is_cancelled
 from replicad.wire import rpcs
 from replicad.wire.posts import decode_post_results
 
-#: A replicad server sends an empty response when it accepts a stream. After this time the client sends without it.
+#: A master accepts a stream with a greeting: a response without results, but with its epoch (the number of its term,
+#: which is higher for a newer master). After this time the client sends frames without waiting for the greeting.
 GREETING_S = 0.25
 
 
@@ -96,7 +97,7 @@ class Poster:
         self._availability = availability
         self._rng = rng
         self._detour = Detour()
-        self._lanes = Lanes(self._loop, self._start_timeout)
+        self._lanes = Lanes(self._loop, self._start_timer_and_wake)
         self._work = asyncio.Event()  # set when a frame may be ready to go
         self._stream: PostStream | None = None  # for new frames
         self._streams: set[PostStream] = set()  # that one, and older ones that may still have answers
@@ -120,7 +121,7 @@ class Poster:
         self._check_open()
         waiter: asyncio.Future[list[PostResult]] = self._loop.create_future()
         frame = BulkFrame(key, content, deadline=self._loop.time() + key.timeout_s, waiter=waiter)
-        self._start_timeout(frame)
+        self._start_timer_and_wake(frame)
         self._lanes.queue(frame)
         return waiter
 
@@ -153,11 +154,13 @@ class Poster:
     def _check_open(self) -> None:
         """Raise an error if the poster has stopped, which it also does when its event loop ends."""
         if self._closed:
+            # A program that calls asyncio.run() twice gets here, because the end of the first loop has stopped the
+            # poster. It never called close(), so "closed" would mislead it.
             if asyncio.get_running_loop() is not self._loop:
                 raise RuntimeError("this client belongs to another event loop; create one client for each loop")
             raise Unavailable("the client was closed")
 
-    def _start_timeout(self, frame: PendingFrame) -> None:
+    def _start_timer_and_wake(self, frame: PendingFrame) -> None:
         """Make a new frame expire at its deadline, and wake the sender."""
         frame.timer = self._loop.call_at(frame.deadline, self._expire, frame)
         self._work.set()
@@ -203,7 +206,8 @@ class Poster:
             connection = await first_ready(candidates)
         except Unavailable as error:
             self._last_error = error
-            self._reopen_at = self._loop.time() + self._route.failed()
+            wait_s = self._route.failed()  # this also moves on to the next address
+            self._reopen_at = self._loop.time() + wait_s
             return None
         self._route.current = connection.address
         is_detour = self._detour.is_needed(self._last_error, connection.address, self._loop.time())
@@ -216,7 +220,7 @@ class Poster:
         # (https://github.com/grpc/grpc/issues/36066).
         with suppress(TimeoutError):
             async with asyncio.timeout(GREETING_S):
-                await stream.heard.wait()
+                await stream.greeted_or_ended.wait()
         if stream.ended:
             return None
         self._last_error = None
@@ -240,6 +244,7 @@ class Poster:
         """Write one attempt of the frame to the stream, under a new sequence number."""
         self._last_sequence += 1
         frame.sequence = self._last_sequence
+        # Lanes.queue() sorts retries by this number, so that they are sent in their original order.
         frame.first_sequence = frame.first_sequence or frame.sequence
         frame.tries += 1
         frame.sent_at = self._loop.time()
@@ -267,18 +272,20 @@ class Poster:
         """Handle the stream's responses until it ends."""
         try:
             while (data := await read_response(stream.call, stream.address)) is not None:
-                if not stream.heard.is_set() and not stream.is_detour:
+                if not stream.greeted_or_ended.is_set() and not stream.is_detour:
                     stream.epoch = epoch_of(data)
                 stream.heard_at = self._loop.time()
                 stream.unanswered_since = inf
-                stream.heard.set()
+                stream.greeted_or_ended.set()
                 results = public_results(data) if stream.is_detour else decode_post_results(data)
                 for result in results:
                     self._settle(stream, result)
             error: ServiceError = Unavailable(f"{stream.address} ended the stream")
         except ServiceError as exc:
             error = exc
-            if expects_master(exc) and not stream.heard.is_set():  # the node has refused the stream, and read no frame
+            # Instead of a greeting, the node has answered that it is not the master, or not yet. It has read no frame,
+            # so take the frames back before _end() marks them as maybe applied.
+            if expects_master(exc) and not stream.greeted_or_ended.is_set():
                 for frame in list(stream.in_flight.values()):
                     self._remove_in_flight(stream, frame)
                     self._queue_again(frame)
@@ -311,7 +318,7 @@ class Poster:
         retry_part.last_error = to_retry[retry_indexes[0]]
         if any(error.applied is not Applied.NO for error in to_retry.values()):
             retry_part.maybe_applied = True
-        self._start_timeout(retry_part)
+        self._start_timer_and_wake(retry_part)
         self._retry_later(retry_part)
 
     def _remove_in_flight(self, stream: PostStream, frame: PendingFrame) -> None:
@@ -328,7 +335,7 @@ class Poster:
         if isinstance(error, BadRequest | TooLarge) and count > 1:
             # Halving it again and again finds the message that is wrong, or a size that the server accepts.
             for part in frame.split(range(count // 2), range(count // 2, count)):
-                self._start_timeout(part)
+                self._start_timer_and_wake(part)
                 self._queue_again(part)
             return
         if not may_retry(error, self._left_s(frame)):
@@ -344,7 +351,8 @@ class Poster:
                     stream.draining = True
                     self._stream = None
                     self._start_task(stream.half_close())
-                    self._reopen_at = now + self._route.failed(error.master_address, fast_retry=expects_master(error))
+                    wait_s = self._route.failed(error.master_address, fast_retry=expects_master(error))
+                    self._reopen_at = now + wait_s
                 self._queue_again(frame)
             case RateLimited() | StorageFull():  # the next frames would be refused, too, so the whole lane pauses
                 delay = max(error.retry_after_s or 0.0, self._timing.retry_delay(frame.tries - 1, self._rng))
@@ -389,13 +397,13 @@ class Poster:
             self._reopen_at = max(self._reopen_at, self._loop.time() + wait_s)
         # Before the server accepts a stream, such an error is about the client, so it holds for all frames, and none
         # was applied. Later it does not show whether the frames sent before were applied.
-        refused = isinstance(error, Unauthorized | Forbidden | BadRequest) and not stream.heard.is_set()
-        stream.heard.set()
+        refused = isinstance(error, Unauthorized | Forbidden | BadRequest) and not stream.greeted_or_ended.is_set()
+        stream.greeted_or_ended.set()  # _open() may still wait for the greeting
         if isinstance(error, TooLarge) and stream.in_flight:
             # gRPC has refused a frame for its size, without saying which. The largest one is surely too large, unless
             # the cause was a still larger one that has timed out since.
             frame = max(stream.in_flight.values(), key=lambda sent: sent.size_bytes)
-            if frame.size_bytes > stream.unanswered_bytes:
+            if frame.size_bytes > stream.largest_expired_bytes:
                 self._remove_in_flight(stream, frame)
                 self._refused(stream, frame, error)
         for frame in list(stream.in_flight.values()):
@@ -413,7 +421,7 @@ class Poster:
         stream = self._stream_with(frame)
         if stream is not None:
             self._remove_in_flight(stream, frame)
-            stream.unanswered_bytes = max(stream.unanswered_bytes, frame.size_bytes)
+            stream.largest_expired_bytes = max(stream.largest_expired_bytes, frame.size_bytes)
             frame.maybe_applied = True
         self._time_out(frame)
         # Equal times count as no answer since the frame was sent, because uvloop's clock has a resolution of 1 ms.

@@ -1,4 +1,8 @@
-"""The state of one stream of posts. See :mod:`replicad.client.post.poster` for an overview."""
+"""The state of one stream of posts. See :mod:`replicad.client.post.poster` for an overview.
+
+A frame is a group of messages that travels in one request. A node accepts the stream with a first response, the
+greeting.
+"""
 
 from __future__ import annotations
 
@@ -22,14 +26,14 @@ class PostStream:
         self.is_detour = is_detour  # it goes through a worker, and carries the messages of the public API
         self.call = call
         self.in_flight: dict[int, PendingFrame] = {}  # by sequence number, the oldest first
-        self.heard = asyncio.Event()  # set by the first response, or by the end of the stream
+        self.greeted_or_ended = asyncio.Event()  # set by the first response, or by the end of the stream
         self.heard_at = 0.0  # the time of the latest response, by the loop's clock
         # Of the frames that were sent since then and have timed out: when the first was sent. inf if there is none.
         self.unanswered_since = inf
-        self.epoch = 0  # of the master; 0 if it is not known
+        self.epoch = 0  # the number of the master's term, from its first response; 0 if it is not known
         self.draining = False  # nothing more is sent on it, but it may still have answers
         self.ended = False
-        self.unanswered_bytes = 0  # the size of the largest frame whose timeout ended without an answer
+        self.largest_expired_bytes = 0  # the size of the largest frame whose timeout ended without an answer
 
     def silent_s(self) -> float:
         """Return for how long the oldest frame has waited, or 0.0 if none waits.
@@ -45,7 +49,7 @@ class PostStream:
         """Return whether a frame has waited for this long, or waits although the node has not accepted the stream."""
         if not self.in_flight:
             return False
-        return not self.heard.is_set() or self.silent_s() >= silence_s
+        return not self.greeted_or_ended.is_set() or self.silent_s() >= silence_s
 
     async def half_close(self) -> None:
         """Tell the node that no more frames follow. It can still answer those that it has."""

@@ -27,31 +27,31 @@ def files(shown: Shown) -> TlsFiles:
 
 def test_only_changed_files_are_reloaded_and_only_once(files: TlsFiles, tmp_path: Path) -> None:
     mine = ClientTls(files, check_interval_s=0.0)
-    assert not mine.renewed()
+    assert not mine.reload_if_changed()
     before = mine.credentials
     client_of(new_ca(tmp_path / "pki"), "billing")
-    assert mine.renewed()
+    assert mine.reload_if_changed()
     assert mine.credentials is not before
-    assert not mine.renewed()
+    assert not mine.reload_if_changed()
 
 
 def test_a_partial_change_is_not_loaded_until_it_is_complete(files: TlsFiles) -> None:
     mine = ClientTls(files, check_interval_s=0.0)
     before, key = mine.credentials, Path(files.key).read_bytes()
     Path(files.key).write_bytes(key[:50])
-    assert not mine.renewed()
+    assert not mine.reload_if_changed()
     Path(files.key).unlink()
-    assert not mine.renewed()
+    assert not mine.reload_if_changed()
     assert mine.credentials is before
     Path(files.key).write_bytes(key)
     Path(files.key).chmod(0o600)
-    assert mine.renewed()
+    assert mine.reload_if_changed()
 
 
 def test_the_files_are_not_checked_on_every_call(files: TlsFiles) -> None:
     mine = ClientTls(files, check_interval_s=60.0)
     Path(files.ca).touch()
-    assert not mine.renewed()
+    assert not mine.reload_if_changed()
 
 
 async def test_old_connections_stay_open_until_the_second_change(files: TlsFiles) -> None:
