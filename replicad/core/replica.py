@@ -66,7 +66,7 @@ _UNNUMBERED = 0
 
 
 @dataclass(slots=True)
-class Session:
+class MasterSession:
     """The latest session with a master. It is kept after its end, until the next one replaces it."""
 
     stream: str  # the name of the master's stream; "" if it has ended, or no master has connected yet
@@ -84,7 +84,7 @@ class Session:
 class Replica:
     """Applies the master's requests to the log. The disk may finish a request when its session has already ended."""
 
-    def __init__(self, settings: CoreSettings, log: OwnLog, keyring: Keyring, session: Session) -> None:
+    def __init__(self, settings: CoreSettings, log: OwnLog, keyring: Keyring, session: MasterSession) -> None:
         self.settings = settings
         self.keyring = keyring
         self.session = session

@@ -76,7 +76,7 @@ from replicad.core.messages import (
     Truncate,
 )
 from replicad.core.ownlog import OwnLog
-from replicad.core.replica import Replica, Session
+from replicad.core.replica import MasterSession, Replica
 from replicad.core.settings import NEVER, CoreSettings
 from replicad.errors import BadRequest, PeerError, ServiceError, Unavailable
 from replicad.log.keyring import Keyring
@@ -112,7 +112,7 @@ class Worker:
         self._membership = start.membership
         self._epoch_on_disk = start.promised_epoch
 
-        self._session = Session(stream="", master=self.master, epoch=self.epoch)
+        self._session = MasterSession(stream="", master=self.master, epoch=self.epoch)
         self._replica = Replica(settings, self.log, keyring, self._session)
         self.last_heard = 0.0  # when the master's last frame arrived
         self.master_can_commit = True  # from the latest heartbeat
@@ -252,7 +252,7 @@ class Worker:
         effects: list[Effect] = []
         if self._session.stream and self._session.stream != peer:
             effects.append(Hangup(self._session.stream, "replaced by a newer stream"))
-        self._session = Session(stream=peer, master=prepare.master, epoch=prepare.epoch)
+        self._session = MasterSession(stream=peer, master=prepare.master, epoch=prepare.epoch)
         self._replica.session = self._session
         self.last_heard = self._now
         self.master_can_commit = True
