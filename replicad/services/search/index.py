@@ -318,7 +318,7 @@ class SearchIndex:
             self._open = None
             file = self._files.pop(number, None)  # searches scan its records meanwhile
         with closing(connection):
-            if file is None:  # a search has found it damaged
+            if file is None or self._is_torn:  # a search has found it damaged, or a failed write has damaged it
                 return
             is_full = file.size % self._file_records == 0
             file = replace(file, is_final=file.is_final and is_full)

@@ -7,6 +7,7 @@ import json
 import os
 import random
 import shutil
+import sqlite3
 import subprocess
 import time
 from collections.abc import Iterator
@@ -259,3 +260,20 @@ def test_an_id_finds_the_records_of_a_source_unless_one_has_it_exactly(tmp_path:
         assert log.search(match) == [7]
         assert log.search(match, range(7)) == []
         assert log.search(match, scan=True) == [0, 1, 2, 3, 7]
+
+
+def test_a_stop_after_a_failed_write_does_not_keep_the_open_file(log: SearchedLog) -> None:
+    """The file has a block without its terms then."""
+    assert log.index._open is not None
+
+    def deny_terms(action: int, table: str | None, *_: object) -> int:
+        return sqlite3.SQLITE_DENY if (action, table) == (sqlite3.SQLITE_INSERT, "terms") else sqlite3.SQLITE_OK
+
+    log.index._open.connection.set_authorizer(deny_terms)
+    log.add([(b"rare", {})] * 100)
+    with pytest.raises(sqlite3.DatabaseError):
+        log.build()
+    log.index.close_open_file()
+    assert log.restart() == []
+    assert log.index.records == 2 * 384
+    assert log.search(RARE) == [*RARE_OFFSETS, *range(1000, 1100)]
