@@ -235,7 +235,7 @@ class Node:
         keyring = keyring_of(self._live.config)
         if isinstance(effect, Follow):
             return Worker(self._settings(), state, keyring=keyring, follow=effect)
-        self._services.audit.recorder.campaigns(self._runtime.machine, effect)
+        self._services.audit.recorder.campaign_started(self._runtime.machine, effect)
         return Master(self._settings(), state, effect, sealer=self._sealer(), keyring=keyring)
 
     def _settings(self) -> CoreSettings:

@@ -66,16 +66,22 @@ def retention_waits(master: Status, rows: Sequence[Row]) -> Verdict | None:
     # The master comes first, because the workers wait for it.
     ordered = [row for row in rows if row.status is master] + [row for row in rows if row.status is not master]
     problems = [problem for row in ordered for problem in row.problems if problem.reason == Reason.RETENTION_WAITS]
+
+    # The most specific cause has the best remedy. First: wait_for names a consumer that does not exist.
     for problem in problems:
         name = problem.value("missing_consumer")
         was_just_added = any(consumer.name == name for consumer in master.consumers)  # since retention last looked
         if name and not was_just_added:
             return _warning_of(problem)
+
+    # Second: it exists, but no archiver has reported for it. None runs, or it is from before releases existed.
     for consumer in master.consumers:
         if consumer.name in master.wait_for and consumer.released is None and not consumer.plain:
             summary = f"Retention drops nothing: no archiver has released records for the consumer {consumer.name}"
             remedy = f"start or upgrade it; if this is no archive: replicad-cli consumers reset {consumer.name} --plain"
             return Verdict(Condition.WARNING, "retention_waits", summary, remedy)
+
+    # Last: expired records are overdue for any other reason.
     for problem in problems:
         if not problem.value("missing_consumer"):
             return _warning_of(problem)

@@ -30,7 +30,7 @@ class AuditQueue:
 
     1. An event keeps its id and payload until the master has confirmed it, so it can be sent any number of times.
     2. At most ``max_events`` wait. Newer ones are dropped, and the event ``dropped`` follows as soon as there is room.
-    3. ``known`` is saved together with the events that report its changes, so no restart repeats or skips one.
+    3. ``recorded_config`` is saved with the events that report its changes, so no restart repeats or skips one.
     """
 
     def __init__(self, data_dir: Path, *, log: Logger, max_events: int = MAX_EVENTS) -> None:
@@ -40,7 +40,7 @@ class AuditQueue:
         self.max_events = max_events
         self.events: list[AuditEvent] = []  # oldest first
         # The config as the events so far describe it, by kind of audit.events. It is replaced, never changed in place.
-        self.known: dict[str, Entries] = {}
+        self.recorded_config: dict[str, Entries] = {}
         self.dropped = 0  # since the start of the process
         self._unreported = Counter[str]()  # dropped events by name
         self._version = 0  # counts the changes
@@ -62,12 +62,12 @@ class AuditQueue:
         """Queue an event with the current time, or count it as dropped."""
         payload = to_json({"event": name, "time": now_text(), **fields})
         if not self.room or len(payload) > PAYLOAD_BYTES:
-            self.drop(name)
+            self.count_as_dropped(name)
             return
         self.events.append(AuditEvent(secrets.token_hex(ID_BYTES), name, payload))
         self._note_change()
 
-    def drop(self, name: str) -> None:
+    def count_as_dropped(self, name: str) -> None:
         """Count an event that does not fit."""
         if not self._unreported:
             text = f"audit events are dropped: {len(self.events)} already wait for a master; run `replicad-cli status`"
@@ -111,7 +111,7 @@ class AuditQueue:
             if self.is_saved and not self._write_failed:
                 return
             version = self._version
-            content = {"events": list(self.events), "dropped": dict(self._unreported), "known": self.known}
+            content = {"events": list(self.events), "dropped": dict(self._unreported), "known": self.recorded_config}
             try:
                 await asyncio.get_running_loop().run_in_executor(self._thread, self._write, content)
                 self._write_failed = False
@@ -134,7 +134,7 @@ class AuditQueue:
         content = json.loads(text)
         self.events = [AuditEvent(*fields) for fields in content["events"]]
         self._unreported = Counter(content["dropped"])
-        self.known = content["known"]
+        self.recorded_config = content["known"]
 
 
 def now_text() -> str:

@@ -73,7 +73,7 @@ class AuditRecorder:
         """Detect changes that need no reload, and save the queue after each change, until cancelled."""
         while True:
             if self._own_keys() != self._compared_keys:
-                self._compare()
+                self._record_changes()
             has_ended = time.monotonic() >= self._logins.started_at + self._live.tuning.audit_logins_s
             # If the queue is half full, extend the interval, so that refused logins cannot displace other events.
             if has_ended and self.queue.room > self.waiting:
@@ -111,7 +111,7 @@ class AuditRecorder:
             if is_recorded:
                 self.queue.add(f"{name}_ended", arguments | result)
 
-    def campaigns(self, former: Machine, lead: Lead) -> None:
+    def campaign_started(self, former: Machine, lead: Lead) -> None:
         """Remember why this node campaigns. ``former`` is its state machine before the campaign."""
         cause = self._cause_of(former, lead)
         self._campaign = {"cause": cause, "accept_data_loss": lead.accept_data_loss, "voters": lead.voters}
@@ -126,9 +126,10 @@ class AuditRecorder:
             if isinstance(former.election.request, TimeoutNow):
                 return "switchover"
             return "election"
-        if lead.accept_data_loss:
+        if lead.accept_data_loss:  # only an operator can ask for that: by promoting a master without a majority
             return "promote"
-        # A master takes another epoch to change the voters. But if its former epoch did not open, that cause remains.
+        # A master takes another epoch to change the voters. But if it does so before it has ever accepted posts,
+        # its first campaign has no record yet, and the cause of that one counts.
         return self._campaign.get("cause", "voters")
 
     def state_changed(self, machine: Machine) -> None:
@@ -146,7 +147,7 @@ class AuditRecorder:
         total = Counter(self._refused_logins())
         refused = total - self._logins.refused_before
         # Ask the recorded state, not the config: a reload that turns "logins" off must still record the last interval.
-        if refused and "logins" in self.queue.known:
+        if refused and "logins" in self.queue.recorded_config:
             self.queue.add("logins", {"since": self._logins.since, "count": refused.total(), "reasons": refused})
         self._logins = _LoginInterval(total, now_text(), time.monotonic())
 
@@ -154,18 +155,19 @@ class AuditRecorder:
 
     def _reloaded(self) -> None:
         """Record the changes of a reload, or count them as dropped."""
-        for name in self._compare():
-            self.queue.drop(name)  # the next reload may undo the change before there is room for it
+        for name in self._record_changes():
+            self.queue.count_as_dropped(name)  # the next reload may undo the change before there is room for it
 
-    def _compare(self) -> list[str]:
+    def _record_changes(self) -> list[str]:
         """Record the differences between the current config and the last recorded one.
 
         If they do not fit into the queue, return the names of their events, and leave them for the next comparison.
         """
         config = self._live.config
         keys = self._own_keys()
-        recorded = self.queue.known
+        recorded = self.queue.recorded_config
         enabled = config.audit.events
+        # Retention cannot be chosen in audit.events. It is watched with any kind, as it decides how long all last.
         watched = (*enabled, RETENTION) if enabled else ()
         # Compare a disabled kind once more, so that disabling it cannot hide a change in the same reload.
         current = {kind: entries_of(kind, config, keys) for kind in (*watched, *recorded)}
@@ -184,5 +186,5 @@ class AuditRecorder:
         for name, fields in events:
             self.queue.add(name, fields)
         self._compared_keys = keys
-        self.queue.known = {kind: current[kind] for kind in watched}
+        self.queue.recorded_config = {kind: current[kind] for kind in watched}
         return []

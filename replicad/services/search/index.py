@@ -2,6 +2,8 @@
 
 The index is a hint. A search applies its filter to the records of these blocks, and scans all that no file covers.
 
+A *block* is a short run of consecutive records, whatever their batches are. It is the unit that the index finds.
+
 A *file* is an SQLite database with a full-text table (FTS5) for a fixed range of offsets. At most one file is *open*,
 and takes new blocks. SQLite does not notice most damage to such a table. So a *closed* file has its SHA-256 in its
 name, and is used only after that was checked. The open file has no journal and is never synced: after a crash it has
@@ -46,6 +48,7 @@ _ABOUT = """SELECT *, (SELECT min(oldest_ms) FROM blocks), (SELECT max(newest_ms
 _OVERLAPS = "stop > :start AND start < :stop AND newest_ms >= :since AND oldest_ms < :until"
 # In both queries, ASC or DESC replaces the empty braces.
 _BY_TIME = f"SELECT start, stop FROM blocks WHERE {_OVERLAPS} ORDER BY number {{}} LIMIT :limit"  # noqa: S608 - constants
+# CROSS JOIN makes SQLite begin with the terms, instead of trying them for each block.
 _BY_TERMS = f"""SELECT start, stop FROM terms CROSS JOIN blocks ON number = terms.rowid
 WHERE terms MATCH :terms AND {_OVERLAPS} ORDER BY terms.rowid {{}} LIMIT :limit"""  # noqa: S608 - constants
 
@@ -59,11 +62,11 @@ class _OpenFile(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class _File:
-    """A usable file. It covers the offsets from ``number * file_records`` up to ``size`` that were kept."""
+    """A usable file. It covers the offsets from ``number * file_records`` up to ``stop`` that were kept."""
 
     number: int
     path: Path
-    size: int
+    stop: int
     begun_s: float  # when it was created, since 1970
     is_final: bool
     # The defaults are those of a file without blocks.
@@ -97,12 +100,15 @@ class SearchIndex:
 
     @property
     def records(self) -> int:
-        """The number of records that the usable files cover, or that are dropped."""
+        """The number of records that the usable files cover, or that are dropped.
+
+        Dropped ones count, so that the difference from the commit size is what a search must scan.
+        """
         begin = self._store.begin
         count = begin
         for file in list(self._files.values()):
             first_kept = max(begin, file.number * self._file_records)
-            count += max(0, file.size - first_kept)
+            count += max(0, file.stop - first_kept)
         return count
 
     def _is_open(self, number: int) -> bool:
@@ -119,11 +125,11 @@ class SearchIndex:
         number = offsets.start // self._file_records
         file_start = number * self._file_records
         file = self._files.get(number)
-        if file is None or offsets.start >= file.size:
-            indexed_to = file_start if file is None else file.size
+        if file is None or offsets.start >= file.stop:
+            indexed_to = file_start if file is None else file.stop
             not_indexed, rest = part_within(offsets, indexed_to, file_start + self._file_records)
             return [not_indexed], rest
-        in_file, rest = part_within(offsets, file_start, file.size)
+        in_file, rest = part_within(offsets, file_start, file.stop)
         if file.newest_ms < query.since_ms or file.oldest_ms >= query.until_ms:
             return [], rest
         try:
@@ -139,7 +145,7 @@ class SearchIndex:
 
     def _look_up(self, file: _File, query: IndexQuery, offsets: range) -> list[range]:
         """Return the part of ``offsets`` in each of the first blocks that may match. Raises sqlite3.Error."""
-        ascending = offsets[:: offsets.step]
+        ascending = offsets[:: offsets.step]  # the step is 1 or -1, so this reverses only a descending range
         terms = query.expression(with_words=self._has_words)
         statement = _BY_TERMS if terms else _BY_TIME
         order = "ASC" if offsets.step > 0 else "DESC"
@@ -165,7 +171,7 @@ class SearchIndex:
             return
         with self._lock:
             current = self._files.get(file.number)
-            has_all_blocks = current is not None and current.size >= file.size  # not if it was begun again
+            has_all_blocks = current is not None and current.stop >= file.stop  # not if it was begun again
             if self._open is None or self._open.number != file.number or self._is_torn or not has_all_blocks:
                 raise sqlite3.OperationalError("the file was closed or discarded meanwhile")
             yield self._open.connection
@@ -222,7 +228,7 @@ class SearchIndex:
     def forget(self, *, partly: bool) -> None:
         """Delete the files whose records are all dropped; with ``partly``, those with any dropped record."""
         for file in list(self._files.values()):
-            deciding_offset = file.start if partly else file.size - 1
+            deciding_offset = file.start if partly else file.stop - 1
             if deciding_offset < self._store.begin:
                 if self._is_open(file.number):
                     self.discard_open_file()
@@ -238,7 +244,7 @@ class SearchIndex:
         number, file = self._first_incomplete_file(begin)
         file_start = number * self._file_records
         file_end = file_start + self._file_records
-        start = file.size if file else max(begin, file_start)
+        start = file.stop if file else max(begin, file_start)
         stop = min(commit_size, file_end)
         if start >= stop:
             return False
@@ -247,6 +253,7 @@ class SearchIndex:
             raise DamagedError(f"no batch holds offset {start}", offset=start)
         offsets = range(start, min(stop, batches[-1].end))
         all_records_exist = commit_size >= file_end
+        # At the end of the log, a block that is not full waits for more records: blocks never change once written.
         may_grow = batches[-1].end >= commit_size and not all_records_exist
         blocks = list(blocks_of(batches, offsets, self._limits, with_words=self._has_words, may_grow=may_grow))
         if not blocks:
@@ -262,7 +269,7 @@ class SearchIndex:
         number = begin // self._file_records
         while True:
             file = self._files.get(number)
-            if file is None or file.size != (number + 1) * self._file_records:
+            if file is None or file.stop != (number + 1) * self._file_records:
                 return number, file
             number += 1
 
@@ -285,7 +292,7 @@ class SearchIndex:
         self._open.connection.executescript(_SCHEMA)
         if file is not None:
             return replace(file, path=path)
-        return _File(number, path, size=number * self._file_records, begun_s=time.time(), is_final=is_final)
+        return _File(number, path, stop=number * self._file_records, begun_s=time.time(), is_final=is_final)
 
     def _add(self, file: _File, blocks: Sequence[IndexBlock]) -> None:
         """Write blocks to the open file, and let searches use them."""
@@ -304,7 +311,7 @@ class SearchIndex:
             self._files[file.number] = replace(
                 file,
                 start=min(file.start, blocks[0].start),
-                size=blocks[-1].stop,
+                stop=blocks[-1].stop,
                 oldest_ms=min(file.oldest_ms, oldest_ms),
                 newest_ms=max(file.newest_ms, newest_ms),
             )
@@ -320,9 +327,9 @@ class SearchIndex:
         with closing(connection):
             if file is None or self._is_torn:  # a search has found it damaged, or a failed write has damaged it
                 return
-            is_full = file.size % self._file_records == 0
+            is_full = file.stop % self._file_records == 0
             file = replace(file, is_final=file.is_final and is_full)
-            about = (self._format, file.size, self._store.root_at(file.size), file.begun_s, file.is_final)
+            about = (self._format, file.stop, self._store.root_at(file.stop), file.begun_s, file.is_final)
             connection.execute("DELETE FROM about")
             connection.execute("INSERT INTO about VALUES (?, ?, ?, ?, ?)", about)
             if compact:

@@ -161,7 +161,9 @@ class Indexer:
     async def _forget(self) -> None:
         """Delete the words of the records that retention has dropped.
 
-        A file that also has kept records must then be built again, so it is deleted at most twice a day.
+        The words reveal their content, and docs/operate/retention.md promises that they are gone within a day. A file
+        that also has kept records must be built again, which is costly, so it is deleted only twice a day. The wall
+        clock counts, as for retention itself; a jump in either direction makes it due.
         """
         begin = self._runtime.store.begin
         partly = begin > self._partly_forgotten_to and abs(time.time() - self._partly_forgotten_at_s) >= DAY_S / 2

@@ -177,7 +177,7 @@ def test_a_replaced_token_is_recorded_without_its_hash(host: Host) -> None:
     host.reload(principals=(replace(SHOP, hash=hash_of("second")),), auth_token="shared")
     shared = {"name": "token", "roles": sorted(Role)}
     assert taken(host.queue) == [{"event": "tokens", "removed": [SHOWN], "added": [shared, SHOWN]}]
-    assert hash_of("second")[7:] not in json.dumps(host.queue.known)
+    assert hash_of("second")[7:] not in json.dumps(host.queue.recorded_config)
     host.reload()
     assert not host.queue.events
 
