@@ -5,6 +5,9 @@ role over. A *partial* node started with an empty disk, and cannot vote until it
 
 Whether a node may become the master is that node's decision, and its refusal is shown. The plan adds what no single
 node knows and the operator must see before anything changes: which voters answer, and what can be lost.
+
+A *row* is what is known about one node after all nodes were asked for their status. The *quarantine* keeps the records
+that a node must remove from its log because the new master lacks them.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""``replicad-cli status``."""
+"""``replicad-cli status``.
+
+A *row* is what is known about one node after all nodes were asked for their status. The *verdict* is the condition of
+the whole cluster, with its most serious problem. A node's *mutual* port is the one at which callers show a certificate.
+"""
 
 from __future__ import annotations
 

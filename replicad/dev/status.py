@@ -1,4 +1,8 @@
-"""Ask the nodes of a cluster on one machine whether it accepts posts."""
+"""Ask the nodes of a cluster on one machine whether it accepts posts.
+
+A master is *open* once it can accept posts. A *partial* node started with an empty disk, and counts in no majority
+until it has caught up.
+"""
 
 from __future__ import annotations
 

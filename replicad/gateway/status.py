@@ -1,4 +1,9 @@
-"""The response of GET /v1/status."""
+"""The response of GET /v1/status.
+
+A *row* is what is known about one node after all nodes were asked for their status. The *verdict* is the condition of
+the whole cluster. *Sources*, such as webhooks, send events whose ids the gateway derives with the secret *id key*. With
+another key than the other gateways, it would store a repeated event twice.
+"""
 
 from __future__ import annotations
 

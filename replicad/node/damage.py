@@ -1,6 +1,9 @@
 """The known damage on this node's disk.
 
 Readers and the scrub report it here. The scrub repairs it, and then clears it.
+
+The *scrub* is the regular check of all stored records. The *tree* is the stored Merkle tree, which can be computed
+again from the records.
 """
 
 from __future__ import annotations

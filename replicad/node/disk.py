@@ -6,6 +6,8 @@ The caller queues appends without waiting for the earlier ones. If one fails, th
 log, and the caller may queue even more before it hears of the failure. So each append carries a *generation*. After a
 failure, the writing thread drops the rest of that generation. The event loop begins the next generation at the moment
 when it tells the caller.
+
+The *commit size* is the number of records that a majority has. A *principal* is a caller with a name and roles.
 """
 
 from __future__ import annotations

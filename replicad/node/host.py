@@ -1,4 +1,7 @@
-"""What the parts of the runtime need from it. They use this interface because runtime.py imports them."""
+"""What the parts of the runtime need from it. They use this interface because runtime.py imports them.
+
+The *machine* is the node's Master or Worker. It does no I/O: it is fed *events*, and returns *effects* to perform.
+"""
 
 from __future__ import annotations
 

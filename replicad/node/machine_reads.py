@@ -3,6 +3,10 @@
 A read serves either a stream to another node (batches, a root or the base), or a post whose ids must be compared with
 the log. If it meets damaged records, it is tried again, because the scrub may repair them meanwhile. A result is
 dropped if the node has changed its role since the read began.
+
+A *root* is the hash of the log at one size. A *base* has the hashes that stand for the records that retention has
+dropped. The *scrub* is the regular check of all stored records. A *ticket* is the number of a waiting post. Authors
+take *turns* on the processor, so that none can hold up the others.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 The machine waits for the event that reports such a write, and has no event for its failure. So a write that finds the
 disk full is tried again until it succeeds, or until the machine is replaced.
+
+An *epoch* is the number of a master's term. The *tail* is the uncommitted end of this node's log that a new master does
+not have. The *quarantine* keeps a copy of it for the operator.
 """
 
 from __future__ import annotations

@@ -3,6 +3,9 @@
 Without them the log cannot be verified, and no new node can copy it. A signature does not contain the public key, so
 the data directory keeps the public keys of every config that the node ran with, in the file ``known-keys``. That file
 only serves to print the lines to add; a key in it is not trusted.
+
+A *public line* is a public key as text, as it appears in the config. A former key has an *until*: it is valid only for
+the records below that offset.
 """
 
 from __future__ import annotations

@@ -1,6 +1,9 @@
 """Callers that wait for an answer of the state machine.
 
 The machine knows no callbacks or futures. Each request carries a number, its *ticket*, which the answer repeats.
+
+A *frame* is the messages of one request. In a *switchover*, the master hands its role to another node. A *confirmation*
+is a majority's answer that this node is still the master.
 """
 
 from __future__ import annotations
@@ -49,7 +52,10 @@ class PendingAnswers:
             self._drained.set()
 
     async def drain(self, timeout_s: float) -> None:
-        """Return when every frame is answered. After ``timeout_s``, answer the others with OutcomeUnknown."""
+        """Return when every frame is answered. After ``timeout_s``, answer the others with OutcomeUnknown.
+
+        A node that stops calls this, so that no client is left without an answer.
+        """
         if not self._posts:
             return
         self._drained = asyncio.Event()

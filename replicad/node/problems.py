@@ -1,4 +1,7 @@
-"""Problems of a node that core/monitor.py does not track: a fork, and a lack of file descriptors."""
+"""Problems of a node that core/monitor.py does not track: a fork, and a lack of file descriptors.
+
+A *fork* means that this node and the master have different committed records at the same offset.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,10 @@ class LocalProblems:
         self._log = log
 
     def set_no_files(self, error: str) -> None:
-        """Set why the process has no free file descriptor; "" if it has. Clients can cause that, so a master stays."""
+        """Set why the process has no free file descriptor; "" if it has.
+
+        A master keeps its role. Otherwise clients could force a failover by opening many connections.
+        """
         remedy = "raise LimitNOFILE= in the unit, or limit connections in a firewall"
         problem = Problem(Reason.NO_FILE_DESCRIPTORS.value, f"new connections have to wait: {error}", remedy)
         if error and self.no_files is None:

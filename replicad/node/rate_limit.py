@@ -7,6 +7,8 @@ bytes alike, a frame meets up to three buckets:
 - The common bucket, for the limit of all principals together.
 - The principal's equal part of that total. A frame needs room in this or in the common bucket. So one principal can use
   the whole total while the others are idle, but cannot keep them from their parts.
+
+A *principal* is a caller with a name and roles. A *frame* is the messages of one request.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Perform the reads that a state machine asks for. The runtime calls this in a thread, and the simulation directly."""
+"""Perform the reads that a state machine asks for. The runtime calls this in a thread, and the simulation directly.
+
+A *base* has the hashes that stand for the records that retention has dropped. A *root* is the hash of the log at one
+size. A record's *leaf* has a hash of its content and its *salt*. With both, the master checks whether a post with a
+known id has the same content.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,9 @@
 
 A copy is accepted if its batches are signed by their master, continue the local log where the damage begins, and end
 where the damage ends. That range of offsets, between two intact batches, is called the *gap*.
+
+A *tree* is the Merkle tree over the records so far. An *append* is a checked batch with the ids and hashes that the
+store writes with it.
 """
 
 from __future__ import annotations

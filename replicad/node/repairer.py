@@ -2,6 +2,9 @@
 
 The *gap* is the range of offsets between the intact batches before and after the damage. It is filled only with batches
 that fit both sides: they continue the Merkle tree before the gap, and lead to the known root after it.
+
+The *scrub* is the regular check of all stored records. A *root* is the hash of the tree at one size; each batch has the
+signed root at its end.
 """
 
 from __future__ import annotations
@@ -102,7 +105,7 @@ class Repairer:
         return after.root() == gap.after.root
 
     async def _replace(self, gap: Gap, appends: Sequence[Append], source: str) -> bool:
-        """Write the batches into the gap, and return whether that worked. ``source`` names their origin in the log."""
+        """Write the batches into the gap, and return whether that worked. ``source`` is only for the log line."""
 
         def replace() -> DamagedError | None:
             try:

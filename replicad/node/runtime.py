@@ -9,6 +9,9 @@ A machine changes the node's role by ending with the effect Lead or Follow. The 
 writes, creates the next machine from the state on disk, and gives it the events that were held back meanwhile.
 
 Peers are :class:`Link` objects, and posts come with a callback, so this package does not depend on gRPC.
+
+An *epoch* is the number of a master's term. A node's *promise* is its vow, on disk, to accept no lower epoch. A
+reader's *level* is "local" for all records on this disk; every other level sees only committed ones.
 """
 
 from __future__ import annotations
@@ -102,7 +105,10 @@ def role_of(machine: Machine) -> str:
 
 
 def origin_at(machine: Machine) -> str:
-    """Return the origin of this node's log, which is its name in checkpoints; "" while it has no history."""
+    """Return the origin of this node's log, which is its name in checkpoints; "" while it has no history.
+
+    The *history* is the random part of that name. It is new whenever committed records may have been lost.
+    """
     log = machine.log
     if not log.history:
         return ""
@@ -340,7 +346,8 @@ class Runtime:
         if isinstance(effect, Lead):
             self.campaigns += 1
         if isinstance(self.machine, Master):
-            # A Promise or an Ack names no epoch. On a stream that stayed open, a late one would count for the next.
+            # Close the streams, because a worker's answers (Promise, Ack) name no epoch. If this node led epoch 5 and
+            # now campaigns for 6, a late answer for 5 would count for 6.
             for worker in self.machine.workers:
                 if (link := self.links.pop(worker, None)) is not None:
                     link.hang_up("this node takes another role")
@@ -415,7 +422,10 @@ class Runtime:
         return problems
 
     def set_no_files(self, error: str) -> None:
-        """Set why the process has no free file descriptor; "" if it has. Clients can cause that, so a master stays."""
+        """Set why the process has no free file descriptor; "" if it has.
+
+        A master keeps its role. Otherwise clients could force a failover by opening many connections.
+        """
         self._problems.set_no_files(error)
 
     @property
@@ -519,7 +529,8 @@ class Runtime:
     def _change_state(self, effect: StateChanged) -> None:
         self._state_changed(effect.state, effect.detail)
         if effect.state is State.OPEN and self._commit.size < self.machine.log.commit_size:
-            # Do not wait for a reader: until this is on disk, the next start needs votes of the former voters.
+            # The first record of the new epoch is committed, and may have changed the voters. Store that now, without
+            # waiting for a reader: until it is on disk, a restart needs the votes of the former voters.
             self._commit.start_write()
 
     async def wait_for_size(self, level: str, size: int, timeout_s: float) -> bool:

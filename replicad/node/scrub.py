@@ -77,7 +77,7 @@ class Scrubber:
             is_due = self._damage.scrubs_needed > 0 or loop.time() >= due_at()
             if self._live.config.limits.scrub_rate and is_due:
                 self._damage.scrubs_needed = max(0, self._damage.scrubs_needed - 1)
-                await self._recording_damage(self._scrub())
+                await self._run_and_record_damage(self._scrub())
                 idle_since = loop.time()
                 first_due = math.inf  # from now on only the interval counts
 
@@ -86,14 +86,14 @@ class Scrubber:
         self._damage.noticed.clear()
         began = time.monotonic()
         for offset in self._damage.offsets:
-            await self._recording_damage(self._repairer.repair(offset))
+            await self._run_and_record_damage(self._repairer.repair(offset))
         now = time.monotonic()
         if self._damage.offsets:
             self._retry_at = now + max(self._retry_s, SCRUB_TO_REPAIR_RATIO * (now - began))
         else:
             self._retry_at = 0.0  # new damage is repaired at once
 
-    async def _recording_damage(self, work: Coroutine[object, object, object]) -> None:
+    async def _run_and_record_damage(self, work: Coroutine[object, object, object]) -> None:
         """Await ``work``, and record damage to the structure of the file, which can hide the end of a damaged range."""
         try:
             await work
@@ -147,7 +147,7 @@ class Scrubber:
             rate = self._live.config.limits.scrub_rate
             if not rate:  # a reload has turned the scrub off
                 return
-            await asyncio.sleep(step.bodies / rate)
+            await asyncio.sleep(step.bodies / rate)  # ``bodies`` is the number of bytes that the step has read
         self.scrubbed_ms = time.time_ns() // 1_000_000
         # A clean scrub disproves older damage. Damage that was reported meanwhile may be in a part that it had passed.
         if not faults and damaged_before.issuperset(self._damage.offsets):

@@ -2,6 +2,9 @@
 
 Nearly every event postpones the time at which the machine next has work. The timer is not rescheduled for that. It
 fires too early instead, finds that nothing is due, and sets itself again.
+
+The *machine* is the node's Master or Worker. It does no I/O: it is fed *events*, and returns *effects* to perform. A
+*Tick* is the event that only says that time has passed.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""The probes of all nodes, arranged for the checks that evaluate them."""
+"""The probes of all nodes, arranged for the checks that evaluate them.
+
+The *local node* is the one whose config doctor was given. A *probe* is the result of calling one node from this host.
+"""
 
 from __future__ import annotations
 

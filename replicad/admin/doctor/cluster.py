@@ -1,4 +1,8 @@
-"""The checks "peers" and "cluster": the problems that the other nodes report, and the verdict on the cluster."""
+"""The checks "peers" and "cluster": the problems that the other nodes report, and the verdict on the cluster.
+
+The *verdict* is the condition of the whole cluster, with its most serious problem. A *log id* is a random number from
+`init` or `restore`. A *fork* means that two nodes have different committed records.
+"""
 
 from __future__ import annotations
 

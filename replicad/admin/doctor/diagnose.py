@@ -1,4 +1,7 @@
-"""Run all checks, each within a time limit."""
+"""Run all checks, each within a time limit.
+
+A *finding* is one line of the report. The *site* holds what has been read of the node's files on this host.
+"""
 
 from __future__ import annotations
 

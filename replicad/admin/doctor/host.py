@@ -1,4 +1,8 @@
-"""Check this host: name resolution, the node's ports, the synchronization of the clock, the systemd unit."""
+"""Check this host: name resolution, the node's ports, the synchronization of the clock, the systemd unit.
+
+*Targets* has, for each address in the config, its IP addresses or the error of resolving it. A *key* is the name of a
+setting in the config. A running node holds the *lock* of its data directory.
+"""
 
 from __future__ import annotations
 

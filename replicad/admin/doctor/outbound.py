@@ -1,4 +1,8 @@
-"""The check "outbound": whether this host can open connections to each node, and if not, the likely cause."""
+"""The check "outbound": whether this host can open connections to each node, and if not, the likely cause.
+
+The *local node* is the one whose config doctor was given. A *probe* is the result of calling one node from this host.
+With TLS a node has two ports: ``node_address`` for other nodes, and one for clients.
+"""
 
 from __future__ import annotations
 

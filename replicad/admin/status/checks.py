@@ -5,6 +5,10 @@ Whether posts can commit is the master's decision, which it reports as its *obst
 
 A check gets the master's status and all rows, and returns a verdict, or None if it finds nothing. To add one, list it
 in ``_CHECKS``. A new problem of a node needs no change here.
+
+A *row* is what is known about one node after all nodes were asked for their status. A *chore* is a problem that can
+last for days while replication works, such as a certificate that expires soon; any other is a *fault*. A master is
+*open* once it can accept posts. It rates a worker DEGRADED if that answers, but does not store new records in time.
 """
 
 from __future__ import annotations

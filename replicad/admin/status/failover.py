@@ -3,6 +3,10 @@
 The master reports which workers are *ready* (in sync, and storing new records in time), and the number of *spare*
 voters: how many more may fail before posts stop. This module adds whether the ready workers could elect one of
 themselves, which depends on their own configs and links.
+
+A *row* is what is known about one node after all nodes were asked for their status. A *partial* node started with an
+empty disk, and counts in no majority until it has caught up. The master's *obstacle* is why posts cannot commit. A
+negative number of spare voters means that too many have failed already.
 """
 
 from __future__ import annotations

@@ -16,7 +16,10 @@ NOTICE_DAYS = 30  # the default of tls.notice_days; the status does not have the
 
 
 def problems_of(status: Status) -> tuple[Problem, ...]:
-    """Return all problems of a node of any supported release."""
+    """Return all problems of a node of any supported release.
+
+    During an upgrade, the cluster has nodes of both releases. With this, the checks need not tell them apart.
+    """
     derived = list(_evident_problems(status))
     if status.version.startswith("0.4."):
         derived += _guessed_problems(status)

@@ -3,6 +3,9 @@
 A *consumer* is a named position in the log; only the master reports them. Retention drops expired records, but waits
 for the consumers in retention.wait_for. An archiver is a consumer that *releases* records once they are safe in the
 archive. For a *plain* consumer, its position counts instead of a release.
+
+A *row* is what is known about one node after all nodes were asked for their status. The *begin* is the oldest offset
+that a node keeps.
 """
 
 from __future__ import annotations

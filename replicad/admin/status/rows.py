@@ -2,6 +2,9 @@
 
 There are two sources. Each node reports its own state and its problems. Its status also has an *entry* for each node
 in its config, but only the master's entries have the health and the lag of the others.
+
+A *survey* asks all nodes for their status. The *lag* is the number of records that a node lacks. An *epoch* is the
+number of a master's term. A master has *opened* its epoch when a majority has the epoch's first record.
 """
 
 from __future__ import annotations

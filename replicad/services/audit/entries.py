@@ -2,6 +2,9 @@
 
 An *entry* is a JSON object for one node, key, token or setting of retention. Entries are compared by a fingerprint, so
 a changed entry appears as one that was removed and one that was added.
+
+A *principal* is a caller with a name and roles. A *former key* is valid only for the records below the offset
+``until``. Gateways derive the ids of events with the *id key*; a node knows only its fingerprint.
 """
 
 from __future__ import annotations

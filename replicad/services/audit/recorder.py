@@ -1,6 +1,9 @@
 """Decide what becomes an audit record (docs/operate/audit.md, docs/understand/adr/0037).
 
 Callers never wait for I/O: events go to a queue, and :mod:`replicad.services.audit.service` sends them.
+
+A *kind* is a word in the setting ``audit.events``, such as "tokens". A node *campaigns* when it asks for votes to
+become the master of a new *epoch*, or term. The epoch *opens* when its first record is committed.
 """
 
 from __future__ import annotations
@@ -156,7 +159,9 @@ class AuditRecorder:
     def _reloaded(self) -> None:
         """Record the changes of a reload, or count them as dropped."""
         for name in self._record_changes():
-            self.queue.count_as_dropped(name)  # the next reload may undo the change before there is room for it
+            # The change is recorded later if it still exists then. But a token that is added and removed again while
+            # the queue is full would leave no trace, so count the event as dropped.
+            self.queue.count_as_dropped(name)
 
     def _record_changes(self) -> list[str]:
         """Record the differences between the current config and the last recorded one.

@@ -1,4 +1,8 @@
-"""Audit: a node sends its events to the master, which appends them in that node's name."""
+"""Audit: a node sends its events to the master, which appends them in that node's name.
+
+An *event* is something that the operator wants on record, such as an election or a changed token. The *recorder* puts
+events into a queue that outlasts a restart.
+"""
 
 from __future__ import annotations
 
@@ -127,7 +131,10 @@ class AuditService(Service):
             sending.result()  # raises its exception, if it has one
 
     async def flush(self, timeout_s: float) -> None:
-        """Wait until all events are in the log, for at most ``timeout_s`` and ``audit_flush_s``."""
+        """Wait until all events are in the log, for at most ``timeout_s`` and ``audit_flush_s``.
+
+        A node calls this when it stops. What is left is sent after its next start.
+        """
         self.recorder.count_logins()
         with suppress(TimeoutError):
             async with asyncio.timeout(min(timeout_s, self._node.tuning.audit_flush_s)):

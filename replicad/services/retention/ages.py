@@ -2,6 +2,9 @@
 
 The time in a batch is the master's, and may be wrong. So each node notes its own time and its commit size once an hour.
 Such a *mark* shows that all records below that size are at least as old as the mark.
+
+A *size* counts records from offset 0, also dropped ones; the *commit size* counts those that a majority has. The
+*begin* is the oldest offset that a node keeps.
 """
 
 from __future__ import annotations
@@ -69,7 +72,8 @@ class MarkKeeper:
         """
         if not self._is_loaded:
             await self._load(now)
-        # The first mark waits until the node has caught up. Old records that arrive after it would count as new.
+        # The first mark waits until the node has caught up. If a new node marked size 100 while it copies a million
+        # year-old records, the rest would count as written today. Below the first mark, the batches' times count.
         if is_in_sync or self.has_marks:
             await self._add(now)
         ages = Ages(settings, now)

@@ -1,4 +1,10 @@
-"""Decide what this node allows to drop, and obey the master's retain records only that far."""
+"""Decide what this node allows to drop, and obey the master's retain records only that far.
+
+The *begin* is the oldest offset that a node keeps. A *retain record* is the master's proposal of a new begin. A *base*
+has the hashes that stand for the records that retention has dropped. The *ages* say which records have expired by this
+node's clock. The *consent* says how far the consumers in ``retention.wait_for``, such as an archiver, no longer need
+them.
+"""
 
 from __future__ import annotations
 
@@ -43,7 +49,7 @@ class Dropper:
 
     @property
     def allowed_size(self) -> int:
-        """The size below which this node allows to drop records. This is also its vote."""
+        """The size below which this node allows to drop records. The master asks for it as this node's vote."""
         is_outdated = self.ages.settings != self._settings()  # by a reload
         if is_outdated or not self._clock.is_trusted:
             return 0
@@ -52,6 +58,6 @@ class Dropper:
     async def drop_allowed(self, settings: Retention, *, commit_size: int) -> None:
         """Obey the last retain record that this node allows. ``settings`` are those for which ``consent`` was read."""
         base = await self._read(partial(expiry.base_to_drop, self._store, self.allowed_size, size=commit_size))
-        # Check again: the config may have been reloaded during a read.
+        # Check again: during the read, a reload may have raised ``keep`` or added a consumer to wait for.
         if base and settings == self._settings() and base.begin <= self.allowed_size:
             await self._drop(base)

@@ -47,6 +47,9 @@ def with_mark(marks: Sequence[Mark], mark: Mark, *, begin: int) -> list[Mark]:
 
     While the log does not grow, its first and its latest mark stay. The latest one bounds the age of the next records
     if the clock then falls behind.
+
+    Marks are in the order in which they were made. For example, size 50 at 1:00, 2:00 and 3:00 leaves the marks of 1:00
+    and 3:00.
     """
     kept = [older for older in marks if older.size >= begin]
     if mark.size == 0:
@@ -91,6 +94,8 @@ def _expired_by_batches(store: Readable, *, begin: int, stop: int, cut_ms: int, 
 
     A batch is *old* up to ``cut_ms``, and *young* up to ``latest_ms``. A later time is wrong, because this node had the
     batch by then. Such a batch expires with the next old one. Nothing expires from the first young batch on.
+
+    For example, of the batches "old, wrong, old, wrong, young, old", the first three have expired.
     """
 
     def first_batch(start: int, end: int, *, since_ms: int = 0, until_ms: int = MAX_INT64) -> int:
@@ -122,7 +127,7 @@ def consent_of(
     A position counts only if it was written in this ``origin``; with None, in any. With ``now_ms``, a release counts
     only if it is recent: the master needs that for a new retain record, but a node obeys an old one at any time.
     """
-    least = Consent(MAX_INT64)
+    least = Consent(MAX_INT64)  # without consumers, there is no limit
     for name in sorted(names):  # of several that allow equally little, the first by name is reported
         state = positions.newest(name, size)
         if state is None or state.action == REMOVE:
@@ -168,7 +173,10 @@ def last_retain(store: Readable, *, size: int, at_most: int = MAX_INT64 - 1) -> 
 
 
 def majority_size(sizes: Mapping[str, int], voters: Sequence[str]) -> int:
-    """Return the greatest size that a majority of the voters allows to drop. A missing voter allows none."""
+    """Return the greatest size that a majority of the voters allows to drop. A missing voter allows none.
+
+    For example, if three voters allow 900, 500 and 0, two of them allow 500.
+    """
     descending = sorted((sizes.get(name, 0) for name in voters), reverse=True)
     majority = len(voters) // 2 + 1
     return descending[majority - 1]
@@ -189,7 +197,7 @@ def next_retain(store: Readable, allowed: int, *, size: int) -> Retain | None:
 
     ``size`` is the commit size.
     """
-    last = last_retain(store, size=MAX_INT64)
+    last = last_retain(store, size=MAX_INT64)  # also one that is not committed yet
     proposed_begin = max(store.begin, last.begin if last else 0)
     first_kept = min(allowed, size - 1)  # the last committed batch always stays: its signed root proves the base
     if first_kept <= proposed_begin:
@@ -207,7 +215,11 @@ def next_retain(store: Readable, allowed: int, *, size: int) -> Retain | None:
 
 
 def base_for(store: Readable, retain: Retain) -> Base:
-    """Return the base for a retain record, after a check that the signed root of the batch at its begin covers it."""
+    """Return the base for a retain record, after a check that the signed root of the batch at its begin covers it.
+
+    The base keeps the tree's *edge*: the hashes from which it continues at the begin. After the drop, a damaged edge
+    could not be computed again from this node's records.
+    """
     begin = retain.begin
     batch = batch_at(store, begin)
     if (batch.first_offset, batch.epoch) != (begin, retain.epoch):

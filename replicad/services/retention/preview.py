@@ -1,4 +1,8 @@
-"""Show an operator what a setting of retention would drop. The node may be running or stopped."""
+"""Show an operator what a setting of retention would drop. The node may be running or stopped.
+
+The *begin* is the oldest offset that a node keeps. *Marks* are the node's notes of its log's size over time, which show
+the age of records. The *consent* says how far the consumers in ``retention.wait_for`` no longer need them.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,9 @@
 """The master's part of retention: collect the votes, and append a retain record.
 
 A node's *vote* is the size below which it allows to drop records. A *retain record* proposes a new begin of the log.
+
+The *begin* is the oldest offset that a node keeps. The *consent* says how far the consumers in ``retention.wait_for``
+no longer need the records. *Overdue* records expired more than a day ago; the status names who holds them back.
 """
 
 from __future__ import annotations

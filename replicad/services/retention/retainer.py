@@ -7,6 +7,11 @@
    stands for all records before the new begin. Their space is freed later (sweeper.py).
 
 So no single clock, config or master deletes a record on another node.
+
+The *begin* is the oldest offset that a node keeps. The *consent* says how far the consumers in ``retention.wait_for``
+no longer need the records; an archiver gives it by a *release*, after it has checked them in its archive. It counts
+only within one *origin*, the name of the log, which changes when the log is restored or loses data. *Overdue* records
+expired more than a day ago.
 """
 
 from __future__ import annotations
@@ -153,7 +158,8 @@ class Retainer:
             return True  # a reload has changed them
         if self._runtime.is_in_sync:
             return not self._marks.has_marks  # the first mark is due as soon as the node has caught up
-        # A worker takes the master's base only if its own records have expired, so that must be known of all of them.
+        # After a long stop, the master may have dropped the records that this worker needs next. The worker then
+        # replaces its log by the master's base, but only if its own records have expired. So it needs all their ages.
         machine = self._runtime.machine
         return machine.state is State.WAITING and computed_at.size != machine.log.commit_size
 

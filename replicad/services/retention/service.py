@@ -1,4 +1,8 @@
-"""Retention as a part of the node."""
+"""Retention as a part of the node.
+
+The *begin* is the oldest offset that a node keeps. A *retain record* is the master's proposal of a new begin. It
+follows the *votes*: the size below which each voter allows to drop records. retainer.py describes the steps.
+"""
 
 from __future__ import annotations
 
@@ -94,6 +98,8 @@ class RetentionService(Service):
         """Return the oldest offset that all nodes keep. This reads the disk.
 
         It can be later than this node's begin: other nodes may have obeyed a retain record before this one.
+
+        The consumer service uses it, because a consumer may read from any node.
         """
         retain = last_retain(self._store, size=commit_size)
         return max(self._store.begin, retain.begin if retain else 0)

@@ -2,6 +2,8 @@
 
 A drop only moves the begin of the log, and reads then ignore all older rows. A *sweep* deletes them. It shares the
 writing thread with posts, so it works in short steps, and rests after each.
+
+The *begin* is the oldest offset that a node keeps. The *index of ids* maps the id of each record to its offset.
 """
 
 from __future__ import annotations

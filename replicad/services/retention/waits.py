@@ -1,4 +1,8 @@
-"""What keeps retention from dropping records."""
+"""What keeps retention from dropping records.
+
+A *consumer* is a named position in the log. An archiver *releases* records when it has checked them in its archive; for
+a *plain* consumer, the position counts instead. A *retain record* is the master's proposal to drop records.
+"""
 
 from __future__ import annotations
 

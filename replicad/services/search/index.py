@@ -3,6 +3,7 @@
 The index is a hint. A search applies its filter to the records of these blocks, and scans all that no file covers.
 
 A *block* is a short run of consecutive records, whatever their batches are. It is the unit that the index finds.
+The *begin* is the oldest offset that retention has kept. A *root* is the hash of the log at one size.
 
 A *file* is an SQLite database with a full-text table (FTS5) for a fixed range of offsets. At most one file is *open*,
 and takes new blocks. SQLite does not notice most damage to such a table. So a *closed* file has its SHA-256 in its

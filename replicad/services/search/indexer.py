@@ -1,4 +1,8 @@
-"""Keep the search index up to date, in a thread of its own and in steps with pauses. No failure here stops the node."""
+"""Keep the search index up to date, in a thread of its own and in steps with pauses. No failure here stops the node.
+
+The index has one file for each range of offsets. Only the *open* file grows; the others have a checksum. The *scrub* is
+the regular check of all stored records. The *begin* is the oldest offset that a node keeps.
+"""
 
 from __future__ import annotations
 
@@ -123,7 +127,7 @@ class Indexer:
         try:
             if self._is_check_due():
                 await self._check()
-            await self._forget()
+            await self._delete_dropped()
             await self._catch_up()
         except DamagedError as exc:
             self._runtime.damaged(exc)
@@ -158,7 +162,7 @@ class Indexer:
         self._was_checked = True
         self._caught_up_at = None
 
-    async def _forget(self) -> None:
+    async def _delete_dropped(self) -> None:
         """Delete the words of the records that retention has dropped.
 
         The words reveal their content, and docs/operate/retention.md promises that they are gone within a day. A file
@@ -182,7 +186,7 @@ class Indexer:
             commit_size = self._runtime.commit_on_disk
             if _IndexProgress(commit_size, self._index.records) == self._idle_at:
                 break
-            await self._forget()  # on a busy node, this loop may not end for a long time
+            await self._delete_dropped()  # on a busy node, this loop may not end for a long time
             has_grown = await self._thread.run(partial(self._extend, commit_size))
         if self._caught_up_at is None:
             self._caught_up_at = time.monotonic()

@@ -275,7 +275,11 @@ class _Search:
 
 
 def _check_whole_key(page: Page, key: str) -> None:
-    """Raise BadRequest if a record may be another event, whose key only begins like this one."""
+    """Raise BadRequest if a record may be another event, whose key only begins like this one.
+
+    The id of a record has only the beginning of a long key, which two events can share. A record counts as the right
+    one if its payload contains the whole key.
+    """
     for record in page.records:
         if record.id != key and key.encode() not in record.payload:
             raise BadRequest(

@@ -1,4 +1,9 @@
-"""List, Tail and Histogram of the public API, and the task that keeps their index up to date."""
+"""List, Tail and Histogram of the public API, and the task that keeps their index up to date.
+
+The *begin* is the oldest offset that a node keeps. A query's *level* says which records it may see: all on this disk,
+the committed ones, or (*linearizable*) all that were committed before the call. A page is *stale* if this node may lack
+newer records. A call's *share* is its part of the memory quota.
+"""
 
 from __future__ import annotations
 
@@ -58,7 +63,8 @@ class SearchService(Service):
         try:
             size = await self._reader.readable_size(query.level, query.min_size)
         except NotMaster:
-            # The call is forwarded, and holds a part of the caller's memory from then on. So wait for the record here.
+            # This error makes the server forward the call to the master, and the call holds a part of the caller's
+            # memory until the answer. So first wait here, without that memory, until ``min_size`` records exist.
             await self._reader.readable_size("committed", query.min_size)
             raise
         page = pb.ListResponse(size=size, begin=self._runtime.store.begin)
@@ -94,7 +100,9 @@ class SearchService(Service):
             call.share.give(call.share.held_bytes)
 
             has_more = await runtime.wait_for_size(query.level, offset + 1, TAIL_HEARTBEAT_S)
-            if has_more and await runtime.visible_size(query.level) <= offset:  # a full disk cannot record the commit
+            # Readers see a commit only when it is on disk. With a full disk, the wait above returns at once although
+            # nothing new is readable, and this loop would spin.
+            if has_more and await runtime.visible_size(query.level) <= offset:
                 await asyncio.sleep(TAIL_HEARTBEAT_S)
 
     async def _histogram(self, call: Call) -> bytes:
