@@ -27,10 +27,11 @@ from replicad.errors import (
     ExitCode,
     OffsetExpired,
     OutdatedPolicyError,
+    PeerError,
     ServiceError,
     VerificationError,
 )
-from replicad.files import replace_atomically, take_lock, write_new
+from replicad.files import replace_atomically, take_lock
 from replicad.log.checkpoint import Checkpoint, parse_checkpoint
 from replicad.log.policy import Policy
 
@@ -128,6 +129,8 @@ class Auditor:
                 f"the log cannot be compared with {self.state_file}: the cluster has dropped records that are newer "
                 f"than that checkpoint ({error.message})"
             )
+            # The refusal has no checkpoint, so that takes a second request. The alarm must stay even if it never ends.
+            self._keep_evidence("")
             self._keep_evidence(self._any_checkpoint_text())
             raise AuditAlarm("dropped", text) from error
         except VerificationError as error:
@@ -149,12 +152,12 @@ class Auditor:
         return True
 
     def _any_checkpoint_text(self) -> str:
-        """Return the newest checkpoint, whether or not the policy accepts it; "" without an answer."""
+        """Return the newest checkpoint, whether or not the policy accepts it; "" without a usable answer."""
         try:
             return self._cluster.checkpoint(since=None).note
         except VerificationError as error:
             return error.checkpoint
-        except ServiceError:
+        except (ServiceError, PeerError):
             return ""
 
     def _saved_sightings(self) -> Sightings:
@@ -189,7 +192,6 @@ class Auditor:
         return sightings
 
     def _keep_evidence(self, checkpoint_text: str) -> None:
-        """Save the refused checkpoint, if the cluster has sent one. All later runs then fail, too."""
-        if checkpoint_text:
-            with contextlib.suppress(OSError):  # the alarm is more important than a full disk
-                write_new(self.refused_file, checkpoint_text.encode(), mode=_MODE)
+        """Save the refused checkpoint, or "" if the cluster has sent none. Either way, all later runs fail, too."""
+        with contextlib.suppress(OSError):  # the alarm is more important than a full disk
+            replace_atomically(self.refused_file, checkpoint_text.encode(), mode=_MODE)

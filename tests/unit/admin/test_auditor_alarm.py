@@ -1,0 +1,52 @@
+"""A cluster cannot make the auditor forget an alarm."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import cast
+
+import pytest
+
+from replicad.admin.auditor import AuditAlarm, Auditor
+from replicad.errors import OffsetExpired, Unavailable
+from replicad.log.checkpoint import Checkpoint, Signature
+from replicad.log.parsing import malformed
+from replicad.log.policy import Policy
+
+CHECKPOINT = Checkpoint("log", 10, bytes(32), (Signature("log", key_id=bytes(4), value=bytes(64)),))
+UNUSED_POLICY = cast(Policy, None)  # the auditor needs it only to judge a rewrite
+
+
+class ScriptedCluster:
+    """Gives these answers to the requests for a checkpoint, in order."""
+
+    def __init__(self, *answers: Checkpoint | Exception) -> None:
+        self._answers = iter(answers)
+
+    def checkpoint(self, *, since: Checkpoint | None) -> Checkpoint:
+        answer = next(self._answers)
+        if isinstance(answer, Exception):
+            raise answer
+        return answer
+
+    def begin(self) -> int:
+        return 0
+
+
+@pytest.mark.parametrize(
+    ("second_answer", "evidence"),
+    [(CHECKPOINT, CHECKPOINT.note), (Unavailable("no answer"), ""), (malformed("nonsense"), "")],
+    ids=["checkpoint", "silence", "malformed"],
+)
+def test_a_refusal_to_prove_stays_an_alarm(
+    tmp_path: Path, second_answer: Checkpoint | Exception, evidence: str
+) -> None:
+    cluster = ScriptedCluster(OffsetExpired("dropped"), second_answer, CHECKPOINT)
+    auditor = Auditor(cluster, tmp_path / "state", UNUSED_POLICY, keep_s=None)
+    auditor.state_file.write_bytes(CHECKPOINT.note.encode())
+
+    with pytest.raises(AuditAlarm, match="cannot be compared"):
+        auditor.check()
+    with pytest.raises(AuditAlarm, match="an earlier run"):
+        auditor.check()
+    assert auditor.refused_file.read_bytes() == evidence.encode()
