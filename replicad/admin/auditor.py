@@ -1,14 +1,19 @@
 """The auditor's check: has the log been rewritten, or has it dropped records early? See docs/use/auditor.md.
 
 A *checkpoint* is the log's name (its *origin*), size and Merkle root, signed by the master and cosigned by the nodes. A
-*policy* lists the keys that the auditor trusts. The *begin* is the oldest offset that the log still keeps. Each run
+*policy* lists the keys that the auditor trusts. To *drop* records is to delete the oldest ones, as retention does. The
+*begin* is the oldest offset that the log still keeps. Each run
 
 1. gets the newest checkpoint, with the proof that it continues the saved one;
-2. notes the log's size and begin as a *sighting*, from which :mod:`replicad.admin.sightings` finds early drops;
+2. notes the time and the log's number of records as a *sighting*, and the begin if it has moved. From these notes,
+   :mod:`replicad.admin.sightings` finds records that were dropped too early;
 3. saves the new checkpoint.
 
 If step 1 or 2 finds a fault, the saved checkpoint stays, and the new one is kept beside it as evidence. While that file
 exists, every run fails, so the alarm does not go away by itself.
+
+A rewrite is an alarm only if enough nodes have signed it. Nodes sign neither their begin nor a refusal to prove, so for
+drops the answer of a single node is enough.
 """
 
 from __future__ import annotations
@@ -68,7 +73,9 @@ class Auditor:
         cluster: The cluster to check.
         state_file: Has the saved checkpoint. The auditor's other files are beside it.
         policy: The same policy with which ``cluster`` verifies checkpoints.
-        keep_s: How long the cluster must keep each record; None if it may drop none.
+        keep_s: How long the cluster must keep each record. With None, no period is agreed, and no drop is called early
+            or accepted. Drops then stay in the result's ``sightings.drops``, for which :mod:`replicad.cli.checkpoint`
+            fails with its own exit code, until a run with a period judges them.
     """
 
     def __init__(self, cluster: AuditedCluster, state_file: Path, policy: Policy, *, keep_s: float | None) -> None:
@@ -125,6 +132,8 @@ class Auditor:
         try:
             return self._cluster.checkpoint(since=saved)
         except OffsetExpired as error:
+            # A refusal to prove is an alarm (docs/understand/adr/0051). Otherwise a cluster could hide a rewrite by
+            # claiming that it has dropped the records which the proof needs.
             text = (
                 f"the log cannot be compared with {self.state_file}: the cluster has dropped records that are newer "
                 f"than that checkpoint ({error.message})"
@@ -178,8 +187,9 @@ class Auditor:
         begin = self._cluster.begin()
         if earlier is None:  # the first run cannot judge what was dropped before it
             earlier = Sightings(begin)
-        sightings = earlier.after(Sighting(asked_at_s, checkpoint.size), Drop(int(time.time()), begin))
-        if self._keep_s is not None:
+        possible_drop = Drop(int(time.time()), begin)  # after() ignores it unless the begin has moved
+        sightings = earlier.after(Sighting(asked_at_s, checkpoint.size), possible_drop)
+        if self._keep_s is not None:  # without a period, the drops stay in the result, and the caller reports them
             if early := sightings.early_drop(self._keep_s):
                 text = (
                     f"the offsets {early.offsets[0]} to {early.offsets[-1]} were dropped at an age of at most "
@@ -187,7 +197,7 @@ class Auditor:
                 )
                 self._keep_evidence(checkpoint.note)
                 raise AuditAlarm("dropped", text)
-            sightings = sightings.explained()
+            sightings = sightings.with_drops_accepted()  # none was early, so later runs need not judge them again
         replace_atomically(self.sightings_file, sightings.encode(), mode=_MODE)
         return sightings
 

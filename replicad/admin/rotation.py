@@ -95,14 +95,16 @@ class KeyView:
     @property
     def unaware(self) -> list[str]:
         """The nodes that answer, but whose config lacks the newest key of this node or one that is still valid."""
-        return self._lacking({(_key_id(line), None) for line in (self.newest.verifier.line, *self.node.signing_keys)})
+        return self._nodes_lacking(
+            {(_key_id(line), None) for line in (self.newest.verifier.line, *self.node.signing_keys)}
+        )
 
     @property
     def lacking_until(self) -> list[str]:
         """The nodes that answer, but whose config lacks the `until` of a former key of this node."""
-        return self._lacking({(_key_id(former.public_key), former.until) for former in self.node.former_keys})
+        return self._nodes_lacking({(_key_id(former.public_key), former.until) for former in self.node.former_keys})
 
-    def _lacking(self, keys: set[tuple[str, int | None]]) -> list[str]:
+    def _nodes_lacking(self, keys: set[tuple[str, int | None]]) -> list[str]:
         """Return the nodes that answer, but whose config lacks one of these keys of this node: (id, until)."""
         lacking = []
         for name, status in self.statuses.items():
@@ -255,19 +257,19 @@ async def _activate(view: KeyView) -> KeyView:
     following = view.following
     if following is None:
         if view.state is RotationState.STEADY:
-            raise _refused("there is no next key", f"replicad-cli keys rotate prepare {view.options}")
+            raise _refusal("there is no next key", f"replicad-cli keys rotate prepare {view.options}")
         return view  # it is activated already
     if following.verifier.line not in view.node.signing_keys:
-        raise _refused(f"this node's config does not have the new key {following.key_id}", next_step(view))
+        raise _refusal(f"this node's config does not have the new key {following.key_id}", next_step(view))
     if view.unaware:
         names = ", ".join(view.unaware)
-        raise _refused(
+        raise _refusal(
             f"the new key {following.key_id}, or an older one, is not in the config of {names}", next_step(view)
         )
     answering = sum(1 for node in view.config.nodes if node.voter and node.name in view.statuses)
     if answering < view.config.commit_quorum:
         silent = "; ".join(f"{name}: {reason}" for name, reason in view.unreachable.items())
-        raise _refused(
+        raise _refusal(
             f"only {answering} of {view.config.voters} voters answer, so it is unknown whether a majority has the new "
             f"key ({silent})",
             "start the other nodes or repair their network, then run this command again",
@@ -279,11 +281,11 @@ async def _activate(view: KeyView) -> KeyView:
 async def _retire(view: KeyView) -> KeyView:
     """Find the `until` of the old keys. Raises CommandRefused while that offset could still rise."""
     if view.following is not None:
-        raise _refused("the next key is not in use yet", f"replicad-cli keys rotate activate {view.options}")
+        raise _refusal("the next key is not in use yet", f"replicad-cli keys rotate activate {view.options}")
     if view.state is RotationState.STEADY:
         return view
     if view.signs_with != view.current.key_id:
-        raise _refused(f"{view.node.name} may still sign with the old key", next_step(view))
+        raise _refusal(f"{view.node.name} may still sign with the old key", next_step(view))
     if not await view.has_all_records():
         raise CommandRefused(
             f"{view.node.name} does not have all records yet, and the old key may have signed the "
@@ -320,5 +322,5 @@ def _last_signed(view: KeyView) -> dict[str, int]:
     return {line: ends[key.key_id] for line, key in keys.items()}
 
 
-def _refused(reason: str, remedy: str) -> CommandRefused:
+def _refusal(reason: str, remedy: str) -> CommandRefused:
     return CommandRefused(f"{reason}; nothing was changed", exit_code=ExitCode.CONFIG, remedy=remedy)

@@ -77,7 +77,7 @@ class Sightings:
                     return EarlyDrop(range(max(self.begin, sighting.size), drop.begin), max(0, age_s))
         return None
 
-    def explained(self) -> Sightings:
+    def with_drops_accepted(self) -> Sightings:
         """Return a copy with all drops accepted, and without the sightings whose next record is dropped already."""
         begin = self.last_begin
         return Sightings(begin, tuple(sighting for sighting in self.sizes if sighting.size >= begin))

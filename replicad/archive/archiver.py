@@ -65,7 +65,7 @@ class Observer(Protocol):
     def progress(self, offset: int) -> None:
         """The file that is being written has reached this offset."""
 
-    def recorded(self, file: RecordedFile) -> None:
+    def on_file_recorded(self, file: RecordedFile) -> None:
         """A file is complete."""
 
     def warn(self, text: str) -> None:
@@ -318,7 +318,7 @@ class _ArchiveRound:
         self._last = note
         if not is_recorded:
             self._commit()
-            self._observer.recorded(RecordedFile(note, is_new, locked_until))
+            self._observer.on_file_recorded(RecordedFile(note, is_new, locked_until))
 
     def _commit(self, *, released: int | None = None) -> None:
         """Set the position to the end of the chain. A reported fault stays."""

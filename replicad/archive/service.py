@@ -162,7 +162,7 @@ class _Printer:
         if offset in self.offsets:
             self._line.show((offset - self.offsets.start) / len(self.offsets))
 
-    def recorded(self, file: RecordedFile) -> None:
+    def on_file_recorded(self, file: RecordedFile) -> None:
         name, sha256, end, _ = file.note
         locked_until = file.locked_until.date().isoformat() if file.locked_until else None
         text = f"{'wrote' if file.is_new else 'verified'} {self._target}/{name.path}: offsets {name.first} to {end - 1}"

@@ -530,7 +530,7 @@ class AsyncClient:
             from_begin=from_offset is None or last is not None,
         )
         last = checked_last(last, from_offset)
-        return self._decrypted(list_or_tail(self._nodes, read_range, last=last, progress=progress, dropped=dropped))
+        return self._decrypt(list_or_tail(self._nodes, read_range, last=last, on_progress=progress, on_dropped=dropped))
 
     def tail(
         self,
@@ -600,9 +600,9 @@ class AsyncClient:
         last = checked_last(last, offset)
         filters.setdefault("include_system", False)
         read_range = Range(offset, level, Filter.of(**filters), follow=True, from_begin=from_begin)
-        return self._decrypted(list_or_tail(self._nodes, read_range, last=last, waits=waits, dropped=dropped))
+        return self._decrypt(list_or_tail(self._nodes, read_range, last=last, on_outage=waits, on_dropped=dropped))
 
-    def _decrypted(self, batches: RecordBatches) -> RecordBatches:
+    def _decrypt(self, batches: RecordBatches) -> RecordBatches:
         return batches if self._encryption is None else decrypt_batches(batches, self._encryption)
 
     async def outcome(self, id: str) -> Outcome:
@@ -684,7 +684,7 @@ class AsyncClient:
         name = checked_name(name)
         match = Filter.of(**filters)
         return AsyncSubscription(
-            self._nodes, name, match, follow=follow, max_records=max_records, waits=waits, decrypted=self._decrypted
+            self._nodes, name, match, follow=follow, max_records=max_records, on_outage=waits, decrypt=self._decrypt
         )
 
     async def list_consumers(self) -> Consumers:

@@ -80,8 +80,8 @@ class Connection:
         self._dial: Dial | None = None  # the latest connection attempt
         self._last_obstacle = ""  # the error of the latest attempt that has ended
         self._next_attempt_at = 0.0  # by the loop's clock
-        self._channel: grpc.aio.Channel | None = None
-        self._connecting: asyncio.Task[str] | None = None
+        self._channel: grpc.aio.Channel | None = None  # None until an attempt has succeeded
+        self._connecting: asyncio.Task[str] | None = None  # the latest _connect(), which all callers share
         self._token = token
         # The settings allow a token without TLS only on this machine, but a node can name another address.
         self._is_private = tls is not None or is_local(address)

@@ -130,16 +130,16 @@ class AsyncSubscription:
         *,
         follow: bool,
         max_records: int,
-        waits: OnOutage,
-        decrypted: Callable[[RecordBatches], RecordBatches],
+        on_outage: OnOutage,
+        decrypt: Callable[[RecordBatches], RecordBatches],
     ) -> None:
         """Do not call this; use :meth:`AsyncClient.consume`."""
         self._nodes = nodes
         self._match = match
         self._follow = follow
         self._max_records = max_records
-        self._waits = waits
-        self._decrypted = decrypted
+        self._on_outage = on_outage  # gets an error when no node answers any more, and None when one does again
+        self._decrypt = decrypt  # passes the records on unchanged if the client has no encryption keys
         self._position = _Position(nodes, name)
         self._returned = 0  # the offset after the records that the program has got; it cannot commit more
         self._lists = self._read()
@@ -206,9 +206,11 @@ class AsyncSubscription:
         if self._follow:
             cursor = Search(Range(consumer.position, filter=self._match, follow=True))
         else:
+            # Stop where the master's log ended at fetch(). The node that serves the read may lag behind the master, and
+            # would end too early. min_offset makes it wait until it has the last of these records.
             size = consumer.commit_size
             cursor = Search(Range(consumer.position, filter=self._match, end=size, min_offset=size - 1))
-        pages = self._decrypted(self._nodes.read(cursor, waits=self._waits))
+        pages = self._decrypt(self._nodes.read(cursor, on_outage=self._on_outage))
         try:
             async for page in pages:
                 records = [record for record in page if not record.id.startswith(POSITION_PREFIX)]
@@ -218,6 +220,9 @@ class AsyncSubscription:
                     yield part
                 if position.processed == self._returned:
                     # The program has processed all that it got. The other records up to the cursor do not match.
+                    # This also passes our own position record, so the position is sent once more. That does not go on
+                    # for ever: the master appends nothing if only position records were passed (see _is_progress in
+                    # replicad.services.consumers.changes).
                     self._returned = cursor.next_offset
                     position.processed = cursor.next_offset
                 await position.write_if_due()

@@ -66,7 +66,7 @@ class Nodes:
         *,
         timeout_s: float,
         attempt_s: float | None = None,
-        retries: Callable[[ServiceError], bool] = may_retry,
+        should_retry: Callable[[ServiceError], bool] = may_retry,
         availability: Availability | None = None,
         tail_silence_s: float = TAIL_SILENCE_S,
     ) -> None:
@@ -78,7 +78,7 @@ class Nodes:
             timeout_s: The time for all attempts of a call.
             attempt_s: The time for one attempt. Default: an equal part for each node, so that a node that hangs leaves
                 time for the others.
-            retries: Returns whether an error is worth a retry.
+            should_retry: Returns whether an error is worth a retry.
             availability: Where to report outages.
             tail_silence_s: How long a tail waits for a response before it leaves the node.
         """
@@ -86,7 +86,7 @@ class Nodes:
         self.route = Route(addresses, self._rng)
         self._stale = _StaleNodes(self.route)
         self._connections = connections
-        self._retries = retries
+        self._should_retry = should_retry
         self._availability = availability or Availability(addresses)
         self._timeout_s = timeout_s
         self._attempt_s = attempt_s or max(MIN_ATTEMPT_S, timeout_s / len(addresses))
@@ -105,7 +105,7 @@ class Nodes:
                 self.route.current = address
                 result = await attempt(connection, max(MIN_WAIT_S, deadline - loop.time()))
             except ServiceError as error:
-                if not self._retries(error):
+                if not self._should_retry(error):
                     raise
                 delay_s = self._choose_node_and_delay(error, address)
                 if loop.time() + delay_s >= deadline:
@@ -154,7 +154,7 @@ class Nodes:
         except OutcomeUnknown as exc:  # a worker has forwarded the request, and has lost the master's answer
             raise Unavailable(exc.message) from exc
 
-    async def cosigned(
+    async def call_for_cosignatures(
         self, rpc: Rpc[CosignRequestT, ResponseT], request: CosignRequestT, *, token: str | None = None
     ) -> ResponseT:
         """Return the response to a request for cosignatures, within ``request.timeout_ms`` if it has one.
@@ -211,7 +211,7 @@ class Nodes:
                 for result in response.results
             ]
             errors = [result for result in results if isinstance(result, ServiceError)]
-            temporary = [error for error in errors if self._retries(error)]
+            temporary = [error for error in errors if self._should_retry(error)]
             if temporary:
                 # The error stands for the whole call, so it may say "not applied" only if that holds for all messages.
                 refused = [error for error in errors if error.applied is Applied.NO]
@@ -258,7 +258,7 @@ class Nodes:
             raise
 
     async def read(
-        self, cursor: Cursor, *, token: str | None = None, waits: OnOutage = lambda _: None
+        self, cursor: Cursor, *, token: str | None = None, on_outage: OnOutage = lambda _: None
     ) -> RecordBatches:
         """Yield the cursor's records, from one call after another. Raises ServiceError, PeerError.
 
@@ -266,7 +266,7 @@ class Nodes:
         so only before its first answer. It also fails if the next record is damaged on all nodes for that long.
         """
         loop = asyncio.get_running_loop()
-        outage = _Outage(waits, self._availability, self._timeout_s)
+        outage = _Outage(on_outage, self._availability, self._timeout_s)
         state = _ReadState(outage, give_up_at=loop.time() + self._timeout_s)
         while not cursor.is_done:
             address = self.route.current
@@ -292,7 +292,7 @@ class Nodes:
                 if state.heard:
                     state.give_up_at = loop.time() + self._timeout_s
                 await self._pause_or_raise(cursor, exc, address, state.give_up_at)
-                outage.failed(exc, loop.time())
+                outage.note_failure(exc, loop.time())
                 if cursor.waits_forever:
                     yield []
 
@@ -323,13 +323,13 @@ class Nodes:
             state.timeouts = 0
             self.route.succeeded()
         state.heard = True
-        state.outage.over()
+        state.outage.note_answer()
         return lists or [[]]
 
     async def _pause_or_raise(self, cursor: Cursor, error: ServiceError, tried: str, give_up_at: float) -> None:
         """Wait for the next attempt of a read that has failed. Raises ServiceError if there is none."""
         now = asyncio.get_running_loop().time()
-        if not self._retries(error):
+        if not self._should_retry(error):
             raise error
         delay_s = self._choose_node_and_delay(error, tried)
         waits_forever = cursor.waits_forever
@@ -412,27 +412,27 @@ class _StaleNodes:
 class _Outage:
     """Reports that no node has served a read for ``timeout_s``, and that one does again, once each."""
 
-    def __init__(self, waits: OnOutage, availability: Availability, timeout_s: float) -> None:
-        self._waits = waits
+    def __init__(self, on_outage: OnOutage, availability: Availability, timeout_s: float) -> None:
+        self._on_outage = on_outage
         self._availability = availability
         self._timeout_s = timeout_s
         self._since: float | None = None  # when a node first failed, by the loop's clock
         self._reported = False
 
-    def failed(self, error: ServiceError, now: float) -> None:
+    def note_failure(self, error: ServiceError, now: float) -> None:
         if self._since is None:
             self._since = now
         if not self._reported and now - self._since >= self._timeout_s:
             self._reported = True
             self._availability.failed(error)
-            self._waits(error)
+            self._on_outage(error)
 
-    def over(self) -> None:
+    def note_answer(self) -> None:
         self._since = None
         self._availability.answered()
         if self._reported:
             self._reported = False
-            self._waits(None)
+            self._on_outage(None)
 
 
 def _seconds_or_none(timeout_ms: int) -> float | None:

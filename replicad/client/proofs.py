@@ -54,7 +54,7 @@ def checked_cosigners(cosigners: int | None, policy: Policy | None = None) -> in
     return cosigners
 
 
-async def _cosigned(
+async def _ask_for_cosignatures(
     request: pb.ReceiptRequest | pb.CheckpointRequest, policy: Policy | None, ask: Callable[[], Awaitable[_Proof]]
 ) -> _Proof:
     """Return the result of ``ask()``, which sends ``request``.
@@ -74,7 +74,7 @@ async def _cosigned(
     return await ask()
 
 
-def _verified(policy: Policy, checkpoint: Checkpoint) -> Cosigned:
+def _verify_signatures(policy: Policy, checkpoint: Checkpoint) -> Cosigned:
     """Verify the signatures of a checkpoint whose tree is consistent. Raises VerificationError."""
     try:
         return policy.verify(checkpoint)
@@ -92,11 +92,11 @@ async def receipt(nodes: Nodes, request: pb.ReceiptRequest, policy: Policy | Non
     """Return the receipt if it proves the requested record as it was sent. Raises ServiceError, VerificationError."""
 
     async def ask() -> _ProvedRecord:
-        response = await nodes.cosigned(rpcs.RECEIPT, request)
+        response = await nodes.call_for_cosignatures(rpcs.RECEIPT, request)
         proof = parse_receipt(response.receipt)
         return _ProvedRecord(proof, record_of(response.record), proof.checkpoint)
 
-    proof, record, _ = await _cosigned(request, policy, ask)
+    proof, record, _ = await _ask_for_cosignatures(request, policy, ask)
     leaf = proof.check(payload=record.payload, headers=record.headers)
     is_requested = leaf.id == request.id if request.HasField("id") else leaf.offset == request.offset
     claimed = (record.offset, record.epoch, record.time_ms, record.id, record.author)
@@ -104,13 +104,13 @@ async def receipt(nodes: Nodes, request: pb.ReceiptRequest, policy: Policy | Non
     if not is_requested or claimed != proved:
         raise VerificationError("record", f"the node has answered with another record: {leaf.id!r} at {leaf.offset}")
     if policy is not None:
-        _verified(policy, proof.checkpoint)
+        _verify_signatures(policy, proof.checkpoint)
     return Receipt(proof.encode(bare=bare), record)
 
 
 async def consistency(nodes: Nodes, request: pb.CheckpointRequest) -> Consistency:
     """Return the newest checkpoint with its proof from the old size, both unverified. Raises ServiceError."""
-    response = await nodes.cosigned(rpcs.CHECKPOINT, request)
+    response = await nodes.call_for_cosignatures(rpcs.CHECKPOINT, request)
     return Consistency(request.old_size, tuple(response.consistency_proof), parse_checkpoint(response.checkpoint))
 
 
@@ -121,16 +121,16 @@ async def checkpoint(
     old_size = since.size if since else 0
     request = pb.CheckpointRequest(old_size=old_size, cosigners=cosigners, all_voters=all_voters)
     ask = partial(consistency, nodes, request)
-    _, proof, newest = await _cosigned(request, policy, ask)
+    _, proof, newest = await _ask_for_cosignatures(request, policy, ask)
     if since and newest.origin == since.origin and newest.size < old_size:
         await asyncio.sleep(ASK_AGAIN_S)
-        _, proof, newest = await _cosigned(request, policy, ask)
+        _, proof, newest = await _ask_for_cosignatures(request, policy, ask)
     try:
         # Check this before the signatures. If an attacker has rewritten the log and signed it with new keys, the error
         # must report the rewrite, and not advise the user to get a new policy.
         if since and old_size:
             newest.check_extends(since, proof)
-        times_s = sorted(_verified(policy, newest).cosigners.values()) if policy else []
+        times_s = sorted(_verify_signatures(policy, newest).cosigners.values()) if policy else []
     except VerificationError as error:
         error.checkpoint = newest.note
         raise

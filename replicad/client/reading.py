@@ -39,12 +39,12 @@ async def list_or_tail(
     read_range: Range,
     *,
     last: int | None = None,
-    waits: OnOutage = lambda _: None,
-    progress: OnProgress = lambda _: None,
-    dropped: OnDropped = lambda _: None,
+    on_outage: OnOutage = lambda _: None,
+    on_progress: OnProgress = lambda _: None,
+    on_dropped: OnDropped = lambda _: None,
 ) -> RecordBatches:
     """Yield the records, from the range's start or from the ``last`` ones on. Raises ServiceError, PeerError."""
-    read = partial(_read, nodes, waits=waits, progress=progress, dropped=dropped)
+    read = partial(_read, nodes, on_outage=on_outage, on_progress=on_progress, on_dropped=on_dropped)
     if last is not None:
         size = await _log_size(nodes, read_range)
         existing = read_range.within(size)
@@ -81,19 +81,19 @@ async def _last_matches(read_range: Range, count: int, read: Callable[[Range], R
 
 
 async def _read(
-    nodes: Nodes, read_range: Range, *, waits: OnOutage, progress: OnProgress, dropped: OnDropped
+    nodes: Nodes, read_range: Range, *, on_outage: OnOutage, on_progress: OnProgress, on_dropped: OnDropped
 ) -> RecordBatches:
     """Yield the records of the range, in lists that are not empty, and call the caller's callbacks."""
     cursor = _cursor_for(read_range)
-    async with aclosing(nodes.read(cursor, waits=waits)) as batches:
+    async with aclosing(nodes.read(cursor, on_outage=on_outage)) as batches:
         async for records in batches:
             if not read_range.newest_first:  # backwards, the dropped records come last
-                await _report_dropped(nodes, cursor, dropped)
+                await _report_dropped(nodes, cursor, on_dropped)
             if records:
                 yield records
-            _report_progress(cursor, progress)
+            _report_progress(cursor, on_progress)
     if cursor.left != 0:  # a read that has reached its limit misses nothing
-        await _report_dropped(nodes, cursor, dropped)
+        await _report_dropped(nodes, cursor, on_dropped)
 
 
 def _cursor_for(read_range: Range) -> Cursor:
@@ -105,7 +105,7 @@ def _cursor_for(read_range: Range) -> Cursor:
     return Scan(read_range)
 
 
-async def _report_dropped(nodes: Nodes, cursor: Cursor, dropped: OnDropped) -> None:
+async def _report_dropped(nodes: Nodes, cursor: Cursor, on_dropped: OnDropped) -> None:
     """Report once that the cursor has skipped records that retention has dropped, unless they are too old to match."""
     error = cursor.skipped
     if error is None:
@@ -114,16 +114,16 @@ async def _report_dropped(nodes: Nodes, cursor: Cursor, dropped: OnDropped) -> N
     since_ms = cursor.range.filter.since_ms
     oldest_kept = await record_at(nodes, error.offset) if since_ms else None
     if oldest_kept is None or oldest_kept.time_ms >= since_ms:
-        dropped(error)
+        on_dropped(error)
 
 
-def _report_progress(cursor: Cursor, progress: OnProgress) -> None:
+def _report_progress(cursor: Cursor, on_progress: OnProgress) -> None:
     """Report which part of its offsets the cursor has passed, if their end is known."""
     start = cursor.range.from_offset
     end = cursor.range.end
     if start < end < MAX_INT64:
         passed = end - cursor.next_offset if cursor.range.newest_first else cursor.next_offset - start
-        progress(min(1, passed / (end - start)))
+        on_progress(min(1, passed / (end - start)))
 
 
 async def record_at(nodes: Nodes, offset: int | None) -> Record | None:

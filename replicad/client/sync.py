@@ -375,19 +375,20 @@ class _Prefetcher:
 
     def __init__(self, batches: RecordBatches) -> None:
         self._batches = batches
-        self._following: asyncio.Task[list[Record] | None] | None = None
+        # None before the first list is asked for, and after the last one.
+        self._next_fetch: asyncio.Task[list[Record] | None] | None = None
 
     async def next(self) -> list[Record] | None:
         """Return the next list, or None at the end."""
-        records = await (self._following or self._fetch())
-        self._following = None if records is None else self._fetch()
+        records = await (self._next_fetch or self._fetch())
+        self._next_fetch = None if records is None else self._fetch()
         return records
 
     async def close(self) -> None:
         """Close the generator, even while it is running."""
-        if self._following is not None:
-            self._following.cancel()
-            await asyncio.gather(self._following, return_exceptions=True)
+        if self._next_fetch is not None:
+            self._next_fetch.cancel()
+            await asyncio.gather(self._next_fetch, return_exceptions=True)
         await self._batches.aclose()
 
     def _fetch(self) -> asyncio.Task[list[Record] | None]:

@@ -21,7 +21,7 @@ class Pem(NamedTuple):
     """The contents of the files."""
 
     ca: bytes
-    certificate: bytes = b""
+    certificate: bytes = b""  # empty, like the key, if the client has none
     key: bytes = b""
 
 

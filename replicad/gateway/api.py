@@ -121,11 +121,11 @@ class Api:
             _RECEIPT: _Route(_GET, self._receipt),
             "/v1/checkpoint": _Route(_GET, self._checkpoint),
             "/v1/policy": _Route(_GET, self._policy),
-            "/v1/consumers": _Route(_GET, self._consumers),
-            _CONSUMER: _Route(_GET, self._consumers),
-            **{f"{_CONSUMER}/{action}": _Route(_POST, self._consumers) for action in requests.CONSUMER_ACTIONS},
+            "/v1/consumers": _Route(_GET, self._serve_consumers),
+            _CONSUMER: _Route(_GET, self._serve_consumers),
+            **{f"{_CONSUMER}/{action}": _Route(_POST, self._serve_consumers) for action in requests.CONSUMER_ACTIONS},
             "/v1/status": _Route(_GET, self._status),
-            "/metrics": _Route(_GET, self._metrics),
+            "/metrics": _Route(_GET, self._serve_metrics),
             "/livez": _Route(_PROBE, self._live),
             "/readyz": _Route(_PROBE, self._ready),
             "/openapi.json": _Route(_GET, self._openapi),
@@ -143,7 +143,7 @@ class Api:
         except Exception as exc:
             error = service_error(exc)
             if error.code in (404, 405) and request.method in ("POST", "PUT") and "Authorization" in request.headers:
-                self.meter.refused(OTHER, error, request, peer)  # a sender with a wrong URL
+                self.meter.count_refused(OTHER, error, request, peer)  # a sender with a wrong URL
             return await send(request, problem(error, is_post=path == "/v1/messages"))
 
     async def _post(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
@@ -180,12 +180,12 @@ class Api:
             error = service_error(exc)
             error.id = post.id
             if is_webhook:
-                self.meter.refused(WEBHOOK, error, request, peer, principal_name)
+                self.meter.count_refused(WEBHOOK, error, request, peer, principal_name)
             return await send(request, problem(error, is_post=True))
         if is_webhook:
             if key is None and "id" in request.query:  # the request lacks the header that id= names
                 self.meter.without_id[WEBHOOK] += 1
-            self.meter.stored(WEBHOOK, principal_name, records=1, duplicates=int(posted.duplicate))
+            self.meter.count_stored(WEBHOOK, principal_name, records=1, duplicates=int(posted.duplicate))
         fields = {"id": post.id, "offset": posted.offset, "duplicate": posted.duplicate, "nodes": posted.nodes}
         return await send(request, json_response(to_json(fields), status=200 if posted.duplicate else 201))
 
@@ -301,7 +301,7 @@ class Api:
             policy = await self._cluster.policy(token, cosigners)
         return await send(request, text_response(policy))
 
-    async def _consumers(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
+    async def _serve_consumers(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
         """Serve /v1/consumers[/NAME[/ACTION]]: list the consumers, show one, or change one."""
         token = requests.token_of(request)
         path = request.rel_url.raw_path
@@ -324,7 +324,7 @@ class Api:
             answers = await self._cluster.survey(token)
         return await send(request, json_response(to_json(status_fields(answers, self.id_key))))
 
-    async def _metrics(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
+    async def _serve_metrics(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
         """Send the gateway's own metrics. No node sees this request, so the gateway checks the role itself."""
         token = requests.token_of(request)
         async with self._limits.admitted(request, token, peer, timeout_s=STATUS_TIMEOUT_S):

@@ -27,24 +27,27 @@ class Body:
         request: The request.
         max_bytes: The limit for the body, both as it is sent and decoded.
         remedy: What to do about a larger body.
-        has_events: Decompress the body also if it does not say that it is compressed, and allow any number of members.
-            The caller must then limit the processor time, with ``TokenLimits.turn``.
+        detect_compression: Decompress the body also if no header says that it is compressed, and allow any number of
+            members. :mod:`replicad.gateway.ingest` needs this to parse the events in, for example, an uploaded .gz
+            file. The caller must then limit the processor time, with ``TokenLimits.turn``.
 
     Raises:
         BadRequest, TooLarge: Also from each method.
     """
 
-    def __init__(self, request: web.BaseRequest, *, max_bytes: float, remedy: str, has_events: bool = False) -> None:
+    def __init__(
+        self, request: web.BaseRequest, *, max_bytes: float, remedy: str, detect_compression: bool = False
+    ) -> None:
         self._request = request
         self._max_bytes = max_bytes
         self._remedy = remedy
         self._check_size(request.content_length or 0)
         declared = _declared_coding(request)
         self._layers: list[Decompressor] = []  # the outermost compression first
-        if has_events:  # two layers, because a sender can compress a compressed file again
-            self._layers = [Decompressor(declared, detects=True), Decompressor(None, detects=True)]
+        if detect_compression:  # two layers, because a sender can compress a compressed file again
+            self._layers = [Decompressor(declared, detect=True), Decompressor(None, detect=True)]
         elif declared:
-            self._layers = [Decompressor(declared, detects=False, max_members=MAX_MEMBERS)]
+            self._layers = [Decompressor(declared, detect=False, max_members=MAX_MEMBERS)]
         self._received_bytes = 0
         # Such a client sends its body only after the interim response "100 Continue".
         self._must_ask = (
@@ -53,7 +56,10 @@ class Body:
 
     @property
     def size_bytes(self) -> int | None:
-        """The size after decoding; None if only reading can show it. With ``has_events``, read a part first."""
+        """The size after decoding; None if only reading can show it.
+
+        With ``detect_compression``, read a part first: only the first bytes show whether the body is compressed.
+        """
         return None if any(layer.coding for layer in self._layers) else self._request.content_length
 
     @property
@@ -95,8 +101,9 @@ class Body:
                 await asyncio.sleep(0)  # lets other requests run: a small input can be much work
             part = layer.read()
             if layer.coding and any(outer.coding is Coding.ZSTD for outer in outer_layers):
-                # The caller reserves memory for zstd's window when it gets a part. That window could fill while this
-                # inner layer returns nothing, and its memory would not be counted.
+                # zstd keeps its recent output in memory, as its "window". _transfer() in replicad.gateway.ingest
+                # reserves that memory only after part() has returned. If this inner layer consumed zstd's output
+                # without producing any, part() would not return, and the window would fill without being counted.
                 raise UnsupportedEncoding("the zstd body contains compressed data; compress it only once")
             if part:
                 self._check_size(layer.content_bytes)

@@ -159,12 +159,12 @@ class ClusterClient:
 
     async def receipt(self, token: str, request: pb.ReceiptRequest) -> str:
         """Return a receipt. Raises ServiceError."""
-        response = await self._nodes.cosigned(rpcs.RECEIPT, request, token=token)
+        response = await self._nodes.call_for_cosignatures(rpcs.RECEIPT, request, token=token)
         return response.receipt
 
     async def checkpoint(self, token: str, request: pb.CheckpointRequest) -> pb.CheckpointResponse:
         """Return a checkpoint. Raises ServiceError."""
-        return await self._nodes.cosigned(rpcs.CHECKPOINT, request, token=token)
+        return await self._nodes.call_for_cosignatures(rpcs.CHECKPOINT, request, token=token)
 
     async def policy(self, token: str, cosigners: int) -> str:
         """Return the policy. Raises ServiceError."""
@@ -220,7 +220,7 @@ def _connections(ca_file: str) -> Connections:
 def _nodes(addresses: Sequence[str], connections: Connections, tuning: GatewayTuning) -> Nodes:
     # An attempt may take all the time: the health checks end the calls of a node that hangs.
     """Return a client for these nodes with a new route, so that it chooses its node independently of the others."""
-    return Nodes(addresses, connections, timeout_s=tuning.call_s, attempt_s=math.inf, retries=should_retry)
+    return Nodes(addresses, connections, timeout_s=tuning.call_s, attempt_s=math.inf, should_retry=should_retry)
 
 
 def should_retry(error: ServiceError) -> bool:

@@ -90,7 +90,7 @@ def _option(name: str, variable: str, metavar: str, text: str, default: str = ""
 def command(**options: Any) -> Settings:
     """Serve a replicad cluster over HTTP and JSON. The gateway has no rights but those of its callers."""
     try:
-        return _checked(SimpleNamespace(**options))
+        return _checked_settings(SimpleNamespace(**options))
     except ValueError as exc:
         raise click.UsageError(_with_variables(str(exc))) from exc
 
@@ -107,7 +107,7 @@ def _with_variables(message: str) -> str:
     return f"{message} (in the environment, {', '.join(hints)})"
 
 
-def _checked(options: SimpleNamespace) -> Settings:
+def _checked_settings(options: SimpleNamespace) -> Settings:
     """Return the settings. Raises ValueError if an option is invalid, or tokens would travel unencrypted."""
     from replicad.client.settings import checked_address  # noqa: PLC0415 - imports gRPC
 

@@ -50,16 +50,16 @@ class Decompressor:
 
     Args:
         declared: The coding that the sender names, if any.
-        detects: Trust the first bytes more than ``declared``. Content that is not compressed passes unchanged.
+        detect: Trust the first bytes more than ``declared``. Content that is not compressed passes unchanged.
         max_members: More members are an error.
     """
 
-    def __init__(self, declared: Coding | None, *, detects: bool, max_members: float = math.inf) -> None:
+    def __init__(self, declared: Coding | None, *, detect: bool, max_members: float = math.inf) -> None:
         self.coding = declared
         self.needs_input = True
         self.is_done = False
         self.content_bytes = 0  # how much read() has returned
-        self._must_detect = detects
+        self._must_detect = detect
         self._max_members = max_members
         self._unread = bytearray()  # input that is not decompressed yet
         self._has_all_input = False
@@ -101,7 +101,7 @@ class Decompressor:
             return None
         if self._must_detect:
             self._must_detect = False
-            self.coding = self._detected()
+            self.coding = self._detect_coding()
         if self.coding is None:
             self._members = 1  # content that is not compressed counts as one member, so it may be empty
             return _take(self._unread, STEP_BYTES) or None
@@ -119,7 +119,7 @@ class Decompressor:
             self._member = None
         return piece
 
-    def _detected(self) -> Coding | None:
+    def _detect_coding(self) -> Coding | None:
         """Return the coding that the first bytes show; None if the input is not compressed."""
         for coding, magic in _MAGIC.items():
             if magic.match(self._unread):

@@ -147,7 +147,7 @@ class Listener:
 
 
 class _HttpConnection(web.RequestHandler):
-    """An HTTP connection. While no request is handled, it has a deadline at which it is dropped."""
+    """An HTTP connection. While no request is handled, it has a deadline at which it is aborted."""
 
     def __init__(self, server: web.Server, peer: Address, tuning: GatewayTuning) -> None:
         loop = asyncio.get_running_loop()
@@ -164,7 +164,7 @@ class _HttpConnection(web.RequestHandler):
 
         # The wait for the next request.
         self._now = loop.time
-        self._drop_at = math.inf
+        self._abort_at = math.inf  # by the loop's clock; infinite while a request is handled
         self._body: StreamReader | None = None  # of the newest request; bytes after its end belong to the next head
         self._head_bytes = 0  # how much of an incomplete head has arrived
 
@@ -187,13 +187,13 @@ class _HttpConnection(web.RequestHandler):
         """Suspend the deadline while a request is handled."""
         self._handling = True
         self._handled.clear()
-        self._drop_at = math.inf
+        self._abort_at = math.inf
 
     def end_request(self) -> None:
         """Begin to wait for the next request, or close the connection if the gateway is stopping."""
         self._handling = False
         self._handled.set()
-        self._drop_at = self._now() + self.tuning.idle_s
+        self._abort_at = self._now() + self.tuning.idle_s
         if self._finishing:
             self.finish()
 
@@ -224,7 +224,7 @@ class _HttpConnection(web.RequestHandler):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._open_transport = cast(asyncio.Transport, transport)
-        self._drop_at = self._now() + self.tuning.head_s
+        self._abort_at = self._now() + self.tuning.head_s
         self._check_deadline()
         super().connection_made(transport)
 
@@ -235,11 +235,11 @@ class _HttpConnection(web.RequestHandler):
         super().connection_lost(exc)
 
     def data_received(self, data: bytes) -> None:
-        """Let aiohttp parse the bytes. Drop a client whose head is too large, or who queues too many requests."""
+        """Let aiohttp parse the bytes. Abort if a head is too large, or too many requests are queued."""
         is_in_head = self._body is None or self._body.is_eof()
         if data and is_in_head:
             if not self._head_bytes and not self._handling:  # the first bytes after an idle time
-                self._drop_at = self._now() + self.tuning.head_s
+                self._abort_at = self._now() + self.tuning.head_s
             self._head_bytes += len(data)
         # This is aiohttp's private queue of parsed requests. Its public hooks, the handler and the request factory,
         # see a request only after all earlier ones are answered. Until then they can neither count it, nor tell its
@@ -252,7 +252,7 @@ class _HttpConnection(web.RequestHandler):
             self._body = body
             self._head_bytes = 0
         if self._head_bytes > HEAD_BYTES or len(queued) > MAX_PIPELINED:
-            self._drop()
+            self._abort()
 
     def handle_error(
         self, request: web.BaseRequest, status: int = 500, exc: BaseException | None = None, message: str | None = None
@@ -267,12 +267,12 @@ class _HttpConnection(web.RequestHandler):
         return response
 
     def _check_deadline(self) -> None:
-        """Drop the connection if its deadline has passed; otherwise check again later."""
-        if self._now() >= self._drop_at:
-            self._drop()
+        """Abort the connection if its deadline has passed; otherwise check again later."""
+        if self._now() >= self._abort_at:
+            self._abort()
         elif self._open_transport is not None:
             asyncio.get_running_loop().call_later(WATCH_S, self._check_deadline)
 
-    def _drop(self) -> None:
+    def _abort(self) -> None:
         if self._open_transport is not None:
             self._open_transport.abort()

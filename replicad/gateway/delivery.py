@@ -160,5 +160,5 @@ class Delivery:
         committed = len(batch) - len(conflicting)
         self.records += committed
         self.duplicates += duplicates
-        self._meter.stored(self._source.name, self._sender.name, records=committed, duplicates=duplicates)
+        self._meter.count_stored(self._source.name, self._sender.name, records=committed, duplicates=duplicates)
         return conflicting

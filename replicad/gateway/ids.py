@@ -25,7 +25,7 @@ class IdKeyFile:
 
     def __init__(self, path: str) -> None:
         self._path = path
-        self._key: IdKey | None = None
+        self._key: IdKey | None = None  # None if no file is configured
         self.reload()
 
     def reload(self) -> None:

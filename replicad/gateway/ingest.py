@@ -108,7 +108,7 @@ class Ingest:
             error = service_error(exc)
             if isinstance(error, IncompleteBody):
                 error = RequestTimeout(error.message)  # the data is not at fault, so the sender must keep it
-            self._meter.refused(source.name, error, request, peer, principal_name)
+            self._meter.count_refused(source.name, error, request, peer, principal_name)
             # A request without any token gets the usual 401, which names the ways to authenticate.
             response = problem(error_for_sender(error) if token else error)
             if source is OTLP and response.status == Unavailable.code:
@@ -117,7 +117,7 @@ class Ingest:
                 del response.headers["Retry-After"]
             return response
         if delivery.warning:
-            self._meter.unrecognized(source.name, delivery.warning, peer, principal_name)
+            self._meter.log_unrecognized(source.name, delivery.warning, peer, principal_name)
         return _response(source, request, delivery)
 
 
@@ -139,7 +139,7 @@ def _body(source: Source, request: web.BaseRequest) -> Body:
     if source is BATCH:
         remedy += ", or import a file with file=NAME"
     max_bytes = math.inf if source.is_streamed else source.max_bytes
-    return Body(request, max_bytes=max_bytes, remedy=remedy, has_events=True)
+    return Body(request, max_bytes=max_bytes, remedy=remedy, detect_compression=True)
 
 
 def _parser(source: Source, request: web.BaseRequest) -> Parser:

@@ -79,14 +79,14 @@ class GatewayMeter:
         self._last_entry_s: dict[str, float] = {}  # by principal
         self.certificate_expires_s: float | None = None
 
-    def stored(self, source: str, principal: str, *, records: int, duplicates: int) -> None:
+    def count_stored(self, source: str, principal: str, *, records: int, duplicates: int) -> None:
         """Count committed records, of which ``duplicates`` were in the log before. ``principal`` is "" if unknown."""
         self._records[f"{source},new"] += records - duplicates
         self._records[f"{source},duplicate"] += duplicates
         if principal and records:
             self._last_entry_s[principal] = time.time()
 
-    def refused(
+    def count_refused(
         self, source: str, error: ServiceError, request: web.BaseRequest, peer: str, principal: str = ""
     ) -> None:
         """Count and log a refused request. ``principal`` is "" if unknown."""
@@ -96,7 +96,7 @@ class GatewayMeter:
         text = f"a request to {path} was refused: {_SECRET.sub('...', error.message)}"
         _log.warning("source_refused", text, source=source, reason=reason, principal=principal, peer=host_of(peer))
 
-    def unrecognized(self, source: str, warning: str, peer: str, principal: str) -> None:
+    def log_unrecognized(self, source: str, warning: str, peer: str, principal: str) -> None:
         """Log that entries are not recognized as events. Few senders show the body of a response."""
         _log.warning("source_unrecognized", warning, source=source, principal=principal, peer=host_of(peer))
 

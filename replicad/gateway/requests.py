@@ -204,7 +204,7 @@ def _pointer(option: str, text: str) -> Pointer:
 
 def list_request(request: web.BaseRequest) -> tuple[pb.ListRequest, bool]:
     """Return the request for a page of records, and whether it must be CSV."""
-    options, record_filter = _filtered(
+    options, record_filter = _options_and_filter(
         request, "from", "before", "newest_first", "scan", "limit", "level", "min_offset", "format"
     )
     level = LEVEL_NUMBERS.get(options.get("level", "committed"))
@@ -228,7 +228,7 @@ def list_request(request: web.BaseRequest) -> tuple[pb.ListRequest, bool]:
 
 def tail_range(request: web.BaseRequest) -> Range:
     """Return the records of a stream. Last-Event-ID takes precedence over ``from``."""
-    options, record_filter = _filtered(request, "from")
+    options, record_filter = _options_and_filter(request, "from")
     start = _number(options, "from")
     last_received = _number(request.headers, "Last-Event-ID")  # a client sends it when it reconnects
     if last_received is not None:
@@ -401,7 +401,7 @@ def _number(options: Mapping[str, str], name: str, *, least: int = 0, most: int 
     return int(text)
 
 
-def _filtered(request: web.BaseRequest, *known: str) -> tuple[dict[str, str], Filter]:
+def _options_and_filter(request: web.BaseRequest, *known: str) -> tuple[dict[str, str], Filter]:
     """Return the ``known`` options of a read, and its filter."""
     # aiohttp decodes the invalid text=caf%E9 as "caf" and U+FFFD, so the search would be for another word.
     for option in request.rel_url.raw_query_string.split("&"):

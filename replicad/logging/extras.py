@@ -60,7 +60,7 @@ def _renderings(record: logging.LogRecord, handler: logging.Handler, extras: Map
     renderings: list[Rendering] = []
     shortest_bytes = math.inf
     for omitted in _omissions(extras):
-        text = _formatted(record, handler, omitted)
+        text = _format_without(record, handler, omitted)
         if text is None or len(text.encode()) >= shortest_bytes:
             continue
         if renderings and not _is_last_worth_keeping(renderings):
@@ -94,7 +94,7 @@ def _omissions(extras: Mapping[str, object]) -> Iterator[list[str]]:
         yield largest_first[:count]
 
 
-def _formatted(record: logging.LogRecord, handler: logging.Handler, omitted: list[str]) -> str | None:
+def _format_without(record: logging.LogRecord, handler: logging.Handler, omitted: list[str]) -> str | None:
     """Return the formatter's text without these extras; None if it fails."""
     attributes = vars(record)
     record = object.__new__(type(record))  # a copy, because other handlers get it, too

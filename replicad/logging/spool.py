@@ -176,7 +176,7 @@ class Spool:
         self.directory = directory
         self._max_bytes = max_bytes
         self._lock = threads.RLock()
-        self._file: SpoolFile | None = None
+        self._file: SpoolFile | None = None  # created by the first write
         self.has_unsent = False  # entries wait to be sent; it keeps its value after close()
 
     def append(self, message: LogMessage) -> None:

@@ -4,7 +4,8 @@ gunicorn, Celery and ``multiprocessing`` fork after a program may have used the 
 the measurements in docs/understand/adr/0033:
 
 1. gRPC's own fork handlers crash children, so this module imports gRPC with them turned off. Import it before gRPC.
-2. A child must not call gRPC if it ran in the parent: see :func:`needs_helper`.
+2. A child must not call gRPC if it ran in the parent. It leaves its calls to a *helper*, a new Python process: see
+   :func:`needs_helper` and :mod:`replicad.client.fork.relay`.
 3. A child must not free gRPC's objects either, because they share sockets with the parent: see :func:`never_free`.
 """
 
@@ -59,7 +60,9 @@ class _GrpcState:
     def in_parent(self) -> None:
         """After a fork, warn if gRPC's fork handlers may have crashed the child."""
         NO_FORK.release()
-        is_library_in_use = bool(_never_freed)
+        is_library_in_use = bool(_never_freed)  # clients register their event loops there
+        # The handlers are dangerous while gRPC runs. With needs_helper, this process is itself a forked child, whose
+        # clients run gRPC only in their helper processes. So their threads are no sign that it runs here.
         if self._was_imported_early and self._had_threads and is_library_in_use and not self.needs_helper:
             warnings.warn(
                 "gRPC can crash the forked process: grpc was imported before replicad.client, so its fork handlers are"
@@ -112,5 +115,9 @@ def never_free(value: T) -> T:
 
 
 def reset_in_child(value: T, reset: Callable[[T], None]) -> None:
-    """Call ``reset(value)`` in each forked child, before the fork returns there. This does not keep the value alive."""
+    """Call ``reset(value)`` in each forked child, before the fork returns there.
+
+    Only a weak reference to the value is kept, but a strong one to ``reset``. So ``reset`` must not refer to the value,
+    which would then never be freed: pass ``Client._reset``, not ``self._reset``.
+    """
     _resets[value] = reset

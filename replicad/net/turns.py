@@ -60,10 +60,12 @@ _DEFAULT_RULES = RestRules()
 
 
 class Turns:
-    """The turns of all callers on one event loop. ``slowed`` gets the name of a caller that had to wait long."""
+    """The turns of all callers on one event loop. ``on_long_wait`` gets the name of a caller that had to wait long."""
 
-    def __init__(self, slowed: Callable[[str], None] = lambda _: None, *, rules: RestRules = _DEFAULT_RULES) -> None:
-        self.slowed = slowed
+    def __init__(
+        self, on_long_wait: Callable[[str], None] = lambda _: None, *, rules: RestRules = _DEFAULT_RULES
+    ) -> None:
+        self.on_long_wait = on_long_wait
         self.rules = rules
         self._turns: dict[str, Turn] = {}
         self._latest: Turn | None = None  # the caller that has worked most recently
@@ -78,7 +80,7 @@ class Turns:
             self._turns[name] = Turn(name, self)
         return self._turns[name]
 
-    def worked(self, turn: Turn, now: float) -> bool:
+    def note_work(self, turn: Turn, now: float) -> bool:
         """Note that this caller has worked. Return whether another one is active."""
         if turn is not self._latest:
             self._latest = turn
@@ -127,7 +129,7 @@ class Turn:
         finally:
             self._waiting_calls -= 1
         if time.monotonic() - began >= rules.slowed_s:
-            self._turns.slowed(self._name)
+            self._turns.on_long_wait(self._name)
 
     def __enter__(self) -> None:
         """Start to measure a piece of the caller's work."""
@@ -143,7 +145,7 @@ class Turn:
         # What the caller owed when the work began, it still owes: time at work is no rest.
         owed_s = max(0.0, self._rest_ends_at - self._began)
 
-        are_others_active = self._turns.worked(self, now)
+        are_others_active = self._turns.note_work(self, now)
         ratio = rules.full_ratio if are_others_active or cpu_s >= rules.long_work_s else rules.alone_ratio
 
         thread_s = self._thread_s  # read it once, because a thread may add to it meanwhile

@@ -83,7 +83,7 @@ class Gate:
         self.on_post_arriving: Callable[[], None] = lambda: None
 
         live.on_replaced(self.open_streams.check)  # a reload may have revoked a token
-        turns.slowed = self.limit_log.slowed
+        turns.on_long_wait = self.limit_log.slowed
 
     @property
     def refused_logins(self) -> Counter[str]:

@@ -183,7 +183,7 @@ class Round:
     def progress(self, offset: int) -> None:
         pass
 
-    def recorded(self, file: RecordedFile) -> None:
+    def on_file_recorded(self, file: RecordedFile) -> None:
         self.are_new.append(file.is_new)
 
     def warn(self, text: str) -> None:

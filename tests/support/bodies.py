@@ -64,7 +64,7 @@ COMPRESSIONS = {
 
 def decompressed(parts: Iterable[bytes], declared: str = "") -> Iterator[bytes]:
     """Yield the content of a source's body, without one layer of compression. Raises BadRequest."""
-    decompressor = Decompressor(Coding(declared) if declared else None, detects=True)
+    decompressor = Decompressor(Coding(declared) if declared else None, detect=True)
     remaining = filter(None, parts)
     while not decompressor.is_done:
         if decompressor.needs_input:

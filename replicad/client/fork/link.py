@@ -14,10 +14,10 @@ _LENGTH = struct.Struct(">I")
 class ProcessLink(asyncio.Protocol):
     """Sends and receives pickled tuples. The socket has no name, so only the two processes can write to it."""
 
-    def __init__(self, received: Callable[..., None], lost: Callable[[], None]) -> None:
-        """``received`` is called with the items of each tuple, and ``lost`` when the socket is closed."""
-        self._received = received
-        self._lost = lost
+    def __init__(self, on_tuple: Callable[..., None], on_close: Callable[[], None]) -> None:
+        """``on_tuple`` is called with the items of each tuple, and ``on_close`` when the socket is closed."""
+        self._on_tuple = on_tuple
+        self._on_close = on_close
         self._transport: asyncio.Transport | None = None
         self._unsent: list[bytes] = []  # until there is a transport
         self._buffer = bytearray()
@@ -46,7 +46,7 @@ class ProcessLink(asyncio.Protocol):
                 break  # the rest of this tuple has not arrived yet
             items = pickle.loads(buffer[_LENGTH.size : end])  # noqa: S301 - from our own process
             del buffer[:end]
-            self._received(*items)
+            self._on_tuple(*items)
 
     def connection_lost(self, exc: Exception | None) -> None:
-        self._lost()
+        self._on_close()

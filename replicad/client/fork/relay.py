@@ -69,10 +69,10 @@ class Helper:
                     ours.close()
                     raise
             os_fork.reset_in_child(ours, _close_in_child)
-        self.ended = ""
+        self.ended = ""  # why the process has ended; "" while it runs
         self.has_answered = False  # its start is complete
         self._waiters: dict[int, asyncio.Future[Any]] = {}  # by the number of their request
-        self._link = ProcessLink(self._answered, self._lost)
+        self._link = ProcessLink(self._deliver_answer, self._on_socket_closed)
         loop = asyncio.get_running_loop()
         self._opening = loop.create_task(loop.create_unix_connection(lambda: self._link, sock=ours))
         os_fork.never_free(self)
@@ -98,7 +98,7 @@ class Helper:
         if self._waiters.pop(number).cancelled():
             self.send("cancel", number)
 
-    def _answered(self, number: int, answer: object) -> None:
+    def _deliver_answer(self, number: int, answer: object) -> None:
         """Pass a result or an error to the caller of the request, if it still waits."""
         self.has_answered = True
         waiter = self._waiters.get(number)
@@ -109,22 +109,22 @@ class Helper:
         else:
             waiter.set_result(answer)
 
-    def _lost(self) -> None:
+    def _on_socket_closed(self) -> None:
         """End the process after its socket was closed, and fail all open requests."""
         pid = self._pid
-        self._pid = 0
+        self._pid = 0  # no process: a second call must not kill one that has got the same pid
         if pid:
             _kill_and_collect(pid)
         self.ended = self.ended or f"the client's helper process ({sys.executable}) has ended; see standard error"
         for number in list(self._waiters):
-            self._answered(number, Unavailable(self.ended))
+            self._deliver_answer(number, Unavailable(self.ended))
 
     async def close(self) -> None:
         """End the process."""
         self.ended = "the client was closed"
         transport, _ = await self._opening
         transport.abort()
-        self._lost()
+        self._on_socket_closed()
 
 
 def _spawn_helper(link: socket.socket) -> int:
@@ -214,7 +214,7 @@ class RelayedConnection(Connection):
         super().__init__(address, token, tls)
         self._number = next(_numbers)
         self._owner = owner
-        self._step_obstacle = ""
+        self._step_obstacle = ""  # what an unfinished step of connecting waits for; "" if there is none
         self._closed = False
 
     async def prepare(self) -> None:

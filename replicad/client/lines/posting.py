@@ -160,7 +160,7 @@ class LinePoster:
         headers = self._headers
         in_flight = self._in_flight
         line_max = self._line_max
-        async for lines in read_lines(descriptor, splits=line_max is not None):
+        async for lines in read_lines(descriptor, split_long=line_max is not None):
             line_ids = self.ids.of_lines(self.counts.read + 1, lines)
             self.counts.read += len(lines)
             if not in_flight:

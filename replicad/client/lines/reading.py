@@ -24,13 +24,13 @@ class UnreadableInput(Exception):
 
 
 async def read_lines(
-    descriptor: int, *, splits: bool = False, max_bytes: int = MAX_PAYLOAD_BYTES
+    descriptor: int, *, split_long: bool = False, max_bytes: int = MAX_PAYLOAD_BYTES
 ) -> AsyncGenerator[list[bytes], None]:
     """Yield lines without their line feeds, in lists, as soon as they can be read.
 
     Args:
         descriptor: A file, pipe, terminal or socket.
-        splits: Whether a line above ``max_bytes`` becomes several lines, instead of an error.
+        split_long: Whether a line above ``max_bytes`` becomes several lines, instead of an error.
         max_bytes: Limits the memory for input without line feeds. A line can exceed it by one read.
 
     Raises:
@@ -50,7 +50,7 @@ async def read_lines(
         parts.append(chunk)
         parts_bytes += len(chunk)
         if parts_bytes > max_bytes:
-            if not splits:
+            if not split_long:
                 raise TooLarge(f"the line is longer than {max_bytes >> 20} MiB, the maximum for a message")
             line = b"".join(parts)
             parts = []

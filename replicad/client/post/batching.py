@@ -60,11 +60,11 @@ class Lane:
 
 
 class Lanes:
-    """All lanes of a client. ``started`` is called with each new frame for ``post`` calls."""
+    """All lanes of a client. ``on_new_frame`` is called with each new frame for ``post`` calls."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, started: Callable[[CallsFrame], None]) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop, on_new_frame: Callable[[CallsFrame], None]) -> None:
         self._loop = loop
-        self._started = started
+        self._on_new_frame = on_new_frame
         self._lanes: dict[LaneKey, Lane] = {}  # the lane to serve next is first
 
     def add(self, key: LaneKey, message_id: str, payload: bytes, headers: bytes) -> asyncio.Future[Posted]:
@@ -83,7 +83,7 @@ class Lanes:
                 lane.ready.append(frame)
             frame = CallsFrame(key, deadline=now + key.timeout_s, closes_at=now + lane.spread_s)
             lane.open = frame
-            self._started(frame)
+            self._on_new_frame(frame)
         waiter: asyncio.Future[Posted] = self._loop.create_future()
         frame.add(message_id, payload, headers, waiter)
         return waiter

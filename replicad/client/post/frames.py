@@ -63,7 +63,7 @@ class PendingFrame:
         self.sent_at = 0.0  # start of the latest attempt
         self.tries = 0
         self.maybe_applied = False
-        self.last_error: ServiceError | None = None
+        self.last_error: ServiceError | None = None  # of its latest failed attempt; None if none has failed
         self.done = False
         self.timer: asyncio.TimerHandle | None = None  # fires at the deadline
 

@@ -140,13 +140,13 @@ class Poster:
         for stream in self._streams:
             for frame in stream.in_flight.values():
                 frame.maybe_applied = True
-        for frame in self._waiting():
+        for frame in self._waiting_frames():
             frame.fail(timeout_error(frame, reason))
         for handle in self._delayed.values():
             handle.cancel()
         self._delayed.clear()
 
-    def _waiting(self) -> list[PendingFrame]:
+    def _waiting_frames(self) -> list[PendingFrame]:
         """Return all frames without a result."""
         sent = chain.from_iterable(stream.in_flight.values() for stream in self._streams)
         return [*sent, *self._delayed, *self._lanes.pending()]
@@ -174,7 +174,7 @@ class Poster:
             if self._stream is None and self._lanes.is_empty():  # open no stream without need
                 self._work.clear()
                 continue
-            stream = self._stream or await self._open()
+            stream = self._stream or await self._open_stream()
             if stream is None:
                 continue
             frame = self._lanes.take()
@@ -196,9 +196,9 @@ class Poster:
     def _waited_s(self, frame: PendingFrame) -> float:
         return frame.key.timeout_s - self._left_s(frame)
 
-    async def _open(self) -> PostStream | None:
+    async def _open_stream(self) -> PostStream | None:
         """Open a stream to the route's address, or return None. No frame is sent meanwhile, so none can be applied."""
-        if any(self._waited_s(frame) >= self._timing.unavailable_s for frame in self._waiting()):
+        if any(self._waited_s(frame) >= self._timing.unavailable_s for frame in self._waiting_frames()):
             self._availability.failed(self.delay_reason(), post=True)
         await asyncio.sleep(self._reopen_at - self._loop.time())
         candidates = [self._connections.to(address) for address in self._route.candidates]
@@ -300,7 +300,7 @@ class Poster:
             return  # its timeout has ended
         if result.error is not None:
             self._remove_in_flight(stream, frame)
-            self._refused(stream, frame, result.error)
+            self._handle_refusal(stream, frame, result.error)
             return
         outcomes = outcomes_of(frame.ids, result)
         self._remove_in_flight(stream, frame)
@@ -329,7 +329,7 @@ class Poster:
             self._work.set()  # the lane may send again
         lane.in_flight_bytes -= frame.size_bytes
 
-    def _refused(self, stream: PostStream, frame: PendingFrame, error: ServiceError) -> None:
+    def _handle_refusal(self, stream: PostStream, frame: PendingFrame, error: ServiceError) -> None:
         """Handle an error for the whole frame."""
         count = len(frame.ids)
         if isinstance(error, BadRequest | TooLarge) and count > 1:
@@ -398,14 +398,14 @@ class Poster:
         # Before the server accepts a stream, such an error is about the client, so it holds for all frames, and none
         # was applied. Later it does not show whether the frames sent before were applied.
         refused = isinstance(error, Unauthorized | Forbidden | BadRequest) and not stream.greeted_or_ended.is_set()
-        stream.greeted_or_ended.set()  # _open() may still wait for the greeting
+        stream.greeted_or_ended.set()  # _open_stream() may still wait for the greeting
         if isinstance(error, TooLarge) and stream.in_flight:
             # gRPC has refused a frame for its size, without saying which. The largest one is surely too large, unless
             # the cause was a still larger one that has timed out since.
             frame = max(stream.in_flight.values(), key=lambda sent: sent.size_bytes)
             if frame.size_bytes > stream.largest_expired_bytes:
                 self._remove_in_flight(stream, frame)
-                self._refused(stream, frame, error)
+                self._handle_refusal(stream, frame, error)
         for frame in list(stream.in_flight.values()):
             self._remove_in_flight(stream, frame)
             frame.last_error = error
@@ -450,7 +450,7 @@ class Poster:
 
     def delay_reason(self) -> ServiceError | None:
         """Return why the latest attempt of the oldest waiting post failed, or None if none has failed."""
-        waiting = self._waiting()
+        waiting = self._waiting_frames()
         return self._reason(min(waiting, key=lambda frame: frame.deadline)) if waiting else None
 
     def _reason(self, frame: PendingFrame) -> ServiceError | None:

@@ -114,7 +114,7 @@ def elements_at(stream: Stream, pointer: Pointer, *, keep_bytes: int = sys.maxsi
         yield element
         has_more = yield from _comma(stream, b"]")
     if pointer:  # each of its steps has opened one bracket
-        yield from _enclosed(stream, depth=len(pointer), keep_bytes=0)
+        yield from _read_enclosed(stream, depth=len(pointer), keep_bytes=0)
     yield from _end(stream)
 
 
@@ -231,7 +231,7 @@ def _value(stream: Stream, *, keep_bytes: int = sys.maxsize) -> Work[Value]:
     """Read the next value. A number, true, false or null is returned whole, whatever ``keep_bytes`` is."""
     first_byte = yield from _peek(stream)
     if first_byte in (b"{", b"[", b'"'):
-        return (yield from _enclosed(stream, depth=0, keep_bytes=keep_bytes))
+        return (yield from _read_enclosed(stream, depth=0, keep_bytes=keep_bytes))
     while True:
         word = stream.data[stream.at : _end_of(_WORD(stream.data, stream.at))]
         ends_in_window = stream.at + len(word) < len(stream.data)
@@ -243,7 +243,7 @@ def _value(stream: Stream, *, keep_bytes: int = sys.maxsize) -> Work[Value]:
     return Value(word)
 
 
-def _enclosed(stream: Stream, *, depth: int, keep_bytes: int) -> Work[Value]:
+def _read_enclosed(stream: Stream, *, depth: int, keep_bytes: int) -> Work[Value]:
     """Read until ``depth`` open brackets are closed; with 0, read the string, object or array that begins here."""
     kept = bytearray()
     cut_bytes = 0

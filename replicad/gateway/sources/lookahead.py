@@ -36,7 +36,7 @@ class Lookahead:
         self.converted_from = ""  # the encoding in which the body was sent; "" for UTF-8
         self._stream = stream
         self._has_all = False  # the stream was read to its end
-        self._decoder: codecs.IncrementalDecoder | None = None
+        self._decoder: codecs.IncrementalDecoder | None = None  # None unless the stream must be converted to UTF-8
 
     def detect_encoding(self) -> Work[None]:
         """Convert the body if it is UTF-16 or UTF-32. Call this first."""

@@ -95,22 +95,22 @@ def _is_empty_request(content: bytes) -> bool:
 def _records(resource_logs: bytes, encoding: Encoding) -> Iterator[Fields | None]:
     """Yield the log records of one resource, each with the resource and its scope, and None for a pause."""
     encoded_resource = yield from encoding.child(resource_logs, "resource")
-    resource = _decoded(encoded_resource, "resource", encoding)
+    resource = _decode_fields(encoded_resource, "resource", encoding)
     for scope_logs in encoding.children(resource_logs, "scopeLogs"):
         yield None
         if scope_logs is None:
             continue
         encoded_scope = yield from encoding.child(scope_logs, "scope")
-        scope = _decoded(encoded_scope, "scope", encoding)
+        scope = _decode_fields(encoded_scope, "scope", encoding)
         shared = _without_empty({"resource": resource, "scope": scope})
         for record in encoding.children(scope_logs, "logRecords"):
             if record is None:
                 yield None
             else:
-                yield _decoded(record, "logRecords", encoding) | shared
+                yield _decode_fields(record, "logRecords", encoding) | shared
 
 
-def _decoded(content: bytes, kind: str, encoding: Encoding) -> Fields:
+def _decode_fields(content: bytes, kind: str, encoding: Encoding) -> Fields:
     """Return the fields of a "resource", a "scope" or one of the "logRecords"; if it is invalid, its bytes as text."""
     try:
         return encoding.decode(content, kind)

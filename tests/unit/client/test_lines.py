@@ -102,7 +102,7 @@ async def test_a_line_above_the_hard_limit_is_refused_before_it_fills_memory(tmp
     with (tmp_path / "file").open("rb") as file, pytest.raises(TooLarge, match="the line is longer than 1 MiB"):
         await all_lines(file.fileno(), max_bytes=1 << 20)
     with (tmp_path / "file").open("rb") as file:
-        lines = [line async for some in read_lines(file.fileno(), splits=True, max_bytes=1 << 20) for line in some]
+        lines = [line async for some in read_lines(file.fileno(), split_long=True, max_bytes=1 << 20) for line in some]
     assert (lines[0], b"".join(lines[1:])) == (b"good", b"x" * (2 << 20))
     assert max(map(len, lines)) <= (1 << 20) + READ_BYTES
 

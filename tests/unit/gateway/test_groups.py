@@ -26,7 +26,7 @@ class Master:
     def __init__(self, results: Results = lambda messages: [None] * len(messages)) -> None:
         self.calls: list[tuple[str, int]] = []  # the token and the number of messages
         self._results = results
-        self.nodes = Nodes([self.address], cast(Any, self), timeout_s=0.1, retries=lambda error: error.code >= 500)
+        self.nodes = Nodes([self.address], cast(Any, self), timeout_s=0.1, should_retry=lambda error: error.code >= 500)
 
     def to(self, _: str) -> Master:
         return self
