@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import json
 import os
 import stat
@@ -116,6 +117,28 @@ def test_a_repeated_range_never_overwrites_an_entry(tmp_path: Path, batches: lis
         assert manifest is not None
         assert manifest.file == f"3-7-310-{number}.batches"
     assert [entry.name for entry in found(tmp_path)] == ["3-7-310-0", "3-7-310-1", "3-7-310-2"]
+
+
+def test_a_manifest_whose_batches_were_removed_is_not_overwritten(tmp_path: Path, batches: list[Batch]) -> None:
+    put(tmp_path, batches)
+    (tmp_path / DIRECTORY_NAME / "3-7-310-0.batches").unlink()
+    put(tmp_path, batches)
+    assert {entry.name: entry.state for entry in found(tmp_path)} == {"3-7-310-0": "damaged", "3-7-310-1": "proven"}
+
+
+def test_a_failed_sync_after_the_manifest_has_its_name_leaves_nothing(
+    tmp_path: Path, batches: list[Batch], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    directory = tmp_path / DIRECTORY_NAME
+
+    def fail_once_there_is_a_manifest(descriptor: int) -> None:
+        if any(directory.glob("*.json")):
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    monkeypatch.setattr(os, "fsync", fail_once_there_is_a_manifest)
+    with pytest.raises(StorageError):
+        put(tmp_path, batches)
+    assert list(directory.iterdir()) == []
 
 
 def test_an_empty_range_creates_no_entry(tmp_path: Path) -> None:
