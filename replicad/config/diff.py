@@ -51,7 +51,7 @@ def plan(running: Config, in_file: Config) -> ReloadPlan:
     Raises ConfigError if they are not valid without the changes that need a restart. No change applies then.
     """
     changes = list[Change]()
-    config: Config = _merged(Config, running, in_file, (), changes)
+    config: Config = _merge_section(Config, running, in_file, (), changes)
     if {node.name for node in running.nodes} != {node.name for node in in_file.nodes}:
         # A node that leaves moves from nodes to former_nodes in one step. The change of nodes needs a restart, so that
         # of former_nodes must wait for it. Otherwise the node would be in both lists.
@@ -86,7 +86,7 @@ def _names(principals: set[Principal]) -> str:
     return f"[{', '.join(names[:SHOWN_NAMES])}{more}]"
 
 
-def _merged(section: type, running: Any, in_file: Any, prefix: Path, changes: list[Change]) -> Any:
+def _merge_section(section: type, running: Any, in_file: Any, prefix: Path, changes: list[Change]) -> Any:
     """Return a section of the running config with the values of its live keys from the file.
 
     Args:
@@ -103,9 +103,9 @@ def _merged(section: type, running: Any, in_file: Any, prefix: Path, changes: li
         old = getattr(running, key.field)
         new = getattr(in_file, key.field)
         if isinstance(kind, Section) and old is not None and new is not None:
-            values[key.field] = _merged(kind.of, old, new, path, changes)
+            values[key.field] = _merge_section(kind.of, old, new, path, changes)
         elif isinstance(kind, Sections) and len(old) == len(new):
-            values[key.field] = _merged_list(kind, old, new, path, changes)
+            values[key.field] = _merge_list(kind, old, new, path, changes)
         elif old != new:
             # A plain value, a section that was added or removed, or a list of another length changes as a whole.
             values[key.field] = new if kind.live else old
@@ -113,16 +113,16 @@ def _merged(section: type, running: Any, in_file: Any, prefix: Path, changes: li
     return replace(running, **values)
 
 
-def _merged_list(
+def _merge_list(
     kind: Sections, running: Sequence[Any], in_file: Sequence[Any], path: Path, changes: list[Change]
 ) -> Sequence[Any]:
-    """Do what :func:`_merged` does for each entry of two lists of the same length."""
+    """Do what :func:`_merge_section` does for each entry of two lists of the same length."""
     reordered = _in_order_of(running, in_file, kind.identity)
     counterparts = in_file if reordered is None else reordered
     entry_changes = list[Change]()
     merged = []
     for index, entry in enumerate(running):
-        merged.append(_merged(kind.of, entry, counterparts[index], (*path, index), entry_changes))
+        merged.append(_merge_section(kind.of, entry, counterparts[index], (*path, index), entry_changes))
     if reordered is None:
         # An entry was replaced by another. Nothing applies: a running node must not get the public key of a new one.
         changes.extend(replace(change, live=False) for change in entry_changes)

@@ -98,6 +98,8 @@ def _load_with_optional_keys(path: Path) -> Config:
     """Return the config of a file that may lack ``key``, ``tls.key`` or both. Raises ConfigError.
 
     :func:`load_config` replaces a key that is not required, even if the file has it. So require as many as possible.
+
+    These are the paths of the node's private keys, which a unit may get from systemd instead.
     """
     with suppress(ConfigError):
         return load_config(path)

@@ -112,6 +112,8 @@ class Principal:
 
     1. At most one of ``hash`` and ``certificate`` is set, and exactly one in a tokens file.
     2. It contains no secret.
+
+    Keys that the entry omits are "" or 0: then it never expires, and has the default rates of the config.
     """
 
     name: Annotated[

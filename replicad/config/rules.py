@@ -91,30 +91,30 @@ def _check_nodes(draft: Draft) -> Iterator[Fault]:
     keys = []
     for field in ("nodes", "former_nodes"):
         for index, node in enumerate(draft.get(field, ())):
-            node_keys = list(_keys(node, (field, index)))
+            node_keys = list(_public_keys_with_paths(node, (field, index)))
             keys += node_keys
             for path, line in node_keys:
                 if "name" in node and (name := parse_vkey(line).name) != node["name"]:
                     remedy = f"copy the line that `replicad-cli keys show` prints on {node['name']}"
                     yield Fault(path, f"is the key of {shown(name)}, not of {node['name']}", remedy)
-    names = [*_values(draft, "nodes", "name"), *_values(draft, "former_nodes", "name")]
+    names = [*_values_with_paths(draft, "nodes", "name"), *_values_with_paths(draft, "former_nodes", "name")]
     yield from _check_distinct(names, str, "give every node a unique name, also among former_nodes")
     yield from _check_distinct(
-        _values(draft, "nodes", "address"), _canonical_address, "give every node a unique address"
+        _values_with_paths(draft, "nodes", "address"), _canonical_address, "give every node a unique address"
     )
     yield from _check_distinct(keys, _bare_key, "create a key on every node: replicad-cli keys generate NODE")
 
 
-def _keys(node: Draft, path: Path) -> Iterator[tuple[Path, str]]:
+def _public_keys_with_paths(node: Draft, path: Path) -> Iterator[tuple[Path, str]]:
     """Yield the public keys of a node or former node with their paths, newest first."""
     if "public_key" in node:
         yield (*path, "public_key"), node["public_key"]
     for field in ("former_keys", "keys"):  # a node has the first list, and a former node the second
         for index, key in enumerate(node.get(field, ())):
-            yield from _keys(key, (*path, field, index))
+            yield from _public_keys_with_paths(key, (*path, field, index))
 
 
-def _values(draft: Draft, of: str, field: str) -> list[tuple[Path, str]]:
+def _values_with_paths(draft: Draft, of: str, field: str) -> list[tuple[Path, str]]:
     """Return the values of a field in the list ``of`` with their paths, without empty ones."""
     return [((of, index, field), node[field]) for index, node in enumerate(draft.get(of, ())) if node.get(field)]
 
@@ -183,7 +183,7 @@ def _check_loopback(draft: Draft) -> Iterator[Fault]:
     """Check that without TLS, nothing leaves this machine: tokens and records would travel in clear text."""
     if draft.get("tls") is not None:
         return
-    for path, address in [*_listen_addresses(draft), *_values(draft, "nodes", "address")]:
+    for path, address in [*_listen_addresses(draft), *_values_with_paths(draft, "nodes", "address")]:
         endpoint = split_address(address)
         if endpoint is not None and not is_loopback(endpoint.host):
             yield Fault(
@@ -200,7 +200,7 @@ def _check_mutual_addresses(draft: Draft) -> Iterator[Fault]:
     The mutual address is that of the second port, on which callers must show a certificate (mutual TLS).
     """
     tls = draft.get("tls")
-    mutual_addresses = _values(draft, "nodes", "mutual_address")
+    mutual_addresses = _values_with_paths(draft, "nodes", "mutual_address")
     if tls is None:
         for path, _ in mutual_addresses:
             yield Fault(path, "needs TLS, and there is no section tls", "add the section, or remove this key")
@@ -211,7 +211,9 @@ def _check_mutual_addresses(draft: Draft) -> Iterator[Fault]:
             remedy = "add HOST:PORT, where others reach that node's tls.mutual_listen"
             yield Fault(("nodes", index, "mutual_address"), wrong, remedy)
     yield from _check_distinct(mutual_addresses, _canonical_address, "give every node a unique mutual address")
-    client_addresses = {_canonical_address(address): path for path, address in _values(draft, "nodes", "address")}
+    client_addresses = {
+        _canonical_address(address): path for path, address in _values_with_paths(draft, "nodes", "address")
+    }
     for path, address in mutual_addresses:
         if (other := client_addresses.get(_canonical_address(address))) is not None:
             wrong = f"is the same as {path_text(other)}, which accepts calls without a certificate"

@@ -144,7 +144,10 @@ class Posts:
         self._waiting.add(post.ticket, nodes=post.nodes, size=post.end, deadline=post.deadline)
 
     def _resolve(self, post: Post, stored_size: int) -> list[Effect]:
-        """Take the next step for a post with possible duplicates: look up ids, read records to compare, then admit."""
+        """Take the next step for a post with possible duplicates: look up ids, read records to compare, then admit.
+
+        Each step that needs the disk returns here: by :meth:`ids_found`, :meth:`content_read` or :meth:`stored`.
+        """
         ids = post.messages.ids
         unknown = [
             message_id
@@ -355,11 +358,16 @@ class Posts:
         return min(self._waiting.next_deadline(), self._parked_deadline)
 
     def _keep_parked(self, remaining: list[_ParkedPost]) -> None:
+        """Replace the posts that wait for a write to disk, and update their earliest deadline."""
         self._parked = remaining
         self._parked_deadline = min((parked.post.deadline for parked in remaining), default=NEVER)
 
     def refuse_queued(self, error: ServiceError, *, tip: int) -> list[Effect]:
-        """Refuse the queued messages. They are in no batch, so they were not written or sent, and are not applied."""
+        """Refuse the queued messages. They are in no batch, so they were not written or sent, and are not applied.
+
+        Their offsets, from ``tip`` on, become free again. The master needs this when its disk is full, in a switchover,
+        and when it steps down.
+        """
         for part in self._queue:
             self.ids.remove(part.messages.ids)
             self.backlog.give(part.author, part.messages)

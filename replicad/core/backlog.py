@@ -37,7 +37,10 @@ class Backlog:
         self._pace_at = 0.0  # when that sum was last updated
 
     def has_room(self, author: str, limit_bytes: int) -> bool:
-        """Return whether the author may add a frame, if the cost of all messages may be ``limit_bytes``."""
+        """Return whether the author may add a frame, if the cost of all messages may be ``limit_bytes``.
+
+        A frame is the messages of one post. services/post/intake.py lets the author wait while this is false.
+        """
         return self.cost.has_room(author, limit_bytes) and self._bytes.of(author) <= START_BYTES + self._pace_bytes
 
     def take(self, author: str, messages: Messages) -> None:

@@ -85,7 +85,10 @@ class RootSearch:
         return self._search.agreed if self._search.next_size is None else None
 
     def ask(self, log: OwnLog) -> list[Effect]:
-        """Request the roots for the next comparison."""
+        """Request the roots for the next comparison.
+
+        The caller passes the answers to :meth:`own_root` and :meth:`peer_root`, until :attr:`agreed` has the result.
+        """
         while (size := self._search.next_size) is not None:
             self._own_root = log.known_root(size)
             self._peer_root = self._promise.root if size == self._promise.size else None

@@ -12,6 +12,9 @@ The glossary in docs/understand/architecture.md has the other terms.
 A *size* is a number of records, and a *root* is the hash of the Merkle tree over that many. A node that *promises* an
 epoch, the term of one master, refuses all lower ones. Retention drops the records below the log's *begin*, and keeps a
 *base* in their place. A record's *leaf* has its metadata and a salted hash of its content.
+
+An effect is named as an order (StoreBatch), and an event as a fact (Stored). The method that handles an event has its
+name: ``stored()`` reacts to a finished write, and stores nothing.
 """
 
 from __future__ import annotations
@@ -57,7 +60,10 @@ class StoreBatch:
 
 @dataclass(frozen=True, slots=True)
 class DropTail:
-    """Copy all records from offset ``size`` on to quarantine, then delete them; answered by :class:`TailDropped`."""
+    """Copy all records from offset ``size`` on to quarantine, then delete them; answered by :class:`TailDropped`.
+
+    This removes the newest, uncommitted records. Retention drops the oldest ones: see :class:`Dropped`.
+    """
 
     size: int
     reason: str
@@ -189,7 +195,7 @@ class Lead:
     bootstrap: bool = False  # for the first epoch of a new cluster
     accept_data_loss: bool = False
     log_id: int | None = None  # a node without records adopts this log id
-    gave_way_at: float = field(default=LONG_AGO, compare=False)  # when this process last gave way as master
+    gave_way_at: float = field(default=LONG_AGO, compare=False)  # when it last left the master's role for a fault
 
     @property
     def needs_all(self) -> bool:
@@ -283,7 +289,7 @@ class Submit:
     nodes: int  # the write concern
     deadline: float  # on the clock of `now`
     expected_size: int | None = None  # for a post of one message: if it is new, it must get this offset
-    more_until: float = 0.0  # another post is arriving: the batch waits for it until this time at most
+    more_until: float = 0.0  # another post is arriving: the batch waits for it until this time at most; 0.0: none is
 
 
 @dataclass(frozen=True, slots=True)
@@ -427,6 +433,8 @@ class CertificateChecked:
 
 @dataclass(frozen=True, slots=True)
 class BatchesRead:
+    """The answer to :class:`ReadBatches`."""
+
     peer: str
     session: int
     batches: Sequence[Batch]  # none if they were dropped meanwhile
@@ -434,6 +442,8 @@ class BatchesRead:
 
 @dataclass(frozen=True, slots=True)
 class RootRead:
+    """The answer to :class:`ReadRoot`."""
+
     peer: str
     session: int
     size: int
@@ -442,6 +452,8 @@ class RootRead:
 
 @dataclass(frozen=True, slots=True)
 class BaseRead:
+    """The answer to :class:`ReadBase`, ready to be sent to the worker."""
+
     peer: str
     session: int
     frame: InstallBase
@@ -472,6 +484,8 @@ class SaltedLeaf(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class ContentRead:
+    """The answer to :class:`ReadContent`."""
+
     ticket: int
     contents: dict[int, SaltedLeaf]  # by offset
 

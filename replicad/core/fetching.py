@@ -58,7 +58,7 @@ class Fetcher:
         self._append_fetched = append_fetched
         self.source: _Source | None = None
         self.is_truncating = False  # a DropTail is in progress; it may outlast its source
-        self.failure = ""  # why this node can never fetch what it lacks, and must give up its epoch
+        self.failure = ""  # why this node can never fetch what it lacks, and must give up its epoch; "" while it can
 
     @property
     def is_writing(self) -> bool:
@@ -111,7 +111,10 @@ class Fetcher:
         return []
 
     def advance(self) -> list[Effect]:
-        """Take the next step with the source, if nothing is outstanding. At the end, ``source`` becomes None."""
+        """Take the next step with the source, if nothing is outstanding. At the end, ``source`` becomes None.
+
+        ``Opening._collect_promises`` in opening.py calls this after each event, so :meth:`handle` need not.
+        """
         log = self._log
         source = self.source
         if source is None or source.awaits_batches or self.is_writing:
@@ -127,7 +130,10 @@ class Fetcher:
         return []
 
     def _end_search(self, source: _Source, search: RootSearch) -> list[Effect]:
-        """If the search has a result, cut this log back to the common prefix."""
+        """If the search has a result, cut this log back to the common prefix.
+
+        The disk answers DropTail in :meth:`handle`. The next :meth:`advance` then sends the first Fetch.
+        """
         log = self._log
         agreed = search.agreed
         if agreed is None:

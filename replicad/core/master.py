@@ -279,7 +279,10 @@ class Master:
         return StoreBatch(append, log.commit_size)
 
     def _append_first(self, lists: EpochLists) -> list[Effect]:
-        """Append the epoch's first record, which names its voters. Posts get the offsets after it."""
+        """Append the epoch's first record, which names its voters. Posts get the offsets after it.
+
+        The opening calls this when it has all promises and the most recent log.
+        """
         payload = lists.encode()
         messages = Messages([epoch_record_id(self.epoch)], [payload], [], len(payload))
         effects = self._append([Part(messages, f"node:{self.settings.node}")], lists)
@@ -304,6 +307,7 @@ class Master:
         return effects + self._answer_posts()
 
     def _content_read(self, event: ContentRead) -> list[Effect]:
+        """Continue a post's duplicate check with the stored records that have its ids."""
         effects = self.posts.content_read(event.ticket, event.contents, stored_size=self.log.stored_size)
         return effects + self._answer_posts()
 
@@ -609,7 +613,10 @@ class Master:
         return self._step_down(text, Follow(self.epoch, self.settings.node, text, gave_up))
 
     def _step_down(self, text: str, role_change: Follow | Lead) -> list[Effect]:
-        """End this machine and answer all posts. The outcome of those that are in a batch is unknown."""
+        """End this machine and answer all posts. The outcome of those that are in a batch is unknown.
+
+        ``role_change`` is the last effect. The runtime then starts a Worker for Follow, or a new Master for Lead.
+        """
         state = State.DEPOSED if isinstance(role_change, Follow) else State.OPENING
         effects = self.posts.refuse_queued(Unavailable(text), tip=self.log.tip)
         effects += self.posts.abandon(OutcomeUnknown(f"{text}; ask for the outcome of the id"))
@@ -661,7 +668,11 @@ class Master:
         return [Note("warning", "giving_way", text, {"epoch": self.epoch}), *effects]
 
     def _start_switchover(self, event: Switchover, *, gives_way: bool = False) -> list[Effect]:
-        """Refuse posts from now on, until the target is the master or the switchover fails."""
+        """Refuse posts from now on, until the target is the master or the switchover fails.
+
+        :meth:`_advance_switchover` continues it. It succeeds in :meth:`_superseded`, when the target's higher epoch
+        arrives here.
+        """
         if self.state not in (State.OPEN, State.READ_ONLY):
             error = Unavailable(f"{self.settings.node} is {self.state.value}, not open: {self.detail}")
             return [SwitchoverEnded(event.ticket, "", error)]
@@ -729,7 +740,10 @@ class Master:
     # --- linearizable reads ------------------------------------------------------------------------
 
     def _confirm(self, event: Confirm) -> list[Effect]:
-        """Send a probe to the workers, to confirm that this node is still the master."""
+        """Send a probe to the workers, to confirm that this node is still the master.
+
+        When a majority has repeated the probe's number in its Acks, :meth:`_advance` answers the read.
+        """
         if self.state not in (State.OPEN, State.READ_ONLY):
             return [Confirmed(event.ticket, self._refusal())]
         probes = self._replication.send_probe(self._now)

@@ -28,7 +28,7 @@ class Prepare:
     cluster: str
     master: str
     epoch: int
-    log_id: int = 0
+    log_id: int = 0  # 0 in logs from before release 0.3
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,7 +98,7 @@ class Ping:
 
     number: int
     is_answer: bool = False
-    disk: str = ""
+    disk: str = ""  # a DiskState of health.py; "" if the disk works
     links_down: tuple[str, ...] = ()
     digests: tuple[str, ...] = ()
     time_ms: int = 0
@@ -122,7 +122,7 @@ class PreVoteReply:
 
     node: str
     promised_epoch: int
-    promised_to: str
+    promised_to: str  # "" for nobody, and for a worker's promise to itself
     last_epoch: int
     size: int
     leads: bool = False  # it is an open master
@@ -190,7 +190,7 @@ class Refused:
 
     reason: str
     text: str
-    promised_epoch: int
+    promised_epoch: int  # may be 0 if the refusal is not about epochs
     promised_to: str = ""
 
 

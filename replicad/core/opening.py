@@ -213,6 +213,9 @@ class Opening:
         """Return whether enough promises were on disks at the same time.
 
         A single worker needs no probe: this node's promise was on disk when that worker promised.
+
+        With several, one may promise and lose its disk before the next one promises. It could then follow an earlier
+        master again. An answer to a probe that is later than all promises rules that out.
         """
         if any(_has_all_majorities(lists, {self._node, name}) for name in counted):
             return True
@@ -251,7 +254,10 @@ class Opening:
     # --- the most recent log -----------------------------------------------------------------------
 
     def _fetch_from(self, promise: Promise, now: float) -> list[Effect]:
-        """Begin to fetch the log of the worker that has sent this promise."""
+        """Begin to fetch the log of the worker that has sent this promise.
+
+        fetching.py does the work. Afterwards :meth:`_collect_promises` compares the logs again.
+        """
         effects = self._fetcher.begin(promise, now)
         if self._fetcher.source is None:  # cannot_fetch says why
             return effects

@@ -33,6 +33,7 @@ class Poll:
         self._refusals: dict[str, Refused] = {}  # each outlasts its stream, until that node replies
 
     def up(self, peer: str) -> None:
+        """Note that a stream to this node is open, so that it gets the next PreVote."""
         self._connected.add(peer)
 
     def down(self, peer: str) -> None:

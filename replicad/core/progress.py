@@ -181,18 +181,26 @@ class Progress:
         return Hangup(self.name, reason)
 
     def asked(self, now: float) -> None:
-        """Record a PreVote. It counts only if the worker gets the log, or refuses it because its disk is full."""
+        """Record a PreVote. It counts only if the worker gets the log, or refuses it because its disk is full.
+
+        A master steps down if it hears no majority (watchdog.py). The PreVotes of a worker that it cannot reach must
+        not prevent that.
+        """
         if self.phase is not Phase.DOWN or self.unfit:
             self.asked_at = now
 
     def heard(self, now: float) -> None:
+        """Note a frame from the worker, which shows that it lives."""
         self.last_heard = now
         self.health = Health.HEALTHY
 
     # --- the common prefix -------------------------------------------------------------------------
 
     def begin_search(self, log: OwnLog) -> list[Effect]:
-        """Find the last size at which both logs agree, starting from the largest size that both have."""
+        """Find the last size at which both logs agree, starting from the largest size that both have.
+
+        The answers arrive in :meth:`own_root_read` and :meth:`peer_root_arrived`; for ReadBase, in :meth:`base_read`.
+        """
         promise = self.promise
         if promise is None:
             raise InvariantError("no Promise before the search")
@@ -226,7 +234,10 @@ class Progress:
         return self.search.peer_root(size, root, log) + self._end_search(log)
 
     def _end_search(self, log: OwnLog) -> list[Effect]:
-        """If the search has a result, tell the worker how to make its log a prefix of this one."""
+        """If the search has a result, tell the worker how to make its log a prefix of this one.
+
+        The worker handles Truncate in replica.py, and its answer leads to :meth:`truncated`.
+        """
         search = self.search
         if search is None or search.agreed is None or self.promise is None:
             return []

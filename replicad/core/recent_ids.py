@@ -70,7 +70,7 @@ class RecentIds:
             del self._offsets[message_id]
 
     def dropped(self, begin: int) -> None:
-        """Forget the ids of the records below ``begin``."""
+        """Forget the ids of the records below ``begin``, which retention has deleted. They may be posted again."""
         self._offsets = {message_id: offset for message_id, offset in self._offsets.items() if offset >= begin}
 
     def hold(self, ticket: int, *, stored_size: int) -> None:

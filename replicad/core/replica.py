@@ -157,12 +157,18 @@ class Replica:
         self._log.pending_root_reads -= 1
         if event.peer != self.session.stream:
             return []
-        if not event.root:
+        if not event.root:  # empty: retention has dropped these records; the next Promise reports the new begin
             return [Hangup(event.peer, DROPPED)]
         return [Send(event.peer, RootAnswer(event.size, event.root))]
 
     def fetch(self, fetch: Fetch) -> list[Effect]:
-        """Ask the disk for records that a new master lacks."""
+        """Ask the disk for records that a new master lacks.
+
+        A master fetches only while it opens its epoch, and truncates its workers only after that. A truncation of an
+        earlier session has ended too, because the worker sends no Promise during one. A faulty master's Fetch needs
+        none of the guards of :meth:`root_query` either: a read of batches beyond the log's end returns none, while a
+        read of a root there would stop the node. The disk answers in :meth:`batches_read`.
+        """
         max_bytes = min(fetch.max_bytes, self.settings.read_bytes)
         return [ReadBatches(self.session.stream, _UNNUMBERED, fetch.from_offset, self._log.stored_size, max_bytes)]
 
@@ -175,7 +181,10 @@ class Replica:
     # --- truncation --------------------------------------------------------------------------------
 
     def truncate(self, truncate: Truncate) -> list[Effect]:
-        """Move records that the master does not have to quarantine. Stop the node if one of them is committed here."""
+        """Move records that the master does not have to quarantine. Stop the node if one of them is committed here.
+
+        The disk answers DropTail in :meth:`tail_dropped`.
+        """
         log = self._log
         master = self.session.master
         epoch = self.session.epoch
@@ -222,6 +231,7 @@ class Replica:
     # --- retention ---------------------------------------------------------------------------------
 
     def dropped(self, event: Dropped) -> list[Effect]:
+        """Note that retention has dropped the oldest records. :meth:`tail_dropped` is about the newest ones."""
         self._log.dropped(event.begin)
         return []
 
@@ -231,7 +241,12 @@ class Replica:
         return []
 
     def install_base(self, frame: InstallBase) -> list[Effect]:
-        """Check the master's base, and begin to replace this log by it."""
+        """Check the master's base, and begin to replace this log by it.
+
+        Its batch must have a valid signature of a configured node, and a root that covers the base. It is the oldest
+        kept batch, so an earlier master may have signed it. Unlike :meth:`append`, this does not compare its epoch and
+        signer with those of the session.
+        """
         log = self._log
         base = frame.base
         append, _ = check_base(base, frame.batch, cluster=self.settings.cluster, keyring=self.keyring)
@@ -246,24 +261,31 @@ class Replica:
         """Take the next step towards the base: move uncommitted records to quarantine, or else store the base.
 
         The master has no roots for the records here, so only the checks in this method protect them.
+
+        If there are uncommitted records, this runs twice. The first call returns DropTail. When the disk has done that,
+        ``Worker._tail_dropped`` in worker.py finds ``session.base`` and calls again, unless the session has ended. That
+        call returns StoreBase, which the disk answers in :meth:`base_stored`.
         """
         log = self._log
         base = store_base.base
         session = self.session
-        session.base = None
+        session.base = None  # set again after the checks, so that a base which the second call refuses is not kept
         lacking = f"this node lacks records below offset {base.begin}, which {session.master} has dropped"
         reset = f"`replicad-cli reset --follow {session.master}`"
         if log.commit_size > (self._expired_size or 0):
             why = f"its own {log.commit_size} records have not all expired by its retention.keep and its clock"
             raise PeerError("retention", f"{lacking}, and {why}: correct these, or run {reset} here")
-        # A log's history is a random name, which changes whenever committed records may have been lost.
+        # A log's history is a random name, which changes whenever committed records may have been lost. It is in the
+        # first record of the last epoch, at `epoch_offset`, and counts only if that record is committed. It is "" if
+        # the log is empty, or older than histories. `base.retain` is the record that has allowed the master to drop
+        # records, and has the history at the master's begin.
         is_history_committed = log.epoch_offset < log.commit_size
         if is_history_committed and log.history not in ("", base.retain.history):
             why = "data loss was accepted since, so only this node may have some of its records"
             raise PeerError("retention", f"{lacking}, and {why}: run {reset} here")
         session.base = store_base
         self.is_truncating = True
-        self._agreed_epoch = 0
+        self._agreed_epoch = 0  # no epoch has this number: the logs agree again only when the base is stored
         if log.commit_size < log.tip:
             return [DropTail(log.commit_size, lacking)]
         return [store_base]

@@ -61,7 +61,10 @@ class Replication:
         return [stored_size, *worker_sizes]
 
     def confirmed_probe(self) -> int:
-        """Return the latest probe that a majority has answered. When it was sent, no later epoch had begun."""
+        """Return the latest probe that a majority has answered. When it was sent, no later epoch had begun.
+
+        A later epoch needs promises of a majority, and a node that has given one no longer answers this master.
+        """
         worker_probes = [0 if worker.partial else worker.probe_acked for worker in self.voting]
         latest_first = [self.probe, *sorted(worker_probes, reverse=True)]
         return latest_first[self.settings.commit_quorum - 1]
@@ -119,7 +122,10 @@ class Replication:
         return [effect for worker in held for effect in self._compare_logs(worker)]
 
     def _compare_logs(self, worker: Progress) -> list[Effect]:
-        """Begin to compare a worker's log with this one. For a partial worker, fix what it needs to become whole."""
+        """Begin to compare a worker's log with this one. For a partial worker, fix what it needs to become whole.
+
+        Its lost disk may have acknowledged any record up to the present end of this log, so it must get all of them.
+        """
         if worker.partial:
             self.probe += 1
             worker.whole_size = self.log.tip

@@ -39,7 +39,10 @@ class OngoingSwitchover:
     session: int = 0  # the target's session in which it was sent
 
     def request(self, target: Progress, epoch: int) -> Send:
-        """Ask the target to take over from the master of ``epoch``."""
+        """Ask the target to take over from the master of ``epoch``.
+
+        ``Worker._timeout_now`` continues on the target. Here, :meth:`ended` follows when it has taken a higher epoch.
+        """
         self.is_requested = True
         self.session = target.session
         return Send(self.to, TimeoutNow(epoch))

@@ -15,6 +15,8 @@ After each event, the worker asks its :class:`Election` whether this node must b
 
 The log's *tip* is its size with the records that are not on disk yet. A *base* stands for the records that retention
 has dropped. A node is *unfit* while it must not become the master, for example with a full disk.
+
+In this file, a session whose ``stream`` is "" has ended, or has never begun.
 """
 
 from __future__ import annotations
@@ -178,6 +180,7 @@ class Worker:
         return self.election.observed
 
     def _observe(self, event: Observed) -> list[Effect]:
+        """Keep the nodes' latest reports about their health, by which the election ranks this node."""
         self.election.observed = event
         return []
 
@@ -260,7 +263,10 @@ class Worker:
         return effects
 
     def _store_promise(self, prepare: Prepare) -> list[Effect]:
-        """Write the promise to disk, unless the same master has only reconnected."""
+        """Write the promise to disk, unless the same master has only reconnected.
+
+        The disk answers in :meth:`_promise_stored`, which then sends the Promise.
+        """
         # Only a node without records gets this far with another log id. It joins that log as a new member.
         partial = self._membership.partial or self._membership.log_id != prepare.log_id
         membership = Membership(prepare.log_id, partial)
@@ -301,7 +307,10 @@ class Worker:
         return self._epoch_on_disk < self.epoch or log.membership != self._membership
 
     def _send_promise(self) -> list[Effect]:
-        """Send Promise once the promise and all earlier batches are on disk."""
+        """Send Promise once the promise and all earlier batches are on disk.
+
+        Any write may be the last one that it waits for, so the handler of each calls this. A session gets one Promise.
+        """
         if self._is_writing or not self._session.stream or self._session.promise_sent:
             return []
         self._session.promise_sent = True

@@ -44,7 +44,7 @@ class Waiting:
     def __init__(self) -> None:
         self._by_nodes: dict[int, list[tuple[int, int]]] = {}  # for each write concern, a heap of (size, ticket)
         self._deadlines: list[tuple[float, int]] = []  # a heap of (deadline, ticket)
-        self._open: set[int] = set()
+        self._open: set[int] = set()  # the tickets that still wait
 
     def __len__(self) -> int:
         return len(self._open)

@@ -98,9 +98,9 @@ class Node:
             damaged=self._damage.found,
             quarantine=self._quarantine,
             next_machine=self._next_machine,
-            role_changed=self._role_changed,
+            role_changed=self._on_role_change,
             log=_log,
-            state_changed=self._state_changed,
+            state_changed=self._on_state_change,
             fatal=self._fatal,
         )
         self._runtime.set_catch_up_rate(setup.config.limits.catch_up_rate)
@@ -113,7 +113,7 @@ class Node:
 
         self._tls = tls.NodeTls(self._live, setup.identity, log=_log) if setup.identity else None
         if self._tls is not None:
-            self._tls.on_ca_removed = self._ca_removed
+            self._tls.on_ca_removed = self._on_ca_removed
         self._gate = Gate(self._live, self._runtime.turns, tls=self._tls, logger=_log)
         self._forwarder = Forwarder(self._runtime, self._live, self._tls)
         self._peers = Peers(self._live, self._runtime, tls=self._tls, logger=_log)
@@ -186,10 +186,10 @@ class Node:
 
     def _start_task(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         task = asyncio.create_task(work)
-        task.add_done_callback(self._task_ended)
+        task.add_done_callback(self._on_task_done)
         return task
 
-    def _task_ended(self, task: asyncio.Task[None]) -> None:
+    def _on_task_done(self, task: asyncio.Task[None]) -> None:
         """Stop the node if a background task failed: it would do only half its work."""
         if not task.cancelled() and (exc := task.exception()) is not None:
             self._fatal(exc)
@@ -224,7 +224,7 @@ class Node:
         if self._tls is not None:
             await self._tls.reload()  # last, because it waits for the disk
 
-    def _ca_removed(self) -> None:
+    def _on_ca_removed(self) -> None:
         """End the connections whose certificate is no longer trusted; those to workers one by one, so posts go on."""
         if self._tls is not None:
             self._gate.open_streams.end_untrusted(self._tls.trusts)
@@ -250,11 +250,11 @@ class Node:
         config = self._live.config
         return Sealer(config.cluster, config.node, self._services.keys.signer.sign, os.urandom)
 
-    def _role_changed(self) -> None:
+    def _on_role_change(self) -> None:
         """Skip the waits between connection attempts: a node that campaigns needs the others' answers now."""
         self._peers.reconnect_all()
 
-    def _state_changed(self, state: State, _detail: str) -> None:
+    def _on_state_change(self, state: State, _detail: str) -> None:
         """Tell the audit of the new state, and systemd that the node is ready once it leads or follows."""
         self._services.audit.recorder.state_changed(self._runtime.machine)
         if state in (State.OPEN, State.FOLLOWING) and not self._ending.done():
@@ -294,7 +294,10 @@ class Node:
     # --- stop ---------------------------------------------------------------------------------------------------------
 
     def _end(self, fault: BaseException | None) -> None:
-        """Begin the stop. The first cause counts."""
+        """Begin the stop. The first cause counts.
+
+        :meth:`run` waits for this, and then calls :meth:`_stop`. ``fault`` is None for a signal.
+        """
         if not self._ending.done():
             self._ending.set_result(fault)
 
@@ -426,7 +429,10 @@ def _summary_of(machine: Machine) -> str:
 
 
 def _prevent_next_start(data_dir: Path) -> None:
-    """Mark the data directory of a node that runs twice, so that this copy does not start again."""
+    """Mark the data directory of a node that runs twice, so that this copy does not start again.
+
+    ``check_one_instance`` in storage/lock.py finds the mark, and ``replicad-cli reset --follow`` removes it.
+    """
     with contextlib.suppress(OSError):  # without the file, the other nodes stop it again at its next start
         (data_dir / ANOTHER_INSTANCE_NAME).touch()
         sync_directory(data_dir)

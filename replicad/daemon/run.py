@@ -54,7 +54,7 @@ async def run_node(setup: NodeSetup, config_file: str, hangup: EarlySighup, tuni
     await _check_ports(config)
     store = await run_extending_timeout(lambda: _open_store(config), notifier, status=f"opening {config.data_dir}")
     try:
-        state = await _repaired_state(setup, store, notifier)
+        state = await _load_and_repair_state(setup, store, notifier)
         await wait_for_ports(config, notifier=notifier, journal=_log)
         start_id = 1 + secrets.randbits(62)  # tells two processes of one node apart; 0 would mean none
         settings = machine_settings(config, tuning, start_id=start_id, started_at=asyncio.get_running_loop().time())
@@ -84,7 +84,7 @@ async def run_node(setup: NodeSetup, config_file: str, hangup: EarlySighup, tuni
     return await node.run()
 
 
-async def _repaired_state(setup: NodeSetup, store: SqliteStore, notifier: Notifier) -> StoreState:
+async def _load_and_repair_state(setup: NodeSetup, store: SqliteStore, notifier: Notifier) -> StoreState:
     """Load the state of the log. If its end is damaged, replace that with another node's copy first."""
     config = setup.config
     node_tls = tls.NodeTls(LiveConfig(config), setup.identity, log=_log) if setup.identity else None

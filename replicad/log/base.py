@@ -111,6 +111,8 @@ def check_base(base: Base, first: Batch, *, cluster: str, keyring: Keyring) -> t
     """Check a base by its first kept batch. Return the batch's Append and the tree after it. Raises PeerError.
 
     The base has no signature, but only the true edge gives the signed root of that batch.
+
+    No earlier record is left to compare epochs with, so the batch's own epoch stands in for the last one.
     """
     if first.epoch != base.retain.epoch:
         raise PeerError("epoch", f"the base is of epoch {base.retain.epoch}, and its first batch of {first.epoch}")

@@ -90,15 +90,15 @@ class Checkpoint:
 
     def cosign(self, key: Verifier, sign: Sign, *, time_s: int) -> Signature:
         """Return a cosignature with this key, which comes from :func:`cosigner_key`."""
-        value = time_s.to_bytes(TIME_BYTES, "big") + sign(self._cosigned(time_s))
+        value = time_s.to_bytes(TIME_BYTES, "big") + sign(self._bytes_to_cosign(time_s))
         return Signature(key.name, key.key_id, value)
 
     def has_cosignature(self, signature: Signature, key: Verifier) -> bool:
         """Return whether this is a valid cosignature of this checkpoint by the key."""
-        is_valid = key.verify(signature.value[TIME_BYTES:], self._cosigned(signature.time_s))
+        is_valid = key.verify(signature.value[TIME_BYTES:], self._bytes_to_cosign(signature.time_s))
         return signature.is_by(key) and signature.time_s <= MAX_TIME_S and is_valid
 
-    def _cosigned(self, time_s: int) -> bytes:
+    def _bytes_to_cosign(self, time_s: int) -> bytes:
         """Return the bytes that a cosignature of this time covers."""
         return f"cosignature/v1\ntime {time_s}\n{self.text}".encode()
 

@@ -187,13 +187,15 @@ class _Parser:
             raise KeyFileError(f"at most {MAX_LINES} keys and groups are allowed")
         match words:
             case ["log", key] | ["log", key, _]:  # the format allows a URL after a key
-                self.logs.append(_new_key(parse_vkey(key), self.logs))
+                self.logs.append(_require_distinct_key(parse_vkey(key), self.logs))
             case ["witness", name, key] | ["witness", name, key, _]:
-                self.witnesses[self._new(name)] = _new_key(parse_vkey(key, COSIGNATURE), [*self.witnesses.values()])
+                self.witnesses[self._require_unused_name(name)] = _require_distinct_key(
+                    parse_vkey(key, COSIGNATURE), [*self.witnesses.values()]
+                )
             case ["group", name, count, *members] if members:
-                self.groups[self._new(name)] = self._group(count, members)
+                self.groups[self._require_unused_name(name)] = self._group(count, members)
             case ["quorum", name] if not self.quorum:
-                self.quorum = name if name == NO_QUORUM else self._known(name)
+                self.quorum = name if name == NO_QUORUM else self._require_defined_name(name)
             case _:
                 raise KeyFileError(
                     "expected `log KEY`, `witness NAME KEY`, `group NAME K NAME...` or one `quorum NAME`"
@@ -201,7 +203,7 @@ class _Parser:
 
     def _group(self, count: str, members: list[str]) -> Group:
         """Check and return a group. A member that occurred twice would let one cosignature count twice."""
-        self._members.update(map(self._known, members))
+        self._members.update(map(self._require_defined_name, members))
         if any(self._members[member] > 1 for member in members):
             raise KeyFileError("a name may be a member of one group only, and only once")
         if count == "any":
@@ -216,20 +218,20 @@ class _Parser:
             raise KeyFileError(f"a group must require any, all, or 1 to {len(members)} of its members")
         return Group(needed, tuple(members))
 
-    def _new(self, name: str) -> str:
+    def _require_unused_name(self, name: str) -> str:
         """Return the name after a check that it is still free."""
         if name == NO_QUORUM or name in self.witnesses or name in self.groups:
             raise KeyFileError(f"the name {name[:64]!r} is already defined")
         return name
 
-    def _known(self, name: str) -> str:
+    def _require_defined_name(self, name: str) -> str:
         """Return the name after a check that it is defined already. So groups cannot form a cycle."""
         if name not in self.witnesses and name not in self.groups:
             raise KeyFileError(f"the name {name[:64]!r} is not defined on an earlier line")
         return name
 
 
-def _new_key(key: Verifier, others: Sequence[Verifier]) -> Verifier:
+def _require_distinct_key(key: Verifier, others: Sequence[Verifier]) -> Verifier:
     """Return the key after a check that it is none of the others, under whatever name."""
     if any(key.public_key == other.public_key for other in others):
         raise KeyFileError("an earlier line has the same public key")

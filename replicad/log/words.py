@@ -34,25 +34,25 @@ def words_of(payload: bytes) -> bytes:
     If the payload has escapes of JSON or of a terminal's colors, a line follows with the words after decoding them:
     ``a\nb`` has the word b.
     """
-    lines = [_separated(payload)]
+    lines = [_separate_words(payload)]
     while len(lines) <= ESCAPE_LEVELS:
-        decoded = _unescaped(payload)
+        decoded = _decode_escapes(payload)
         if decoded == payload:
             break
         payload = decoded
-        lines.append(_separated(payload))
+        lines.append(_separate_words(payload))
     return b" %b " % b" \n ".join(lines)
 
 
 def words_in(text: str) -> list[bytes]:
     """Return the words of a text that somebody searches for."""
-    return _separated(text.encode(errors="replace")).split()
+    return _separate_words(text.encode(errors="replace")).split()
 
 
 def has_texts(payload: bytes, texts: tuple[str, ...]) -> bool:
     """Return whether the payload has the words of each text, one after the other."""
     words = words_of(payload)
-    first_words, phrases = _sought(texts)
+    first_words, phrases = _substrings_for(texts)
     if not all(word in words for word in first_words):
         return False
     if phrases:
@@ -70,7 +70,7 @@ class _Sought(NamedTuple):
 
 
 @lru_cache(maxsize=256)  # a search asks again for each record
-def _sought(texts: tuple[str, ...]) -> _Sought:
+def _substrings_for(texts: tuple[str, ...]) -> _Sought:
     sought = _Sought(first_words=[], phrases=[])
     for text in texts:
         words = words_in(text)
@@ -105,7 +105,7 @@ def _separators() -> re.Pattern[str]:
     return re.compile(f"{at_non_ascii_non_letter}(?:{symbols_with_marks}|{marks_without_letter}|{too_many_marks})")
 
 
-def _separated(content: bytes) -> bytes:
+def _separate_words(content: bytes) -> bytes:
     """Return the content with spaces in place of all separators, normalized, and with ASCII in lower case."""
     if not content.isascii():
         text = content.decode(errors="replace")
@@ -115,16 +115,16 @@ def _separated(content: bytes) -> bytes:
     return content.translate(_ASCII)
 
 
-def _unescaped(payload: bytes) -> bytes:
+def _decode_escapes(payload: bytes) -> bytes:
     """Decode those escapes that change words. The payload need not be JSON: it may be a part of a large entry."""
     if b"\\" in payload:
         # A zero byte stands for an escaped backslash meanwhile, so that it does not begin another escape.
         marked = _CONTROL_ESCAPE.sub(b" ", payload.replace(b"\\\\", b"\0"))
-        payload = _UNICODE_ESCAPES.sub(_characters, marked).replace(b"\0", b"\\")
+        payload = _UNICODE_ESCAPES.sub(_decode_unicode_escapes, marked).replace(b"\0", b"\\")
     return _COLOR.sub(b" ", payload) if b"\x1b" in payload else payload
 
 
-def _characters(escapes: re.Match[bytes]) -> bytes:
+def _decode_unicode_escapes(escapes: re.Match[bytes]) -> bytes:
     """Decode a run of JSON's Unicode escapes to UTF-8. Two in a row may be one character."""
     text: str = json.loads(b'"%b"' % escapes[0])
     return text.encode(errors="replace")

@@ -192,11 +192,11 @@ def parse_certificates(pem: bytes) -> tuple[x509.Certificate, ...]:
         if end < 0:
             raise ValueError("the last certificate is incomplete")
         position = end + len(_END)
-        certificates.append(_parsed(pem[begin:position] + b"\n"))
+        certificates.append(_parse_eagerly(pem[begin:position] + b"\n"))
     return tuple(certificates)
 
 
-def _parsed(pem: bytes) -> x509.Certificate:
+def _parse_eagerly(pem: bytes) -> x509.Certificate:
     """Return the certificate. Raises ValueError also for invalid names and dates, which cryptography parses late."""
     try:
         certificate = x509.load_pem_x509_certificate(pem)

@@ -52,7 +52,7 @@ class KeyFiles:
         try:
             old_files = sorted(path for path in self.path.parent.iterdir() if path.name.startswith(prefix))
         except OSError as exc:
-            raise _failed("read", self.path.parent, exc) from exc
+            raise _file_error("read", self.path.parent, exc) from exc
         by_id = {path.name.removeprefix(prefix): path for path in old_files}
         # After an interrupted activate(), the current key has such a file too.
         return {key_id: path for key_id, path in by_id.items() if key_id != current}
@@ -89,7 +89,7 @@ class KeyFiles:
             self.next_path.replace(self.path)
             sync_directory(self.path.parent)
         except OSError as exc:
-            raise _failed("replace", self.path, exc) from exc
+            raise _file_error("replace", self.path, exc) from exc
 
     def remove(self, path: Path) -> None:
         """Remove the file of an earlier key."""
@@ -97,8 +97,8 @@ class KeyFiles:
             path.unlink(missing_ok=True)
             sync_directory(path.parent)
         except OSError as exc:
-            raise _failed("remove", path, exc) from exc
+            raise _file_error("remove", path, exc) from exc
 
 
-def _failed(what: str, path: Path, exc: OSError) -> KeyFileError:
+def _file_error(what: str, path: Path, exc: OSError) -> KeyFileError:
     return KeyFileError(f"cannot {what} {path} ({exc.strerror}); run this as the owner of the key file, or as root")

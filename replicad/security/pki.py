@@ -105,7 +105,7 @@ class Authority:
         try:
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         except OSError as exc:
-            raise _not_written(directory, exc) from exc
+            raise _write_error(directory, exc) from exc
         with _locked(directory):
             if exists(directory / "ca.key"):
                 return cls.open(directory), False
@@ -123,7 +123,7 @@ class Authority:
     def changing(cls, directory: Path) -> Iterator[Authority]:
         """Return the CA in ``directory`` like :meth:`open`, and lock the directory against other changes."""
         if not exists(directory / "ca.key"):  # no lock file in a directory without a CA
-            raise _no_ca(directory)
+            raise _no_ca_error(directory)
         with _locked(directory):
             yield cls.open(directory)
 
@@ -136,7 +136,7 @@ class Authority:
             pem = key_file.read_bytes()
             bundle_pem = bundle_file.read_bytes() if exists(bundle_file) else b""
         except FileNotFoundError as exc:
-            raise _no_ca(directory) from exc
+            raise _no_ca_error(directory) from exc
         except OSError as exc:
             raise OperatorError(f"{exc.filename}: cannot be read ({exc.strerror}); run this as its owner") from exc
         try:
@@ -423,14 +423,14 @@ def _locked(directory: Path) -> Iterator[None]:
     try:
         descriptor = take_lock(lock)
     except OSError as exc:
-        raise _not_written(lock, exc) from exc
+        raise _write_error(lock, exc) from exc
     try:
         yield
     finally:
         os.close(descriptor)
 
 
-def _no_ca(directory: Path) -> OperatorError:
+def _no_ca_error(directory: Path) -> OperatorError:
     return OperatorError(f"{directory} contains no CA; create one: replicad-cli pki init --dir {directory}")
 
 
@@ -438,8 +438,8 @@ def _replace(path: Path, content: bytes, mode: int) -> None:
     try:
         replace_atomically(path, content, mode=mode)
     except OSError as exc:
-        raise _not_written(path, exc) from exc
+        raise _write_error(path, exc) from exc
 
 
-def _not_written(path: Path, exc: OSError) -> OperatorError:
+def _write_error(path: Path, exc: OSError) -> OperatorError:
     return OperatorError(unwritable(path, exc, remedy="use a --dir where you have write permission"))

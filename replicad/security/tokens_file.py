@@ -91,7 +91,7 @@ def add(path: Path, principal: Principal) -> None:
     """Add an entry, and create the file if it does not exist. Raises ConfigError if the result is not valid."""
     with _locked(path):
         text = _read(path) if exists(path) else _HEAD + _NO_ENTRIES
-        _replace(path, _added(path, text, principal))
+        _replace(path, _text_with_entry(path, text, principal))
 
 
 def remove(path: Path, name: str, *, keep_newest: bool = False) -> int:
@@ -106,11 +106,11 @@ def remove(path: Path, name: str, *, keep_newest: bool = False) -> int:
         if keep_newest:
             removed = removed[:-1]
         if removed:
-            _replace(path, _without(path, text, entries, removed))
+            _replace(path, _text_without_entries(path, text, entries, removed))
         return len(removed)
 
 
-def _added(path: Path, text: str, principal: Principal) -> str:
+def _text_with_entry(path: Path, text: str, principal: Principal) -> str:
     """Return the file's text with one more entry at its end. ``path`` is for error messages."""
     entries = _parse(path, text, [])
     if entries:
@@ -120,10 +120,10 @@ def _added(path: Path, text: str, principal: Principal) -> str:
         # No entry can follow "principals: []", so remove the brackets.
         text = re.sub(r"(?m)^principals:\s*(?:\[\s*\])?[ \t]*$", "principals:", text)
     edited = text.rstrip() + "\n" + _entry_text(principal, indent)
-    return _checked(path, edited, (*entries, principal))
+    return _keep_edit_or_rewrite(path, edited, (*entries, principal))
 
 
-def _without(path: Path, text: str, entries: Sequence[Principal], removed: Sequence[int]) -> str:
+def _text_without_entries(path: Path, text: str, entries: Sequence[Principal], removed: Sequence[int]) -> str:
     """Return the file's text without the entries whose indexes are in ``removed``, in ascending order."""
     expected = tuple(entry for index, entry in enumerate(entries) if index not in removed)
     lines = text.splitlines(keepends=True)
@@ -133,10 +133,10 @@ def _without(path: Path, text: str, entries: Sequence[Principal], removed: Seque
     edited = "".join(lines)
     if not expected:
         edited = re.sub(r"(?m)^principals:[ \t]*$", "principals: []", edited)
-    return _checked(path, edited, expected)
+    return _keep_edit_or_rewrite(path, edited, expected)
 
 
-def _checked(path: Path, edited: str, expected: tuple[Principal, ...]) -> str:
+def _keep_edit_or_rewrite(path: Path, edited: str, expected: tuple[Principal, ...]) -> str:
     """Return the edited text if it has the expected entries; otherwise a new text in the standard layout."""
     with contextlib.suppress(ConfigError):
         if _parse(path, edited, []) == expected:

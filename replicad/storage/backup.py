@@ -104,7 +104,7 @@ def back_up(
             # The state is read last, so that its promised epoch is not below that of a copied record.
             size_now, state = reader.size_and_state()
             if size_now < size or reader.root_at(size) != root:
-                raise _truncated(size)
+                raise _truncation_error(size)
             if checkpoint and checkpoint.root != root:
                 raise DamagedError(
                     f"the first {size} records of this node contradict the cluster's checkpoint, so they were not"
@@ -183,7 +183,7 @@ def _copy_base(reader: LogReader, copy: LogCopy, *, size: int) -> None:
     try:
         copy.begin_at(base, batch_at(reader, base.begin))
     except PeerError as exc:
-        raise _invalid(base.begin, exc) from exc
+        raise _invalid_log_error(base.begin, exc) from exc
 
 
 def _copy_batches(reader: LogReader, copy: LogCopy, *, size: int, read_bytes: int) -> None:
@@ -195,14 +195,14 @@ def _copy_batches(reader: LogReader, copy: LogCopy, *, size: int, read_bytes: in
                 copy.add(batch)
         except (PeerError, DamagedError) as exc:
             if _was_truncated(reader, copy.tree):  # then newer batches do not fit the copy, but are not damaged
-                raise _truncated(size) from exc
-            raise _invalid(copy.tree.size, exc) from exc
+                raise _truncation_error(size) from exc
+            raise _invalid_log_error(copy.tree.size, exc) from exc
         if not batches:
-            raise _truncated(size)
+            raise _truncation_error(size)
     copy.flush()
 
 
-def _invalid(offset: int, exc: PeerError | DamagedError) -> DamagedError:
+def _invalid_log_error(offset: int, exc: PeerError | DamagedError) -> DamagedError:
     reason = f"{exc.reason}: {exc}" if isinstance(exc, PeerError) else str(exc)
     return DamagedError(
         f"the log is not valid at offset {offset} ({reason}), so it was not backed up: run `replicad-cli verify` on a "
@@ -217,7 +217,7 @@ def _was_truncated(reader: LogReader, tree: Tree) -> bool:
     return False
 
 
-def _truncated(size: int) -> DamagedError:
+def _truncation_error(size: int) -> DamagedError:
     text = f"the log had {size} records but was truncated meanwhile, as happens when a former master rejoins: try again"
     return DamagedError(text)
 

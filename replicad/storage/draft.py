@@ -43,17 +43,17 @@ def draft_directory(directory: Path) -> Iterator[Path]:
     except OSError as exc:
         raise DataDirectoryError(f"{directory.parent} is not writable ({exc.strerror}): use another directory") from exc
     DirectoryLock(directory).close()  # fails while another process uses the same directory
-    _empty(directory)
+    _delete_files(directory)
     try:
         yield directory
     finally:
         with contextlib.suppress(OSError):
-            _empty(directory)
+            _delete_files(directory)
             (directory / LOCK_NAME).unlink(missing_ok=True)
             directory.rmdir()
 
 
-def _empty(directory: Path) -> None:
+def _delete_files(directory: Path) -> None:
     """Delete all files of a directory except its lock."""
     for file in directory.iterdir():
         if file.name != LOCK_NAME:

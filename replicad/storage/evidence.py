@@ -78,12 +78,14 @@ class Evidence:
         """
         claims = []
         for name, checkpoint in self.kept.items():
-            claims.append(_Claim(name, Consistency(checkpoint.size, (), checkpoint), self._verified(name, checkpoint)))
+            claims.append(
+                _Claim(name, Consistency(checkpoint.size, (), checkpoint), self._verify_signatures(name, checkpoint))
+            )
         remark = "it has no checkpoint"
         if stored_note is not None:
             try:
                 stored = parse_consistency(stored_note)
-                claims.append(_Claim(_STORED, stored, self._verified(_STORED, stored.checkpoint)))
+                claims.append(_Claim(_STORED, stored, self._verify_signatures(_STORED, stored.checkpoint)))
                 remark = ""
             except VerificationError as error:  # the copy is then as good as one without a checkpoint
                 remark = str(error)
@@ -96,7 +98,7 @@ class Evidence:
         largest = max(claims, key=lambda claim: claim.size)
         return Proof(largest.cosigned, was_kept=bool(self.kept), remark=remark, size=largest.size)
 
-    def _verified(self, name: str, checkpoint: Checkpoint) -> Cosigned:
+    def _verify_signatures(self, name: str, checkpoint: Checkpoint) -> Cosigned:
         """Check a checkpoint's signatures with the operator's policy. Raises VerificationError, with its name."""
         try:
             if self.policy_for is None:

@@ -30,17 +30,17 @@ class Reserve:
         self._directory = directory
         self._checkpoint_growth_bytes = growth_bytes
         self.size_bytes = reserve_bytes  # 0 for no reserve
-        self.is_used = False  # free space was below the reserve at the last measurement, so appends fail
+        self.is_disk_full = False  # free space was below the reserve at the last measurement, so appends fail
         self.reusable_bytes = 0  # free space within the database; the store sets it
         self.wal_obstacle = ""  # for the error's text: which process keeps the WAL from shrinking; the store sets it
         self._next_check = 0.0  # by time.monotonic()
         self._unchecked_bytes = 0  # appended since the last measurement
 
-    def check(self, size: int) -> None:
-        """Raise DiskFullError if ``size`` bytes may not be appended. Measures only after some time or many bytes."""
-        self._unchecked_bytes += size
+    def check(self, new_bytes: int) -> None:
+        """Raise DiskFullError if ``new_bytes`` may not be appended. Measures only after some time or many bytes."""
+        self._unchecked_bytes += new_bytes
         has_written_much = 0 < self.size_bytes <= self._unchecked_bytes * _CHECK_PARTS
-        if self.is_used or has_written_much or time.monotonic() >= self._next_check:
+        if self.is_disk_full or has_written_much or time.monotonic() >= self._next_check:
             self.measure()
 
     def measure(self) -> None:
@@ -50,15 +50,15 @@ class Reserve:
         check_inodes(self._directory)
         self._next_check = time.monotonic() + _CHECK_S
         if not self.size_bytes:
-            self.is_used = False
+            self.is_disk_full = False
             return
         required = self.size_bytes
-        if self.is_used:  # a quarter more, so that the node does not switch back and forth at the limit
+        if self.is_disk_full:  # a quarter more, so that the node does not switch back and forth at the limit
             required += self.size_bytes // 4
         free = shutil.disk_usage(self._directory).free
         need = self._checkpoint_growth_bytes()
-        self.is_used = free + self.reusable_bytes - need < required
-        if self.is_used:
+        self.is_disk_full = free + self.reusable_bytes - need < required
+        if self.is_disk_full:
             text = (
                 f"the disk of {self._directory} has {free >> 20} MiB free; the write-ahead log needs {need >> 20} MiB, "
                 f"and limits.disk_reserve keeps {self.size_bytes >> 20} MiB for the node's own state: "

@@ -74,7 +74,7 @@ class CallLimits:
         name = call.principal.name
         if call.rpc.is_for_nodes:
             return _counting(self._exempt_calls_by_peer, peer)
-        if call.rpc.is_open:
+        if call.rpc.needs_no_token:
             return self._counting_anonymous(call.rpc.path, host=host_of(peer))
 
         reached = self._reached_limit(peer, principal=name)

@@ -11,8 +11,8 @@ For each call, the gate
 Every method is registered with gRPC as a stream of requests, even if its client sends only one. gRPC would otherwise
 read a whole request before we see the call, even from an unauthenticated caller.
 
-A *principal* is a caller with a name and roles. A method is *open* if it needs no token, and *public* if it belongs to
-the documented API and not to that of replicad's own clients and nodes.
+A *principal* is a caller with a name and roles. A method is *public* if it belongs to the documented API, and not to
+that of replicad's own clients and nodes.
 """
 
 from __future__ import annotations
@@ -83,7 +83,7 @@ class Gate:
         self.on_post_arriving: Callable[[], None] = lambda: None
 
         live.on_replaced(self.open_streams.check)  # a reload may have revoked a token
-        turns.on_long_wait = self.limit_log.slowed
+        turns.on_long_wait = self.limit_log.report_slowdown
 
     @property
     def refused_logins(self) -> Counter[str]:
@@ -156,7 +156,7 @@ class Gate:
 
     async def _accept(self, rpc: Rpc[Any, Any], context: Context) -> Call:
         """Return the call, without its request yet, if its caller may make it. Raises ServiceError."""
-        if rpc.is_open:
+        if rpc.needs_no_token:
             caller = Caller(ANONYMOUS, secure=False, certificate=b"")
         else:
             if self._tls is not None:
@@ -167,7 +167,7 @@ class Gate:
     async def _read_request(self, call: Call) -> bytes:
         """Return the only request of a call. Raises ServiceError."""
         rpc = call.rpc
-        wait_s = ANONYMOUS_REQUEST_S if rpc.is_open else self._live.tuning.request_s
+        wait_s = ANONYMOUS_REQUEST_S if rpc.needs_no_token else self._live.tuning.request_s
         try:
             async with asyncio.timeout(wait_s):
                 request = await call.read()
@@ -178,12 +178,12 @@ class Gate:
 
         if len(request) > QUERY_BYTES and not (rpc.is_post or rpc.is_for_nodes):
             text = f"the request has {len(request)} bytes, the limit is {QUERY_BYTES}; send a smaller one"
-            name = "" if rpc.is_open else call.principal.name
+            name = "" if rpc.needs_no_token else call.principal.name
             self.limit_log.reached("size", text, principal=name, peer=host_of(call.context.peer()))
             raise TooLarge(text)
 
         # The request may have come late, after the caller's token or its CA was removed.
-        if not rpc.is_open:
+        if not rpc.needs_no_token:
             self.access.recheck(call.caller, rpc.roles)
         if call.caller.certificate and self._tls is not None:
             self._tls.admit(call.context)
@@ -193,12 +193,16 @@ class Gate:
         """Return ``work``, limited to its principal's share of the processor."""
         if call.rpc.is_post:  # its handler takes a turn for each frame
             return work
-        if call.rpc.is_open or call.rpc.is_for_nodes or is_admin_call(call):  # these must get through on a busy node
+        # These must get through on a busy node.
+        if call.rpc.needs_no_token or call.rpc.is_for_nodes or is_admin_call(call):
             return work
         return self._turns.of(call.principal.name).run(work)
 
     async def _interrupt(self, stream: OpenStream, fault: ServiceError) -> None:
-        """Send the error for which this node has cancelled a stream's task, and end the task."""
+        """Send the error for which this node has cancelled a stream's task, and end the task.
+
+        open_streams.py cancels it, for example if the caller's token was revoked, or the client has stopped reading.
+        """
         if (task := asyncio.current_task()) is not None:
             task.uncancel()  # otherwise the timeout below would take the handled cancellation for a new one
         call = stream.call

@@ -30,7 +30,7 @@ class LimitLog:
         self.reached(limit, text, principal=principal, peer=peer)
         return RateLimited(text, retry_after_s=retry_after_s)
 
-    def slowed(self, principal: str) -> None:
+    def report_slowdown(self, principal: str) -> None:
         """Report that the principal's calls wait for their turn on the processor."""
         text = f"calls of {principal} wait: they use more than a share of the processor"
         self.reached("processor", text, principal=principal)

@@ -58,7 +58,7 @@ class OpenStreams:
     def watching(self, call: Call) -> Iterator[OpenStream]:
         """Check the call's stream regularly during the block, unless its method needs no token."""
         stream = OpenStream(call)
-        if not call.rpc.is_open:
+        if not call.rpc.needs_no_token:
             self._streams.add(stream)
             self._set_timer()
         try:

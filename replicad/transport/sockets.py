@@ -64,7 +64,7 @@ class Sockets:
 
     def __init__(self, ports: Collection[int], limit: int, callers: Callable[[], Callers], limit_log: LimitLog) -> None:
         self._ports = ports
-        self._callers = callers
+        self._get_callers = callers
         self._limit_log = limit_log
         self.limit = limit
         self._crowded_above = SHARE * limit
@@ -122,7 +122,7 @@ class Sockets:
             count -= len(idle[owner])
 
     def _idle_by_owner(self, connections: list[_Socket]) -> dict[_Owner, list[_Socket]]:
-        callers = self._callers()
+        callers = self._get_callers()
         busy = set(map(_endpoint_of, callers.busy))
         principals = {_endpoint_of(peer): name for peer, name in callers.principals.items()}
         idle: defaultdict[_Owner, list[_Socket]] = defaultdict(list)
@@ -138,7 +138,7 @@ class Sockets:
 
     async def _close_gradually(self, connections: list[_Socket]) -> None:
         for start in range(0, len(connections), CLOSED_AT_A_TIME):
-            busy = set(map(_endpoint_of, self._callers().busy))  # calls may have begun during the pause
+            busy = set(map(_endpoint_of, self._get_callers().busy))  # calls may have begun during the pause
             for connection in connections[start : start + CLOSED_AT_A_TIME]:
                 if connection.peer not in busy:
                     _shut_down(connection)
@@ -153,7 +153,7 @@ def _endpoint_of(peer: str) -> _Endpoint:
 
 
 @contextmanager
-def _borrowed(descriptor: int) -> Iterator[socket.socket]:
+def _borrow_socket(descriptor: int) -> Iterator[socket.socket]:
     """Use a socket that gRPC owns.
 
     A duplicate of the descriptor would be unsafe. gRPC may have closed the socket, and SQLite may have got its number.
@@ -168,7 +168,7 @@ def _borrowed(descriptor: int) -> Iterator[socket.socket]:
 
 def _describe(descriptor: int, inode: int) -> _Socket:
     """Return the local port and the caller of a socket; port 0, which matches no port of ours, if it has no caller."""
-    with suppress(OSError), _borrowed(descriptor) as borrowed:  # OSError: it is not connected
+    with suppress(OSError), _borrow_socket(descriptor) as borrowed:  # OSError: it is not connected
         if borrowed.family in (socket.AF_INET, socket.AF_INET6):
             peer_host, peer_port, *_ = borrowed.getpeername()
             _, local_port, *_ = borrowed.getsockname()
@@ -178,6 +178,6 @@ def _describe(descriptor: int, inode: int) -> _Socket:
 
 
 def _shut_down(connection: _Socket) -> None:
-    with suppress(OSError), _borrowed(connection.descriptor) as borrowed:
+    with suppress(OSError), _borrow_socket(connection.descriptor) as borrowed:
         if os.fstat(connection.descriptor).st_ino == connection.inode:  # otherwise the number was reused
             borrowed.shutdown(socket.SHUT_RDWR)

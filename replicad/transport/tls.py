@@ -68,7 +68,7 @@ class NodeTls:
         self.identity = identity
         self.problem: Problem | None = None  # while the files are refused
         self._faults: list[str] = []  # why the current files are not used
-        self._trusted_until_s: dict[bytes, float] = {}  # by certificate: until when it is trusted
+        self._trusted_until_s: dict[bytes, float] = {}  # by certificate: until when it is trusted; 0 if it is not
         self._warned_s = float("-inf")  # when the expiry was last logged
         self._reconfigured = asyncio.Event()
         self._check_lock = asyncio.Lock()  # the result of an older check must not replace that of a newer one
@@ -193,7 +193,10 @@ class NodeTls:
         return False
 
     def _use(self, identity: Identity) -> None:
-        """Put new files into use. Callers' certificates must then be verified again, with the new CAs."""
+        """Put new files into use. Callers' certificates must then be verified again, with the new CAs.
+
+        If a CA is gone, ``on_ca_removed`` lets daemon/node.py end the connections that relied on it.
+        """
         former = self.identity
         self.identity = identity
         self._warned_s = float("-inf")

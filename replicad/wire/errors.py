@@ -50,7 +50,7 @@ def error_to_detail(error: ServiceError) -> pb.ErrorDetail:
         code=error.code,
         name=error.name,
         applied=_APPLIED_NUMBERS[error.applied],
-        message=_shortened(error.message),
+        message=_shorten(error.message),
         offset=error.offset,
         nodes=error.nodes,
         variant=error.variant,
@@ -143,7 +143,7 @@ def _failure(code: StatusCode, detail: pb.ErrorDetail) -> CallFailure:
     return CallFailure(code, detail.message, status.SerializeToString())
 
 
-def _shortened(text: str) -> str:
+def _shorten(text: str) -> str:
     """Return at most TEXT_BYTES of the text. Escape what UTF-8 cannot encode (lone surrogates, as in file names)."""
     encoded = text.encode("utf-8", "backslashreplace")
     if len(encoded) > TEXT_BYTES:

@@ -90,7 +90,7 @@ def decode_master_frame(data: bytes) -> MasterFrame:
     """Decode a frame from a master."""
     message = parse_peer(pb.MasterFrame, data)
     if message.WhichOneof("kind") == "append":
-        return AppendBatch(_batch(message.append.batch), _int64(message.append.commit_size))
+        return AppendBatch(_batch_from(message.append.batch), _require_int64(message.append.commit_size))
     return cast(MasterFrame, _decode_kind(message, _MASTER_KINDS))
 
 
@@ -122,7 +122,7 @@ def encode_batch(batch: Batch) -> bytes:
 
 def decode_batch(data: bytes) -> Batch:
     """Decode a Batch message."""
-    return _batch(parse_peer(pb.Batch, data))
+    return _batch_from(parse_peer(pb.Batch, data))
 
 
 def _kind_and_values(frame: MasterFrame | WorkerFrame) -> dict[str, Any]:
@@ -172,28 +172,28 @@ def _decode_kind(message: pb.MasterFrame | pb.WorkerFrame, kinds: dict[str, Any]
     return frame_class(*values)
 
 
-def _batch(message: pb.Batch) -> Batch:
+def _batch_from(message: pb.Batch) -> Batch:
     """Return the batch of a message, with its numbers checked. Its body and signature are not checked here."""
     if not message.count:
         raise malformed("a batch has no records")
-    _int64(message.first_offset + message.count)  # the end of the batch must be in range, too
+    _require_int64(message.first_offset + message.count)  # the end of the batch must be in range, too
     return Batch(
-        epoch=_int64(message.epoch),
+        epoch=_require_int64(message.epoch),
         first_offset=message.first_offset,
         count=message.count,
-        time_ms=_int64(message.time_ms),
-        root=_root(message.root),
+        time_ms=_require_int64(message.time_ms),
+        root=_require_hash(message.root),
         signer=message.signer,
         signature=message.signature,
         body=message.body,
     )
 
 
-def _batches(messages: Iterable[pb.Batch]) -> tuple[Batch, ...]:
-    return tuple(map(_batch, messages))
+def _batches_from(messages: Iterable[pb.Batch]) -> tuple[Batch, ...]:
+    return tuple(map(_batch_from, messages))
 
 
-def _base(message: pb.Base) -> Base:
+def _base_from(message: pb.Base) -> Base:
     """Return the base: what a log keeps in place of the records that retention has dropped."""
     try:
         base = Base(parse_retain(message.retain), tuple(message.edge))
@@ -203,20 +203,20 @@ def _base(message: pb.Base) -> Base:
     return base
 
 
-def _int64(value: int) -> int:
+def _require_int64(value: int) -> int:
     """Return the value if it fits a signed 64-bit integer, as in the database. Protobuf's fields are unsigned."""
     if value > MAX_INT64:
         raise malformed(f"{value} is larger than any size, offset, epoch or time can be")
     return value
 
 
-def _names(values: Sequence[str]) -> tuple[str, ...]:
+def _require_few_names(values: Sequence[str]) -> tuple[str, ...]:
     if len(values) > MAX_NAMES:
         raise malformed(f"a list has {len(values)} names, more than {MAX_NAMES}")
     return tuple(values)
 
 
-def _root(value: bytes) -> bytes:
+def _require_hash(value: bytes) -> bytes:
     if len(value) != HASH_BYTES:
         raise malformed(f"a root has {len(value)} bytes, expected {HASH_BYTES}")
     return value
@@ -224,13 +224,13 @@ def _root(value: bytes) -> bytes:
 
 #: The check of a field, by its name. It returns the value, and raises PeerError if the value is invalid.
 _CHECKS: dict[str, Callable[[Any], Any]] = {
-    **dict.fromkeys(("epoch", "last_epoch", "promised_epoch", "log_id"), _int64),
-    **dict.fromkeys(("size", "commit_size", "from_offset", "max_bytes", "begin"), _int64),
-    **dict.fromkeys(("links_down", "digests", "client_ports_closed"), _names),
-    "root": _root,
-    "batches": _batches,
-    "batch": _batch,
-    "base": _base,
+    **dict.fromkeys(("epoch", "last_epoch", "promised_epoch", "log_id"), _require_int64),
+    **dict.fromkeys(("size", "commit_size", "from_offset", "max_bytes", "begin"), _require_int64),
+    **dict.fromkeys(("links_down", "digests", "client_ports_closed"), _require_few_names),
+    "root": _require_hash,
+    "batches": _batches_from,
+    "batch": _batch_from,
+    "base": _base_from,
 }
 #: For each class of frame, the names of its fields in their order, each with its check or None.
 _FIELDS = {kind: [(field.name, _CHECKS.get(field.name)) for field in fields(kind)] for kind in _KIND_OF}

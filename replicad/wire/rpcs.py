@@ -74,8 +74,8 @@ class Rpc(Generic[RequestT, ResponseT]):
         return self.path.startswith(f"{_PUBLIC}/")
 
     @property
-    def is_open(self) -> bool:
-        """Whether it needs no token."""
+    def needs_no_token(self) -> bool:
+        """Whether anyone may call it, as for health checks."""
         return self.roles == _ANYONE
 
     @property

@@ -69,7 +69,7 @@ class HttpServer:
         self.answer = answer
         self.timeout_s = timeout_s
         self._tls = tls
-        self._open: list[str] = []  # the address of each connection; only the accepting thread adds to it
+        self._connected_hosts: list[str] = []  # the address of each connection; only the accepting thread adds to it
         self._closed = threading.Event()
         listener.setblocking(True)
         threading.Thread(target=self._accept, name="replicad-metrics", daemon=True).start()
@@ -94,15 +94,15 @@ class HttpServer:
     def _admit(self, connection: socket.socket, peer: str) -> None:
         """Serve the connection in a new thread, or close it if there are too many."""
         address = host_of(peer)
-        if len(self._open) >= CONNECTIONS or self._open.count(address) >= ADDRESS_CONNECTIONS:
+        if len(self._connected_hosts) >= CONNECTIONS or self._connected_hosts.count(address) >= ADDRESS_CONNECTIONS:
             connection.close()
             return
-        self._open.append(address)
+        self._connected_hosts.append(address)
         try:
             threading.Thread(target=self._serve, args=(connection, peer), name="replicad-metrics", daemon=True).start()
         except RuntimeError:  # the system allows no more threads
             connection.close()
-            self._open.remove(address)
+            self._connected_hosts.remove(address)
 
     def _serve(self, connection: socket.socket, peer: str) -> None:
         try:
@@ -113,7 +113,7 @@ class HttpServer:
                 # Its constructor reads the request and sends the response.
                 _Handler(connection, (peer, 0), self)  # type: ignore[arg-type]
         finally:
-            self._open.remove(host_of(peer))
+            self._connected_hosts.remove(host_of(peer))
             connection.close()
 
 
@@ -125,7 +125,7 @@ class _Handler(BaseHTTPRequestHandler):
     error_message_format = "%(explain)s\n"
 
     def setup(self) -> None:
-        self.rfile = io.BytesIO(_head_of(self.request, self.server.timeout_s))
+        self.rfile = io.BytesIO(_read_head(self.request, self.server.timeout_s))
         self.wfile = io.BytesIO()
 
     def finish(self) -> None:
@@ -163,7 +163,7 @@ class _Handler(BaseHTTPRequestHandler):
         """Log nothing."""
 
 
-def _head_of(connection: socket.socket, timeout_s: float) -> bytes:
+def _read_head(connection: socket.socket, timeout_s: float) -> bytes:
     """Return the head of a request. Raises OSError if it is incomplete, too long, or takes ``timeout_s`` in total."""
     head = b""
     deadline = time.monotonic() + timeout_s

@@ -85,7 +85,7 @@ class MetricsPort:
             if request.path != "/metrics":
                 raise NotFound("no such path; use /metrics, /livez, /readyz or /syncz")
             # The answer to a wrong token may be delayed on purpose.
-            values = self._on_loop(self._values(request), tuning.loop_answer_s + tuning.auth_delay_s)
+            values = self._on_loop(self._collect_metrics(request), tuning.loop_answer_s + tuning.auth_delay_s)
             return Response(HTTPStatus.OK, exposition.text_of(self._metrics, values), exposition.CONTENT_TYPE)
         except ServiceError as exc:
             return Response(exc.code, f"{exc.message}\n".encode())
@@ -112,7 +112,7 @@ class MetricsPort:
         if why := self._health.why_not_serving(service):
             raise Unavailable(why)
 
-    async def _values(self, request: Request) -> Values:
+    async def _collect_metrics(self, request: Request) -> Values:
         """Return all metrics at one moment. Only a port on loopback gives them without a token."""
         if not self._is_local:
             await self._gate.authenticate(_Call(request), (Role.MONITOR,))

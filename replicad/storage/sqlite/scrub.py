@@ -74,7 +74,11 @@ def _check(
 
 
 def gap_at(connection: sqlite3.Connection, offset: int, *, size: int) -> Gap:
-    """Return the damaged range around the batch with ``offset``, which counts as damaged, in a log of ``size``."""
+    """Return the damaged range around the batch with ``offset``, which counts as damaged, in a log of ``size``.
+
+    node/repairer.py fetches that range from another node, and writes it with the store's ``replace``. In the result,
+    ``last_epoch`` is 0 if no intact batch precedes the range, and ``after`` is None if none follows it.
+    """
     begin = stored_begin(connection)
     if offset < begin:  # dropped meanwhile: nothing is left to repair
         return Gap(start=begin, end=begin, last_epoch=0, after=None)

@@ -217,6 +217,7 @@ class SqliteStore(LogReader):
         self._writer.checkpoint_if_due()
 
     def drop(self, base: Base) -> None:
+        """Hide the records below the base's begin, for retention. :meth:`sweep` deletes their rows later."""
         check_drop(base, commit_size=self._state.commit_size)
         if base.begin > self._begin:
             with self._writer.writing("drop") as connection:
@@ -224,6 +225,7 @@ class SqliteStore(LogReader):
             self._begin = base.begin
 
     def install(self, base: Base, first: Append) -> None:
+        """Replace the whole log by the master's base and first kept batch, on a node that is too far behind."""
         end = check_install(base, first, size=self._size)
         with self._writer.transaction("store the base") as connection:
             write_base(connection, base)  # all former rows are below its begin, so they now count as dropped
@@ -259,6 +261,7 @@ class SqliteStore(LogReader):
         self._count_free_pages()
 
     def truncate(self, size: int) -> Tree:
+        """Delete the uncommitted records from offset ``size`` on, which the caller has copied to quarantine."""
         check_truncate(size, log_size=self._size, commit_size=self._state.commit_size)
         with self._writer.transaction("truncate") as connection:
             row = connection.execute("SELECT 1 FROM batches WHERE first_offset = ?", (size,)).fetchone()
@@ -287,7 +290,7 @@ class SqliteStore(LogReader):
 
     def shrink_wal(self) -> str:
         self._count_free_pages()
-        obstacle = self._writer.shrink_wal(is_disk_full=self._reserve.is_used)
+        obstacle = self._writer.shrink_wal(is_disk_full=self._reserve.is_disk_full)
         self._reserve.wal_obstacle = obstacle
         return obstacle
 
@@ -308,6 +311,7 @@ class SqliteStore(LogReader):
             return read_tree(connection, size)
 
     def replace(self, gap: Gap, appends: Sequence[Append]) -> None:
+        """Repair a damaged range with batches that the caller has verified, usually those of another node."""
         first = appends[0].batch.first_offset
         end = appends[-1].batch.end
         fills = (first, end) == (gap.start, gap.end)

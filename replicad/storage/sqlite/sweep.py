@@ -46,7 +46,10 @@ def delete_records(connection: sqlite3.Connection, begin: int) -> bool:
 
 
 def delete_ids(connection: sqlite3.Connection, begin: int, after: str) -> str | None:
-    """Delete ids that follow ``after`` and have an offset below ``begin``. Return where to continue, or None."""
+    """Delete ids that follow ``after`` and have an offset below ``begin``. Return the next step's ``after``.
+
+    The first step has "", and the last one returns None.
+    """
     last = _AFTER_ALL  # the id at which this step ends
     if row := connection.execute(_LATER_ID, (after, STEP_IDS)).fetchone():
         (last,) = row

@@ -153,7 +153,7 @@ class Dialer:
         self._must_redial = False
         async with AsyncExitStack() as stack:  # the connection is closed last, when the runtime knows of the end
             try:
-                call = self._open(await self._connect(stack), outbox)
+                call = self._start_call(await self._connect(stack), outbox)
                 port_watch = asyncio.create_task(self._port_watch.run())
                 stack.callback(port_watch.cancel)
                 await self._receive(call, outbox, result)
@@ -187,7 +187,7 @@ class Dialer:
         finally:
             self._attempt = None
 
-    def _open(self, channel: aio.Channel, outbox: Outbox) -> aio.StreamStreamCall[bytes, bytes]:
+    def _start_call(self, channel: aio.Channel, outbox: Outbox) -> aio.StreamStreamCall[bytes, bytes]:
         """Begin the call that sends the outbox, and give the outbox to the runtime."""
         loop = asyncio.get_running_loop()
         replicate: aio.StreamStreamMultiCallable[bytes, bytes] = channel.stream_stream(rpcs.REPLICATE.path)

@@ -37,7 +37,7 @@ def test_each_method_has_the_declared_messages_and_streams() -> None:
 
 
 def test_only_the_standard_services_need_no_token() -> None:
-    assert {rpc for rpc in rpcs.ALL if rpc.is_open} == {rpcs.HEALTH_CHECK, rpcs.HEALTH_WATCH, rpcs.REFLECTION}
+    assert {rpc for rpc in rpcs.ALL if rpc.needs_no_token} == {rpcs.HEALTH_CHECK, rpcs.HEALTH_WATCH, rpcs.REFLECTION}
 
 
 def test_no_method_is_forwarded_in_a_shape_that_the_forwarder_lacks() -> None:
