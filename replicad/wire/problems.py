@@ -26,7 +26,9 @@ def damaged(text: str) -> Problem:
 
 def missing_key(text: str) -> Problem:
     """Return the problem of a config that lacks public keys. ``text`` has the lines to add."""
-    return Problem(Reason.MISSING_KEY.value, text, "then check with: replicad-cli doctor")
+    return Problem(
+        Reason.MISSING_KEY.value, text, "add the keys to the config of every node; then run: replicad-cli doctor"
+    )
 
 
 def quarantined(records: int, *, node: str) -> Problem:

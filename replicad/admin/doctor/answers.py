@@ -13,6 +13,8 @@ from replicad.client import Status
 from replicad.config.model import Config
 from replicad.errors import Forbidden, Unauthorized
 
+STARTING_MS = 10_000  # links may be down for this long after a start: a node calls the others at least every 5 s
+
 
 class Answers:
     """What the nodes have answered to this host.
@@ -46,6 +48,10 @@ class Answers:
                 if entry.name == callee:
                     return not entry.link_down
         return None
+
+    def has_just_started(self, name: str) -> bool:
+        """Return whether the node has run for so short a time that its links may not be up yet."""
+        return name in self.statuses and self.statuses[name].uptime_ms < STARTING_MS
 
     def skip_without_status(self, check: str, probe: Probe) -> Finding:
         """Return that a check is skipped, and why the probed node is not in ``statuses``."""

@@ -19,6 +19,7 @@ from replicad.core.health import Reason
 
 def check_peers(answers: Answers) -> Iterator[Finding]:
     """Yield every problem that another node reports. The verdict names only the most serious one."""
+    local_name = answers.config.node
     for probe in answers.peers:
         name = probe.node.name
         status = answers.statuses.get(name)
@@ -26,14 +27,20 @@ def check_peers(answers: Answers) -> Iterator[Finding]:
             yield answers.skip_without_status("peers", probe)
             continue
         problems = problems_of(status)
-        if not problems:
+        reaches_us = answers.is_link_up(caller=name, callee=local_name)
+        if reaches_us is None:  # it cannot report a problem with a node that it does not know
+            yield failed("peers", f"{name} does not have this node in `nodes`", f"add it, and restart {name}")
+        elif not problems:
             yield ok("peers", f"{name} reports no problem")
-        cannot_call_us = answers.is_link_up(caller=name, callee=answers.config.node) is False
         for problem in problems:
-            if problem.reason == Reason.LINK_DOWN and cannot_call_us:  # the cause may be this host's firewall
-                yield failed("peers", f"{name}: {problem.text}", problem.remedy)
-            else:
-                yield warning("peers", f"{name}: {problem.text}", problem.remedy)
+            text = f"{name}: {problem.text}"
+            if problem.reason != Reason.LINK_DOWN or reaches_us is not False:
+                yield warning("peers", text, problem.remedy)
+            elif answers.has_just_started(local_name) or answers.has_just_started(name):
+                remedy = f"a node has just started, so check again; if this remains, {problem.remedy}"
+                yield warning("peers", text, remedy)
+            else:  # the cause may be this host's firewall
+                yield failed("peers", text, problem.remedy)
 
 
 def check_cluster(answers: Answers) -> Iterator[Finding]:

@@ -15,8 +15,6 @@ from replicad.admin.doctor.probe import Probe
 from replicad.core.voters_text import not_listed
 from replicad.transport.listeners import host_and_port
 
-STARTING_MS = 10_000  # links may be down for this long after a start: a node calls the others at least every 5 s
-
 
 def check_outbound(site: Site, answers: Answers) -> Iterator[Finding]:
     """Yield at least one finding for each other node, and for the local one unless it is stopped."""
@@ -53,8 +51,7 @@ def _reached(probe: Probe, site: Site, answers: Answers) -> Finding:
     if answers.is_link_up(caller=local_name, callee=name) is not False:
         return ok("outbound", text)
     text += ", but the running node has no connection to it"
-    both_ends = [status for status in answers.statuses.values() if status.node in (local_name, name)]
-    if any(status.uptime_ms < STARTING_MS for status in both_ends):
+    if answers.has_just_started(local_name) or answers.has_just_started(name):
         return warning("outbound", text, f"a node has just started, so check again; if this remains, {site.read_log}")
     return failed("outbound", text, site.read_log)
 

@@ -266,6 +266,10 @@ ANSWERS: dict[str, dict[str, dict[str, Any]]] = {
     "failed outbound: *but the running node has no connection to it -> *journalctl*": {"node-1": {"down": ["node-2"]}},
     "warning outbound: * -> a node has just started*": {"node-1": {"down": ["node-2"], "uptime_ms": 900}},
     "failed peers: node-2: no connection -> open it": {"node-2": {"down": ["node-1"], "problems": (LINK,)}},
+    "warning peers: * -> a node has just started*": {
+        "node-2": {"down": ["node-1"], "problems": (LINK,), "uptime_ms": 900}
+    },
+    "failed peers: node-2 does not have this node in `nodes` -> add it*": {"node-2": {"nodes": ()}},
     "warning peers: node-2: no connection -> open it": {"node-2": {"down": ["node-3"], "problems": (LINK,)}},
     "warning cluster: *node-2: no connection to node-1 -> *": {"node-2": {"down": ["node-1"]}},
     "warning peers: node-3: wrong clock -> set it": {"node-3": {"problems": (SETTINGS, CLOCK)}},
