@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from replicad import __version__
-from replicad.core.health import Problem, Reason, rank_of
+from replicad.core.health import Problem, Reason, is_chore, rank_of
 from replicad.core.master import Master
 from replicad.core.progress import Lag
 from replicad.core.worker import Worker
@@ -160,9 +160,11 @@ class StatusService(Service):
             heard_ms=heard_ms,
             log_id=f"{log.membership.log_id:016x}",
             time_ms=int(time.time() * 1000),
-            problems=[problem_message(problem) for problem in self.all_problems()],
             origin=origin_at(machine),
         )
+        for problem in self.all_problems():
+            field = response.chores if is_chore(problem.reason) else response.problems  # log.proto says why
+            field.append(problem_message(problem))
         if isinstance(machine, Master):
             response.spare = machine.spare
             response.successor = machine.switchover_target
