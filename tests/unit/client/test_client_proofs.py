@@ -25,7 +25,7 @@ def answering(response: pb.CheckpointResponse | pb.PolicyResponse) -> Any:
         async def call(self, *_: object, **__: object) -> object:
             return response
 
-        cosigned = call
+        call_for_cosignatures = call
 
     return Liar()
 
