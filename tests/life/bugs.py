@@ -21,5 +21,9 @@ BUGS: dict[str, dict[str, Any]] = {
     # A new key looks like a rewrite.
     "D": {"replicad.errors.OutdatedPolicyError.exit_code": ExitCode.VERIFY_FAILED},
     # A restore needs a former config.
-    "E": {"replicad.archive.keys.BatchKeys.signed": lambda keys, batch, **_: keys._configured.check(batch, b"")},
+    "E": {
+        "replicad.archive.keys.BatchKeys.verify_or_sign_again": lambda keys, batch, **_: keys._configured.check(
+            batch, b""
+        )
+    },
 }
