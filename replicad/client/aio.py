@@ -857,7 +857,7 @@ class AsyncClient:
         Raises:
             NotFound: There is no such record.
             Unavailable: There is no master, or too few nodes cosign.
-            VerificationError: The answer does not prove the record.
+            VerificationError: The receipt in the answer failed verification.
             KeyFileError: The policy is invalid.
 
         Example:

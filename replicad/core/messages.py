@@ -47,7 +47,7 @@ class Truncate:
 
 @dataclass(frozen=True, slots=True)
 class InstallBase:
-    """The worker lacks records that the master has dropped, and must begin its log anew with this batch."""
+    """The worker lacks records that the master has dropped, and must replace its log, starting with this batch."""
 
     base: Base
     batch: Batch

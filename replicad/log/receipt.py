@@ -158,7 +158,7 @@ def verify_receipt(
         What the receipt proves.
 
     Raises:
-        VerificationError: The receipt does not prove this. The error's ``check`` names the check that failed.
+        VerificationError: Verification failed. The error's ``check`` names the check that failed.
         KeyFileError: The policy is invalid.
 
     Example:

@@ -46,7 +46,7 @@ class Repairer:
         """
         self._damage.found(DamagedError(fault.reason, offset=fault.offset))
         if fault.append is not None:
-            # The batch is intact, and only data derived from it is damaged. Writing it again derives that anew.
+            # The batch is intact, and only data derived from it is damaged. Writing it again rebuilds that data.
             batch = fault.append.batch
             gap = Gap(batch.first_offset, batch.end, batch.epoch, None)
             if not await self._replace(gap, [fault.append], f"the node's own records: {fault.reason}"):

@@ -4,7 +4,7 @@ The file contains hashes of tokens and no secret, but a user who can write it ca
 
 Operators also edit the file by hand, and a YAML library would drop their comments. So a change edits the text: it
 appends or deletes the lines of an entry. Then it parses the result. Only if that does not give the expected entries,
-because the layout is unusual, the whole file is written anew.
+because the layout is unusual, the whole file is rewritten.
 """
 
 from __future__ import annotations
