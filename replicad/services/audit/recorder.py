@@ -126,9 +126,10 @@ class AuditRecorder:
                 return "init"
             if isinstance(former.election.request, Promote):
                 return "promote"
-            if isinstance(former.election.request, TimeoutNow):
+            if isinstance(former.election.request, TimeoutNow):  # the former master has asked it to take over
                 return "switchover"
             return "election"
+        # This node already had the role master, and campaigns for another epoch.
         if lead.accept_data_loss:  # only an operator can ask for that: by promoting a master without a majority
             return "promote"
         # A master takes another epoch to change the voters. But if it does so before it has ever accepted posts,
