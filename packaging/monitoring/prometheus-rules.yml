@@ -89,7 +89,7 @@ groups:
       # The range covers a problem that comes and goes. The excluded problems have alerts of their own.
       - alert: ReplicadNodeProblem
         expr: |
-          max_over_time(replicad_problem{reason!~"disk_full|damaged|quarantined|certificate_expiry"}[1m]) == 1
+          max_over_time(replicad_problem{reason!~"disk_full|damaged|quarantined|certificate_expiry|index_behind"}[1m]) == 1
           unless (replicad_problem{reason="retention_waits"} and on (job, instance) replicad_overdue_records > 0)
           unless (
             max_over_time(replicad_problem{reason="not_callable"}[1m])
@@ -239,6 +239,16 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} keeps {{ $value }} records that expired more than a day ago."
           description: Run `replicad-cli status`. It says what retention waits for.
+
+      # The node decides, because an index that is being built again also lacks many records.
+      - alert: ReplicadIndexBehind
+        expr: replicad_problem{reason="index_behind"} == 1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: The search index of {{ $labels.instance }} does not catch up, so its searches are slow.
+          description: Run `replicad-cli status`. It says how many records the index lacks, and whether the disk is too full.
 
       # One alert for the cluster, because its certificates usually expire together.
       - alert: ReplicadCertificateExpires

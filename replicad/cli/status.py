@@ -40,7 +40,7 @@ from replicad.config.units import period_text
 from replicad.errors import ExitCode
 
 MIB = 1 << 20
-UNINDEXED_RECORDS = 100_000  # a search needs about a second for so many records without an index
+UNINDEXED_RECORDS = 200_000  # twice the number that a node's index lacks under a steady load
 SHORT_ROOT = 12  # hex digits: enough to see that two roots differ
 
 

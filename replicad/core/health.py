@@ -55,6 +55,7 @@ class Reason(StrEnum):
     CERTIFICATE_EXPIRY = "certificate_expiry"
     NEEDS_RESTART = "needs_restart"
     RETENTION_WAITS = "retention_waits"
+    INDEX_BEHIND = "index_behind"
 
 
 _RANKS = {reason.value: rank for rank, reason in enumerate(Reason)}

@@ -111,6 +111,9 @@ EVENTS: dict[str, EventKind] = {
     "retention_waits": EventKind(
         "f720d3535ded48c398b359cbd39af6f3", "Retention is late, or waits for a consumer that does not exist."
     ),
+    "index_behind": EventKind(
+        "6219ce3955704c2b8132a7a0cde0bd08", "The search index lacks many records, and does not catch up."
+    ),
     "problem_ended": EventKind(
         "089c1b4827c9443d929c620cfba9430c",
         "The problem that the node has logged as the event REASON has ended.",

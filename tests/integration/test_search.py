@@ -135,7 +135,7 @@ def test_a_damaged_or_unwritable_index_is_reported_and_stops_nothing(
 
 @pytest.mark.slow
 def test_the_index_waits_while_the_disk_is_nearly_full(tmp_path: Path) -> None:
-    settings = {"tuning": SMALL_FILES, "limits": {"disk_reserve": 8 << 20}}
+    settings = {"tuning": {**SMALL_FILES, "index_lag_records": 100}, "limits": {"disk_reserve": 8 << 20}}
     with (
         ExitStack() as disk,
         running_cluster(tmp_path, nodes=1, settings=settings, start=(), mark=False) as cluster,
@@ -147,8 +147,11 @@ def test_the_index_waits_while_the_disk_is_nearly_full(tmp_path: Path) -> None:
         fill(cluster.master, left=64 << 20)
         matches = post(client, 2000)
         assert all((found(client), client.status().indexed) == (matches, 0) for _ in range(20))
+        eventually_true(lambda: "index_behind" in events(cluster.master), what="the problem is logged")
+        assert "index_behind" in [problem.reason for problem in client.status().problems]
         make_room(cluster.master)
         wait_for_the_index(client)
+        assert "index_behind" not in [problem.reason for problem in client.status().problems]
 
 
 @pytest.mark.slow

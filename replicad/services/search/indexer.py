@@ -1,7 +1,8 @@
 """Keep the search index up to date, in a thread of its own and in steps with pauses. No failure here stops the node.
 
 The index has one file for each range of offsets. Only the *open* file grows; the others have a checksum. The *scrub* is
-the regular check of all stored records. The *begin* is the oldest offset that a node keeps.
+the regular check of all stored records. The *begin* is the oldest offset that a node keeps. The *lag* is the number
+of committed records that the index lacks.
 """
 
 from __future__ import annotations
@@ -19,15 +20,18 @@ from typing import NamedTuple, TypeVar
 from replicad.config.live import LiveConfig
 from replicad.config.tuning import Tuning
 from replicad.config.units import DAY_S
+from replicad.core.health import Problem
 from replicad.errors import DamagedError, OffsetExpired
 from replicad.node.runtime import Runtime
 from replicad.process.logger import Logger
 from replicad.services.search.index import SearchIndex
+from replicad.services.search.lag import IndexLag
 
 T = TypeVar("T")
 
-BUSY_REST = 29.0  # seconds of rest for each second of work while posts keep the node busy: a thirtieth of a core
-REST = 0.1  # the same at other times
+BUSY_SHARE = 1 / 30  # the part of a core for the index while posts keep the node busy
+HURRIED_SHARE = 1 / 2  # the same while the lag is too high; posts need the rest, because all threads share the GIL
+REST = 0.1  # the least seconds of rest for each second of work
 BUSY_LOAD = 0.1  # the part of a core from which a node whose log grows is busy
 SAMPLE_S = 0.25  # over which that is measured
 FREE_BYTES = 128 << 20  # with less than this and twice limits.disk_reserve, the index does not grow
@@ -44,9 +48,11 @@ class _Sample(NamedTuple):
 class _PacedThread:
     """A thread that rests after each piece of work: briefly on an idle node, and long while posts keep it busy."""
 
-    def __init__(self, runtime: Runtime, tuning: Tuning) -> None:
+    def __init__(self, runtime: Runtime, tuning: Tuning, busy_share: Callable[[], float]) -> None:
+        """``busy_share`` returns the part of a core that the thread may use now if the node is busy."""
         self._runtime = runtime
         self._tuning = tuning
+        self._busy_share = busy_share
         self._executor = ThreadPoolExecutor(1, "replicad-index")
         self._used_s = 0.0  # the processor time of all work so far
         self._sample = self._take_sample()
@@ -59,11 +65,13 @@ class _PacedThread:
             before_s = time.thread_time()
             return work(), time.thread_time() - before_s
 
+        began = time.monotonic()
         result, used_s = await asyncio.wrap_future(self._executor.submit(timed))
         self._used_s += used_s
-        rest_until = time.monotonic() + BUSY_REST * used_s
         await asyncio.sleep(REST * used_s)
-        while self._is_node_busy():  # the long rest ends early if the posts end
+        while self._is_node_busy():  # the long rest ends early if the posts end, or the share grows
+            # The time in which the work has waited for the processor counts as rest.
+            rest_until = began + used_s / self._busy_share()
             wait_s = min(self._tuning.index_idle_s, rest_until - time.monotonic())
             if wait_s <= 0:
                 break
@@ -103,7 +111,9 @@ class Indexer:
         self._runtime = runtime
         self._index = index
         self._log = log
-        self._thread = _PacedThread(runtime, live.tuning)
+        self._thread = _PacedThread(runtime, live.tuning, self._busy_share)
+        self._lag = IndexLag(live.tuning)
+        self._lacks_space = False  # at the last attempt to add records
         self._was_checked = False  # since the start
         # When the index had caught up after the last check; None until then. The interval to the next check begins
         # only then, because a check discards the open file.
@@ -118,9 +128,23 @@ class Indexer:
         try:
             while True:
                 wait_s = await self._attempt()
+                self._observe_lag()
                 await asyncio.sleep(wait_s)
         finally:
             await self._thread.close(self._index.close_open_file)
+
+    def problem(self) -> Problem | None:
+        """Return the problem of an index that stays far behind the log; otherwise None."""
+        return self._lag.problem(node=self._live.config.node, lacks_space=self._lacks_space)
+
+    def _observe_lag(self) -> None:
+        """Note the lag. Call it only between two pieces of work: a file does not count while it is being closed."""
+        records = self._runtime.commit_on_disk - self._index.records
+        self._lag.observe(records, now=time.monotonic(), is_in_sync=self._runtime.is_in_sync)
+
+    def _busy_share(self) -> float:
+        self._observe_lag()
+        return HURRIED_SHARE if self._lag.must_hurry else BUSY_SHARE
 
     async def _attempt(self) -> float:
         """Do what is due. Return the seconds until the next attempt."""
@@ -188,13 +212,15 @@ class Indexer:
                 break
             await self._delete_dropped()  # on a busy node, this loop may not end for a long time
             has_grown = await self._thread.run(partial(self._extend, commit_size))
+            self._observe_lag()
         if self._caught_up_at is None:
             self._caught_up_at = time.monotonic()
 
     def _extend(self, commit_size: int) -> bool:
         """Index some records unless the disk is nearly full. Return whether the index has grown. This blocks."""
         config = self._live.config
-        if shutil.disk_usage(config.data_dir).free < FREE_BYTES + 2 * config.limits.disk_reserve:
+        self._lacks_space = shutil.disk_usage(config.data_dir).free < FREE_BYTES + 2 * config.limits.disk_reserve
+        if self._lacks_space:
             return False
         has_grown = self._index.extend(commit_size)
         if not has_grown:

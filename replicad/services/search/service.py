@@ -8,9 +8,10 @@ newer records. A call's *share* is its part of the memory quota.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Iterator
 from pathlib import Path
 
+from replicad.core.health import Problem
 from replicad.errors import (
     NotMaster,
 )
@@ -36,20 +37,24 @@ class SearchService(Service):
     )
 
     def __init__(self, node: NodeContext) -> None:
-        self._node = node
         self._runtime = node.runtime
         self._reader = LogReader(node)
         limits = IndexLimits(file_records=node.tuning.index_file_records)
         self._index = SearchIndex(
             Path(node.config.data_dir), node.runtime.store, limits, words=node.config.search.words
         )
+        self._indexer = Indexer(node.live, node.runtime, self._index, log=node.logger)
         self._searching = Searching(node.runtime, self._reader, self._index, SearchLimits())
 
     def methods(self) -> Methods:
         return {rpcs.LIST: self._list, rpcs.TAIL: self._tail, rpcs.HISTOGRAM: self._histogram}
 
     async def run(self) -> None:
-        await Indexer(self._node.live, self._runtime, self._index, log=self._node.logger).run()
+        await self._indexer.run()
+
+    def problems(self) -> Iterator[Problem]:
+        if problem := self._indexer.problem():
+            yield problem
 
     def metrics(self) -> Values:
         return {"indexed_records": self._index.records}

@@ -93,6 +93,14 @@ tests:
       - {eval_time: 3h, expr: *firing, exp_samples: [{labels: '{alertname="ReplicadArchiveBroken"}', value: 1}]}
       - {eval_time: 5h, expr: ALERTS}
 
+  - name: the search index is behind for two hours
+    interval: 1h
+    input_series:
+      - {series: 'replicad_problem{job="replicad",instance="a",reason="index_behind"}', values: 0 1x2 0x2}
+    promql_expr_test:
+      - {eval_time: 3h, expr: *firing, exp_samples: [{labels: '{alertname="ReplicadIndexBehind",instance="a"}', value: 1}]}
+      - {eval_time: 5h, expr: ALERTS}
+
   - name: retention waits for three hours, and the free space is within the log's file
     interval: 1h
     input_series:
