@@ -10,7 +10,6 @@ from importlib.util import find_spec
 
 def missing_gateway_library() -> str:
     """Return a message if a library of the gateway is not installed; otherwise ""."""
-    for name in ("aiohttp", "zstandard"):
-        if find_spec(name) is None:
-            return f"{name} is missing; install python3-{name}, or run: pip install 'replicad[gateway]'"
+    if find_spec("aiohttp") is None:
+        return "aiohttp is missing; install python3-aiohttp, or run: pip install 'replicad[gateway]'"
     return ""

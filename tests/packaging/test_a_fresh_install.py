@@ -40,7 +40,9 @@ def test_every_module_is_installed_and_imports_with_debians_libraries(fresh: Hos
     files = [file.relative_to(ROOT).with_suffix("") for file in (ROOT / "replicad").rglob("*.py")]
     modules = {".".join(file.parts).removesuffix(".__init__") for file in files if file.name != "__main__"}
     assert set(fresh.output(f'cd / && python3 -c "{IMPORT_ALL}"').split()) == modules - {"replicad"}
-    assert "python3-cryptography" in fresh.output("dpkg-query --show --showformat='${Depends}' python3-replicad")
+    dependencies = fresh.output("dpkg-query --show --showformat='${Depends}' python3-replicad")
+    assert "python3-cryptography" in dependencies
+    assert "python3-zstandard" in dependencies
 
 
 def test_the_commands_use_debians_modules_whatever_a_user_has_installed(fresh: Host) -> None:

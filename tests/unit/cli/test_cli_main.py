@@ -239,6 +239,14 @@ def test_posting_and_reading_import_neither_cryptography_nor_the_config() -> Non
         assert not {"cryptography", "replicad.config.model"} & modules_after(command, "--help")
 
 
+def test_the_commands_that_finish_an_interrupted_upgrade_do_not_need_zstandard() -> None:
+    """Between dpkg's steps unpack and configure, a new dependency is missing. Both commands use the client library."""
+    for command in ("status", "switchover"):
+        modules = modules_after(command, "--help")
+        assert "replicad.client.aio" in modules
+        assert "zstandard" not in modules
+
+
 def test_a_piped_command_does_not_import_rich() -> None:
     for command in ("post", "list", "tail", "status", "verify"):
         assert "rich" not in modules_after(command, "--help")

@@ -28,6 +28,7 @@ DEBIAN_12 = {
     "rich": "13.3.1",
     "uvloop": "0.17.0",
     "prometheus-client": "0.16.0",
+    "zstandard": "0.20.0",
 }
 PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("benchmarks/*.md")])
 README = (ROOT / "README.md").read_text()
