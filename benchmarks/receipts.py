@@ -14,7 +14,7 @@ from time import perf_counter
 from benchmarks.command import DEFAULT_DIR
 from benchmarks.rig import Rig, own_rig
 
-#: By name: the number of callers, and the pause after each receipt. The master makes at most ten checkpoints a second.
+#: By name: the number of callers, and the pause after each receipt.
 PATTERNS = {"now and then": (1, 0.15), "without pause": (1, 0.0), "64 callers": (64, 0.0)}
 
 
@@ -45,7 +45,8 @@ def main() -> None:
         for name, (callers, pause_s) in PATTERNS.items():
             posts_s, receipts_s = asyncio.run(measure(rig, callers=callers, pause_s=pause_s, seconds=options.seconds))
             print(
-                f"{name:14} {len(receipts_s):5} receipts  post {statistics.median(posts_s):.3f} s  "
+                f"{name:14} {len(receipts_s) / options.seconds:4.0f} a second  "
+                f"post {statistics.median(posts_s):.3f} s  "
                 f"receipt: median {statistics.median(receipts_s):.3f} s, longest {max(receipts_s):.3f} s"
             )
 

@@ -76,7 +76,7 @@ class Tuning:
     read_wait_s: float = 30.0
 
     # --- proofs ---
-    #: Between the starts of two rounds of cosigning, however many callers wait.
+    #: The longest time between the starts of two rounds of cosigning while callers wait. Cheap rounds follow sooner.
     cosign_every_s: float = 0.1
     #: The greatest age of a checkpoint that counts as current. Its time shows that the log had no more records then.
     checkpoint_fresh_s: float = 1.0

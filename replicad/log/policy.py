@@ -19,9 +19,10 @@ checkpoints; a restore changes it. A *cosignature* is a voter's signature on a c
 from __future__ import annotations
 
 import re
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from functools import lru_cache
 from typing import NamedTuple
 
 from replicad.errors import KeyFileError, VerificationError
@@ -30,6 +31,8 @@ from replicad.log.public_key import COSIGNATURE, Verifier, make_verifier, parse_
 
 NO_QUORUM = "none"
 MAX_LINES = 1000  # with keys and groups; 31 nodes in the middle of a key rotation need 157
+CACHED_POLICIES = 4  # a program passes the same text with each receipt
+CACHED_CHECKPOINTS = 4  # of each policy: concurrent receipts share a few checkpoints
 
 _VOTERS = "replicad/voters"  # the group of all voters; no node can have this name
 
@@ -57,6 +60,9 @@ class Policy:
     witnesses: Mapping[str, Verifier]
     groups: Mapping[str, Group]
     quorum: str
+    _accepted: deque[Cosigned] = field(
+        default_factory=lambda: deque(maxlen=CACHED_CHECKPOINTS), init=False, repr=False, compare=False
+    )
 
     @property
     def cosigners(self) -> int:
@@ -72,8 +78,14 @@ class Policy:
 
         Raises VerificationError for the check origin, signature, cosignature or quorum.
         """
-        self._check_log_signature(checkpoint)
-        return self.verify_cosignatures(checkpoint)
+        for cosigned in self._accepted.copy():  # another thread may append
+            if cosigned.checkpoint == checkpoint:  # in all that is signed, and in all signatures
+                break
+        else:
+            self._check_log_signature(checkpoint)
+            cosigned = self.verify_cosignatures(checkpoint)
+            self._accepted.append(cosigned)
+        return cosigned._replace(cosigners=dict(cosigned.cosigners))  # a copy, which the caller may change
 
     def verify_cosignatures(self, checkpoint: Checkpoint) -> Cosigned:
         """Check only that enough nodes have cosigned, whatever the origin. Raises VerificationError."""
@@ -156,8 +168,12 @@ def parse_policy(policy: str | bytes) -> Policy:
     """Parse a policy. Raises KeyFileError, which names the line."""
     if len(policy) > MAX_TEXT_BYTES:
         raise KeyFileError(f"invalid policy: it has more than {MAX_TEXT_BYTES} bytes")
+    return _parse_text(policy if isinstance(policy, str) else policy.decode("utf-8", "replace"))
+
+
+@lru_cache(maxsize=CACHED_POLICIES)
+def _parse_text(text: str) -> Policy:
     parser = _Parser()
-    text = policy if isinstance(policy, str) else policy.decode("utf-8", "replace")
     for number, line in enumerate(text.split("\n"), start=1):
         words = line.split()
         if not words or words[0].startswith("#"):

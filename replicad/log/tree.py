@@ -23,6 +23,7 @@ An *inclusion proof* shows that a leaf is in a tree, and a *consistency proof* t
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from functools import lru_cache
 from hashlib import sha256
 
 from replicad.errors import invariant
@@ -32,6 +33,8 @@ HASH_BYTES = 32
 EMPTY_ROOT = sha256(b"").digest()
 TILE_HEIGHT = 8  # tree levels in a tile
 TILE_WIDTH = 1 << TILE_HEIGHT
+CACHED_NODES = 1024  # each with at most half a tile as its key: 4 MiB at worst, and usually less than 1
+_UNDIVIDED_BYTES = 4 * HASH_BYTES  # the halves of so few hashes are not worth a place in that cache
 
 #: Returns the hash of the complete subtree (level, index). Raises LookupError if it is not complete.
 Hashes = Callable[[int, int], bytes]
@@ -209,7 +212,20 @@ def tile_node(tile: bytes, level: int, index: int) -> bytes:
     stop = start + (HASH_BYTES << above)
     if stop > len(tile):
         raise LookupError(f"tile does not hold node ({level}, {index}) yet")
-    return subtree_root(single_hashes(tile[start:stop]))
+    return _node_above(tile[start:stop]) if above else tile[start:stop]
+
+
+@lru_cache(maxsize=CACHED_NODES)
+def _node_above(joined: bytes) -> bytes:
+    """Return the root of a complete subtree, given the joined hashes of one of its levels.
+
+    Proofs of neighboring records need nearly the same nodes. The key of the cache is the content, not the position,
+    so no truncation or repair can outdate an entry, and none hides damage.
+    """
+    if len(joined) <= _UNDIVIDED_BYTES:
+        return subtree_root(single_hashes(joined))
+    middle = len(joined) // 2
+    return node_hash(_node_above(joined[:middle]), _node_above(joined[middle:]))
 
 
 def tile_of(level: int, index: int) -> tuple[int, int]:

@@ -45,11 +45,22 @@ class OutcomeService(Service):
 
     async def _outcome(self, call: Call) -> bytes:
         request = parse_request(pb.OutcomeRequest, call.request)
-        response = await self.find(request.id, call)
+        offset = await self.find(request.id, call)
+        machine = self._runtime.machine
+        # The order matters. An uncommitted record can be replaced, and the other one committed. Only a record that is
+        # read after the commit size shows that the committed record has this id.
+        is_committed = await self._runtime.visible_size("committed") > offset
+        record = await self._record(request.id, offset, call.principal.name)
+        nodes = machine.nodes_with(offset + 1) if isinstance(machine, Master) else 1  # a worker knows only of itself
+        response = pb.OutcomeResponse(offset=offset, epoch=record.epoch, committed=is_committed, nodes=nodes)
+        response.time.FromMilliseconds(record.time_ms)
         return response.SerializeToString()
 
-    async def find(self, message_id: str, call: Call) -> pb.OutcomeResponse:
-        """Return where the message is in the log. Raises ServiceError; NotMaster on a worker that lacks it."""
+    async def find(self, message_id: str, call: Call) -> int:
+        """Return the offset of the message. Raises ServiceError; NotMaster on a worker that lacks it.
+
+        Another record can take that offset until it is committed, so compare the id of the record that you read there.
+        """
         try:
             return await self._find_exactly(message_id, call.principal.name)
         except (NotFound, BadRequest) as error:  # a key need not be a valid id
@@ -57,29 +68,19 @@ class OutcomeService(Service):
                 raise NotFound(stored_as_text(message_id, record_ids), variant=ErrorVariant.SOURCE_EVENT_ID) from error
             raise
 
-    async def _find_exactly(self, message_id: str, principal: str) -> pb.OutcomeResponse:
+    async def _find_exactly(self, message_id: str, principal: str) -> int:
         if not (1 <= len(message_id) <= MAX_ID_BYTES and message_id.isascii() and message_id.isprintable()):
             raise BadRequest(f"invalid id: an id has 1 to {MAX_ID_BYTES} characters of printable ASCII")
         runtime = self._runtime
         runtime.check_readable("committed")
-        machine = runtime.machine
         offset = await self._offset_of(message_id, principal)
         if offset is None:
             await self._node.confirm_master(f"outcome of id {message_id!r}", self._node.tuning.read_wait_s)
             # Look again: this node may have become the master, with a longer log, since the first look.
-            machine = runtime.machine
             offset = await self._offset_of(message_id, principal)
         if offset is None:
             raise _not_found(message_id, begin=runtime.store.begin)
-
-        # The order matters. An uncommitted record can be replaced, and the other one committed. Only a record that is
-        # read after the commit size shows that the committed record has this id.
-        is_committed = await runtime.visible_size("committed") > offset
-        record = await self._record(message_id, offset, principal)
-        nodes = machine.nodes_with(offset + 1) if isinstance(machine, Master) else 1  # a worker knows only of itself
-        response = pb.OutcomeResponse(offset=offset, epoch=record.epoch, committed=is_committed, nodes=nodes)
-        response.time.FromMilliseconds(record.time_ms)
-        return response
+        return offset
 
     async def _offset_of(self, message_id: str, principal: str) -> int | None:
         """Return the offset of the id on this node's disk, or None. Wait for a record that is being written."""

@@ -2,7 +2,10 @@
 
 In a *round*, the master signs its commit size, and asks all other voters at once to cosign it. A caller takes the
 newest round that is good enough for it, as soon as that has enough cosignatures. It starts another round only if no
-running one can serve it. So all waiting callers share a round, and a silent voter delays no later round.
+running one can serve it. So all waiting callers share a round, and no round waits for the end of another.
+
+Callers must not take the processor from posts. So the time from one round to the next is in proportion to the
+processor time that the master has used during the first: a few milliseconds if it is idle, and more if it is busy.
 
 A *checkpoint* is a signed statement of the log's name, size and root hash. With its *cosignature*, a voter confirms
 that it has the same committed records, so that a verifier need not trust the master alone.
@@ -12,6 +15,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+import time
 from collections import defaultdict, deque
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -42,6 +46,7 @@ from replicad.wire.errors import error_of_call
 from replicad.wire.v1.replication_pb2 import CosignRequest, CosignResponse
 
 ROUND_S = 2.0  # the longest wait for a cosignature
+ROUND_SHARE = 1 / 3  # the part of a core that rounds may take, if they are closer than cosign_every_s
 
 
 @dataclass(slots=True)
@@ -53,6 +58,7 @@ class _Round:
     checkpoint: Checkpoint | None = None  # once the master has signed it; cosignatures are added as they arrive
     faults: dict[str, str] = field(default_factory=dict)  # by node: why it has not signed
     is_over: bool = False  # every voter has answered or failed
+    used_s: float = 0.0  # once it is over: the processor time of the whole node meanwhile
 
     @property
     def cosigners(self) -> int:
@@ -60,6 +66,13 @@ class _Round:
         if self.checkpoint is None:
             return 0
         return len(self.checkpoint.signatures) - 1  # the first signature is the log's
+
+    def next_at(self, longest_s: float) -> float:
+        """Return when the next round may begin: at most ``longest_s`` after this one has begun."""
+        if not self.is_over or self.faults:
+            # Calls must not pile up at a silent voter, and one that is down must not be dialed without a pause.
+            return self.began + longest_s
+        return self.began + min(longest_s, self.used_s / ROUND_SHARE)
 
 
 class Checkpoints:
@@ -129,7 +142,7 @@ class Checkpoints:
         """The earliest start of another round. It limits the work that callers can cause on the voters."""
         if not self._rounds:
             return -math.inf
-        return self._rounds[-1].began + self._node.tuning.cosign_every_s
+        return self._rounds[-1].next_at(self._node.tuning.cosign_every_s)
 
     def _start_round(self, master: Master) -> None:
         round_ = _Round(master.log.commit_size, began=asyncio.get_running_loop().time())
@@ -140,6 +153,7 @@ class Checkpoints:
 
     async def _run_round(self, master: Master, round_: _Round) -> None:
         """Sign here first, because the voters' answers are verified against that checkpoint. Then ask them all."""
+        used_before_s = time.process_time()
         settings = master.settings
         log_id = master.log.membership.log_id
         request = CosignRequest(cluster=settings.cluster, log_id=log_id, epoch=master.epoch, size=round_.size)
@@ -154,6 +168,7 @@ class Checkpoints:
             round_.faults[settings.node] = error.message
         finally:
             round_.is_over = True
+            round_.used_s = time.process_time() - used_before_s
             result = "ok" if round_.cosigners >= settings.commit_quorum else "no_majority"
             self.results[result] += 1
             self._wake_callers()

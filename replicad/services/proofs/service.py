@@ -110,8 +110,7 @@ class ProofService(Service):
         """Return the offset of the requested record, once it is committed. Raises ServiceError."""
         loop = asyncio.get_running_loop()
         if request.HasField("id"):
-            outcome = await self._outcomes.find(request.id, call)
-            offset = outcome.offset
+            offset = await self._outcomes.find(request.id, call)
         elif request.HasField("offset"):
             offset = request.offset
             if offset >= master.log.tip:

@@ -10,6 +10,7 @@ from functools import cache
 from pathlib import Path
 from random import Random
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -213,3 +214,32 @@ def test_an_invalid_policy_is_refused_with_the_reason(old: str, new: str, error:
 def test_a_policy_may_have_comments_urls_and_a_node_named_none() -> None:
     text = policy_text(ORIGIN, CLUSTER, {"none": [signer("none").verifier]}, cosigners=1)
     assert parse_policy("# comment\n\n" + text.replace("\n", " https://example.org\n", 2)).cosigners == 1
+
+
+def test_the_signatures_of_a_checkpoint_are_verified_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    receipt = (VECTORS / "receipt.tlog-proof").read_text()
+    policy = (VECTORS / "policy").read_text()
+    first = verify_receipt(receipt, policy)
+    monkeypatch.setattr(Checkpoint, "has_cosignature", Mock(side_effect=AssertionError))
+    second = verify_receipt(receipt, policy)
+    assert second == first
+    assert second.cosigners is not first.cosigners
+
+
+def test_an_accepted_checkpoint_vouches_for_no_other_and_to_no_other_policy() -> None:
+    accepted = parse_receipt((VECTORS / "receipt.tlog-proof").read_text()).checkpoint
+    policy = parse_policy((VECTORS / "policy").read_text())
+    policy.verify(accepted)
+    *intact, last = accepted.signatures
+    others = [
+        replace(accepted, root=EMPTY_ROOT),
+        replace(accepted, size=accepted.size + 1),
+        replace(accepted, extensions=("more",)),
+        replace(accepted, signatures=accepted.signatures[:1]),
+        replace(accepted, signatures=(*intact, last._replace(value=bytes(len(last.value))))),
+    ]
+    for other in others * 2:  # a refused one must not be remembered as accepted
+        with pytest.raises(VerificationError):
+            policy.verify(other)
+    with pytest.raises(VerificationError):
+        replace(policy, logs=()).verify(accepted)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from collections.abc import Sequence
 from hashlib import sha256
+from unittest.mock import Mock
 
 import pytest
 
@@ -268,3 +269,18 @@ def test_the_roots_verify_with_the_certificate_transparency_consistency_proofs(o
     proof = [bytes.fromhex(each) for each in CT_CONSISTENCY[old, new]]
     old_root, new_root = grown(CT_LEAVES[:old]).root(), grown(CT_LEAVES[:new]).root()
     assert naive_tree.verify_consistency(old=old, old_root=old_root, new=new, new_root=new_root, proof=proof)
+
+
+def test_the_nodes_of_a_tile_are_hashed_again_only_above_a_change(monkeypatch: pytest.MonkeyPatch) -> None:
+    leaves = leaf_hashes(b"cached %d" % number for number in range(128))
+    changed = [*leaves[:-1], EMPTY_ROOT]
+    root = subtree_root(leaves)
+    changed_root = subtree_root(changed)
+    assert tile_node(b"".join(leaves), 7, 0) == root
+
+    hashing = Mock(wraps=sha256)
+    monkeypatch.setattr("replicad.log.tree.sha256", hashing)
+    assert tile_node(b"".join(leaves), 7, 0) == root
+    assert hashing.call_count == 0
+    assert tile_node(b"".join(changed), 7, 0) == changed_root
+    assert hashing.call_count <= 8

@@ -15,6 +15,7 @@ from replicad.security.roles import ANONYMOUS
 from replicad.services.context import NodeContext
 from replicad.services.outcome import OutcomeService
 from replicad.v1 import log_pb2 as pb
+from replicad.wire import rpcs
 from tests.support.builders import LogBuilder, messages
 from tests.support.memory_store import MemoryStore
 from tests.support.script import master_log, stored
@@ -48,8 +49,10 @@ class Node:
         self.outcomes = OutcomeService(NodeContext(live, self.runtime, None, get_logger("test")))
 
     async def outcome(self) -> pb.OutcomeResponse:
+        handler: Any = self.outcomes.methods()[rpcs.OUTCOME]
+        call = SimpleNamespace(principal=ANONYMOUS, request=pb.OutcomeRequest(id="asked").SerializeToString())
         try:
-            return await self.outcomes.find("asked", cast(Any, SimpleNamespace(principal=ANONYMOUS)))
+            return pb.OutcomeResponse.FromString(await handler(call))
         finally:
             await self.runtime.close()
 
