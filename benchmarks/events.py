@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import random
-import uuid
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from http.client import HTTPConnection
@@ -24,23 +23,28 @@ _VERBS = ("get", "list", "create", "update", "delete")
 
 def new_events(count: int) -> list[NewMessage]:
     """Return events with random UUIDs as ids, and the headers verb and user. A few users cause most of them."""
-    rng, events = random.Random(), []
-    for _ in range(count):
-        event_id = str(uuid.UUID(int=rng.getrandbits(128), version=4))
-        headers = {"verb": rng.choice(_VERBS), "user": f"user-{int(rng.paretovariate(1)) % 5000}"}
-        fields = {
-            "id": event_id,
-            "time": time(),
-            **headers,
-            "stage": "complete",
-            "uri": f"/api/v1/namespaces/team-{rng.randrange(40)}/orders/{rng.randrange(10**6)}",
-            "agent": "shopctl/1.34 (linux/amd64)",
-            "ip": f"10.1.{rng.randrange(8)}.{rng.randrange(250)}",
-            "status": rng.choice((403, 404)) if rng.random() < 1 / 16 else 200,
-            "decision": "allow",
-        }
-        events.append(NewMessage(json.dumps(fields).encode(), event_id, headers))
-    return events
+    return [_new_event() for _ in range(count)]
+
+
+def _new_event() -> NewMessage:
+    """Avoid the modules json and uuid: a steady load makes its events on the processors that it measures."""
+    digits = random.randbytes(15).hex()
+    variant = "89ab"[_below(4)]
+    event_id = f"{digits[:8]}-{digits[8:12]}-4{digits[12:15]}-{variant}{digits[15:18]}-{digits[18:]}"
+    verb = _VERBS[_below(len(_VERBS))]
+    user = f"user-{int(random.paretovariate(1)) % 5000}"
+    status = random.choice((403, 404)) if random.random() < 1 / 16 else 200
+    payload = (
+        f'{{"id": "{event_id}", "time": {time()}, "verb": "{verb}", "user": "{user}", "stage": "complete", '
+        f'"uri": "/api/v1/namespaces/team-{_below(40)}/orders/{_below(10**6)}", "agent": "shopctl/1.34 (linux/amd64)", '
+        f'"ip": "10.1.{_below(8)}.{_below(250)}", "status": {status}, "decision": "allow"}}'
+    )
+    return NewMessage(payload.encode(), event_id, {"verb": verb, "user": user})
+
+
+def _below(limit: int) -> int:
+    """As ``random.randrange``, but faster."""
+    return int(random.random() * limit)
 
 
 def in_batches(events: Sequence[NewMessage]) -> list[Sequence[NewMessage]]:

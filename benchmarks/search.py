@@ -12,7 +12,8 @@ import re
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Mapping
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 from statistics import median
@@ -20,7 +21,8 @@ from typing import Any, NamedTuple
 
 import replicad.net.os_fork  # noqa: F401 - before anything imports gRPC, whose fork handlers would crash psql
 from benchmarks.events import new_events, payload_of
-from benchmarks.others.postgresql import PostgreSql, Server, primary
+from benchmarks.indexing import UNINDEXED, DiskUsage, disk_usage
+from benchmarks.others.postgresql import WORDS, PostgreSql, Server, primary
 from replicad.cli.output import columns_text
 from replicad.client import Client, NewMessage, Posted
 from replicad.dev import DevCluster, create, free_ports
@@ -28,9 +30,6 @@ from replicad.dev import DevCluster, create, free_ports
 RARE = 20_000
 MATCHES = 100
 ROUNDS = 5
-UNINDEXED = 100  # the last block of the index stays open
-
-_WORDS = "to_tsvector('simple', payload)"
 
 
 class Question(NamedTuple):
@@ -38,11 +37,17 @@ class Question(NamedTuple):
     sql: str
 
 
+class Timing(NamedTuple):
+    matches: int
+    replicad_ms: float
+    postgresql_ms: float | None  # None if it is not installed
+
+
 QUESTIONS = {
     "a rare header": Question({"headers": {"user": "auditor"}}, """headers @> '{"user": "auditor"}' ORDER BY number"""),
-    "a rare word": Question({"text": "revoked"}, f"{_WORDS} @@ to_tsquery('simple', 'revoked') ORDER BY number"),
+    "a rare word": Question({"text": "revoked"}, f"{WORDS} @@ to_tsquery('simple', 'revoked') ORDER BY number"),
     "a common word, newest first": Question(
-        {"text": "update", "newest_first": True}, f"{_WORDS} @@ to_tsquery('simple', 'update') ORDER BY number DESC"
+        {"text": "update", "newest_first": True}, f"{WORDS} @@ to_tsquery('simple', 'update') ORDER BY number DESC"
     ),
 }
 
@@ -84,7 +89,7 @@ def load_postgresql(server: Server, file: Path) -> None:
         f"COPY log (headers, payload) FROM '{file}'",
         "ALTER TABLE log ADD PRIMARY KEY (number)",
         "CREATE INDEX by_headers ON log USING gin (headers jsonb_path_ops)",
-        f"CREATE INDEX by_words ON log USING gin ({_WORDS})",
+        f"CREATE INDEX by_words ON log USING gin ({WORDS})",
         "VACUUM ANALYZE log",
     )
 
@@ -97,22 +102,45 @@ def ask_postgresql(server: Server, question: Question, *, by_gin: bool) -> tuple
     return len(rows), float(re.findall(r"[\d.]+", timing)[0])
 
 
-def rows_of(client: Client, server: Server | None) -> Iterator[tuple[str, ...]]:
-    """Yield the table: for each question, medians of rounds in which the systems alternate."""
-    yield "QUESTION", "MATCHES", "REPLICAD MS", "POSTGRESQL MS"
-    for name, question in QUESTIONS.items():
-        ours, theirs = [], []
-        for _ in range(ROUNDS):
-            ours.append(ask_replicad(client, question))
-            theirs += [ask_postgresql(server, question, by_gin="rare" in name)] if server else []
-        [matches] = {count for count, _ in ours + theirs}
-        yield name, str(matches), *(f"{median(ms for _, ms in each):.1f}" if each else "" for each in (ours, theirs))
+def time_question(client: Client, server: Server | None, name: str) -> Timing:
+    """Return the medians of rounds in which the systems alternate."""
+    ours = []
+    theirs = []
+    for _ in range(ROUNDS):
+        ours.append(ask_replicad(client, QUESTIONS[name]))
+        if server:
+            theirs.append(ask_postgresql(server, QUESTIONS[name], by_gin="rare" in name))
+    [matches] = {count for count, _ in ours + theirs}
+    return Timing(matches, median(ms for _, ms in ours), median(ms for _, ms in theirs) if theirs else None)
 
 
-def sizes_text(data_dir: Path) -> str:
-    index_bytes = sum(file.stat().st_size for file in (data_dir / "search").iterdir())
-    log_bytes = (data_dir / "log.db").stat().st_size
-    return f"log.db has {log_bytes >> 20} MiB, the index {index_bytes >> 20} MiB: {index_bytes / log_bytes:.3f} of it"
+def measure(parent: Path, records: int) -> tuple[dict[str, Timing], DiskUsage]:
+    """Load both systems below ``parent``. Return the timing of each question, and the space that replicad uses."""
+    with ExitStack() as stack:
+        directory = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=parent, prefix="replicad-search-")))
+        file = directory / "events"
+        write_events(file, records)
+        server = None if PostgreSql().missing() else stack.enter_context(primary(directory, standbys=0))
+        cluster = stack.enter_context(DevCluster(create(directory / "replicad", ports=free_ports(1))))
+        cluster.start()
+        client = stack.enter_context(Client(cluster.master.address, token=cluster.layout.token, ca="", timeout_s=60))
+        with ThreadPoolExecutor(1) as thread:  # loading is not measured, so both systems do it at the same time
+            loading = thread.submit(load_replicad, client, file)
+            if server:
+                load_postgresql(server, file)
+            loading.result()
+        wait_for_the_index(client)
+        timings = {name: time_question(client, server, name) for name in QUESTIONS}
+        cluster.stop()
+        return timings, disk_usage(cluster.master.data_dir)
+
+
+def table(timings: Mapping[str, Timing]) -> str:
+    rows = [("QUESTION", "MATCHES", "REPLICAD MS", "POSTGRESQL MS")]
+    for name, timing in timings.items():
+        theirs = "" if timing.postgresql_ms is None else f"{timing.postgresql_ms:.1f}"
+        rows.append((name, str(timing.matches), f"{timing.replicad_ms:.1f}", theirs))
+    return columns_text(rows)
 
 
 def main() -> int:
@@ -120,18 +148,9 @@ def main() -> int:
     parser.add_argument("--records", type=int, default=1_000_000, help="default: 1000000; each needs 2 KB of disk")
     parser.add_argument("--dir", type=Path, default=Path("/var/tmp"), help="for the data; default: /var/tmp")  # noqa: S108
     options = parser.parse_args()
-    with ExitStack() as stack:
-        directory = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=options.dir, prefix="replicad-search-")))
-        write_events(file := directory / "events", options.records)
-        server = None if PostgreSql().missing() else stack.enter_context(primary(directory, standbys=0))
-        if server:
-            load_postgresql(server, file)
-        cluster = stack.enter_context(DevCluster(create(directory / "replicad", ports=free_ports(1))))
-        cluster.start()
-        client = stack.enter_context(Client(cluster.master.address, token=cluster.layout.token, ca="", timeout_s=60))
-        load_replicad(client, file)
-        wait_for_the_index(client)
-        print(columns_text(list(rows_of(client, server))), sizes_text(cluster.master.data_dir), sep="")
+    timings, (log_bytes, index_bytes) = measure(options.dir, options.records)
+    print(table(timings), end="")
+    print(f"log.db has {log_bytes >> 20} MiB, the index {index_bytes >> 20} MiB: {index_bytes / log_bytes:.3f} of it")
     return 0
 
 

@@ -1,4 +1,4 @@
-"""``python -m benchmarks.others [NAME...] [--workload W]... [--rounds N]``: compare replicad with other systems.
+"""``python -m benchmarks.others [NAME...] [--workload W]... [--readme]``: compare replicad with other systems.
 
 The systems alternate in each round, because results change over time. Systems that are not installed are skipped.
 """
@@ -13,24 +13,25 @@ from collections.abc import Sequence
 from pathlib import Path
 from statistics import median
 
+from replicad import __version__
 from replicad.net import grpc_tuning
 
 grpc_tuning.tune(os.environ)  # etcd's client gets the same gRPC settings as ours
 
-from benchmarks import wrk  # noqa: E402
+from benchmarks import search, wrk  # noqa: E402
+from benchmarks.others import chart, summary  # noqa: E402
 from benchmarks.others.etcd import Etcd  # noqa: E402
 from benchmarks.others.postgresql import PostgreSql  # noqa: E402
 from benchmarks.others.redis import Redis  # noqa: E402
 from benchmarks.others.replicad import Replicad  # noqa: E402
-from benchmarks.others.system import BenchmarkError, Result, Size, System  # noqa: E402
+from benchmarks.others.system import BenchmarkError, Results, Size, System  # noqa: E402
 from replicad.cli.output import columns_text  # noqa: E402
 from replicad.errors import OperatorError  # noqa: E402
 
-WORKLOADS = ("W1", "W2", "W8/1", "W8/64", "W9")
+WORKLOADS = ("W1", "W2", "W8/1", "W8/64", "W9", "W9/indexed", "W10")
 OTHERS: tuple[System, ...] = (Etcd(), PostgreSql(), Redis())
-
-#: By workload, system and client: one result for each round.
-Results = dict[tuple[str, str, str], list[Result]]
+README = Path(__file__).resolve().parents[1] / "README.md"
+CHART = README.with_name("comparison.svg")
 
 
 def measure(
@@ -66,6 +67,34 @@ def _median_text(values: Sequence[float | None]) -> str:
     return f"{median(known):.2f}" if known else "-"
 
 
+def _compare(systems: Sequence[System], options: argparse.Namespace) -> None:
+    """Measure, and print all results and then their summary. Raises BenchmarkError or OperatorError."""
+    names = [system.name for system in systems]
+    workloads = options.workload or WORKLOADS
+    size = Size(options.seconds, options.events)
+    results = measure(systems, workloads, size, rounds=options.rounds, directory=options.dir)
+    print(table(results), flush=True)
+    rows = [*summary.rate_rows(results), *summary.disk_rows(results, size.events)]
+    if "W10" in workloads and PostgreSql.name in names:
+        print(f"W10: loading {options.records} records", file=sys.stderr)
+        timings, _ = search.measure(options.dir, options.records)
+        rows += summary.search_rows(timings)
+    markdown = summary.markdown(rows, names)
+    print(markdown)
+    if options.readme:
+        text = f"{markdown}\n\n![{chart.TITLE}]({CHART.name})\n\n{_conditions_text(options)}"
+        README.write_text(summary.with_written_part(README.read_text(), text))
+        CHART.write_text(chart.svg(rows))
+
+
+def _conditions_text(options: argparse.Namespace) -> str:
+    return (
+        f"All figures are from one run of replicad {__version__}, on {os.cpu_count()} processors that the nodes share "
+        f"with the client. Rates are medians of\n{options.rounds} rounds: of {options.seconds:g} s with messages of "
+        f"100 bytes, or of {options.events:,} events in W9. W10 searches {options.records:,} events on one node."
+    )
+
+
 def main(argv: Sequence[str] | None = None) -> int:
     """Return the exit code: 0, or 1 if a system could not be measured."""
     names = {system.name.split()[0].lower(): system for system in OTHERS}
@@ -74,6 +103,8 @@ def main(argv: Sequence[str] | None = None) -> int:
     parser.add_argument("--rounds", type=int, default=3, help="default: 3")
     parser.add_argument("--seconds", type=float, default=5.0, help="of each workload; default: 5")
     parser.add_argument("--events", type=int, default=200_000, help="of W9; default: 200000")
+    parser.add_argument("--records", type=int, default=1_000_000, help="of W10; default: 1000000")
+    parser.add_argument("--readme", action="store_true", help="write the table and the chart of benchmarks/README.md")
     parser.add_argument("--workload", action="append", choices=WORKLOADS, help="may be repeated; default: all")
     parser.add_argument("--dir", type=Path, default=Path("/var/tmp"), help="on the disk to measure; default: /var/tmp")  # noqa: S108
     options = parser.parse_args(argv)
@@ -87,13 +118,14 @@ def main(argv: Sequence[str] | None = None) -> int:
             print(f"{system.name} is skipped; run: apt install {missing}", file=sys.stderr)
         else:
             systems.append(system)
+    is_complete = len(systems) > len(OTHERS) and wrk.is_installed() and not options.workload
+    if options.readme and not is_complete:
+        parser.error("--readme needs all systems and all workloads, so that no loss is left out")
     try:
-        size = Size(options.seconds, options.events)
-        results = measure(systems, options.workload or WORKLOADS, size, rounds=options.rounds, directory=options.dir)
+        _compare(systems, options)
     except (BenchmarkError, OperatorError) as exc:
         print(f"benchmarks.others: {exc}", file=sys.stderr)
         return 1
-    print(table(results), end="")
     return 0
 
 

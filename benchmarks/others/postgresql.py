@@ -6,13 +6,17 @@ import contextlib
 import os
 import time
 from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from benchmarks.events import in_batches, new_events, payload_of
+from benchmarks.events import CONNECTIONS, in_batches, new_events, payload_of
+from benchmarks.indexing import DiskUsage
 from benchmarks.others.system import CALLERS, BenchmarkError, Measures, Result, Size, result_of, run, wait_until
 from replicad.dev import free_ports
+
+WORDS = "to_tsvector('simple', payload)"
 
 _PROGRAMS = Path("/usr/lib/postgresql")  # Debian's, by version; not in PATH
 _USER = "postgres"  # PostgreSQL refuses to run as root
@@ -20,6 +24,9 @@ _TABLE = "CREATE TABLE log (number bigserial PRIMARY KEY, at timestamptz DEFAULT
 _EVENTS = "CREATE TABLE events (number bigserial PRIMARY KEY, id text UNIQUE, verb text, actor text, payload text)"
 _INSERT_EVENTS = "INSERT INTO events (id, verb, actor, payload) VALUES %s ON CONFLICT (id) DO NOTHING;\n"
 _INSERT = "INSERT INTO log (payload) VALUES (decode(repeat('78', 100), 'hex'));\n"
+_SEARCH_INDEXES = (f"CREATE INDEX by_words ON events USING gin ({WORDS})", "CREATE INDEX by_user ON events (actor)")
+#: With the defaults, a bulk load would wait for evicted pages, checkpoints, and many small merges into the GIN index.
+_TUNING = "-c shared_buffers=512MB -c max_wal_size=8GB -c work_mem=64MB -c gin_pending_list_limit=16MB"
 
 
 class PostgreSql:
@@ -32,7 +39,6 @@ class PostgreSql:
     def running(self, directory: Path) -> Iterator[Measures]:
         with primary(directory, standbys=2) as server:
             server.ask(_TABLE)
-            server.ask(_EVENTS)
             script = directory / "insert.sql"
             script.write_text(_INSERT)
             pgbench = [*server.command("pgbench"), "-n", "-M", "prepared", "-j", "1", "-f", str(script)]
@@ -41,7 +47,9 @@ class PostgreSql:
                     (name, "pgbench"): partial(_measure, [*pgbench, "-c", str(n)], server.work)
                     for name, n in CALLERS.items()
                 },
-                ("W9", "psql"): partial(_in_bulk, server, directory / "events.sql"),
+                ("W9", "psql"): partial(_in_bulk, server, 1),
+                ("W9", f"psql, {CONNECTIONS} connections"): partial(_in_bulk, server, CONNECTIONS),
+                ("W9/indexed", f"psql, {CONNECTIONS} connections"): partial(_until_indexed, server),
             }
 
 
@@ -77,7 +85,7 @@ def primary(directory: Path, *, standbys: int) -> Iterator[Server]:
 
     def start(number: int) -> None:
         flags = f"-c port={ports[number]} -c listen_addresses=127.0.0.1 -c unix_socket_directories={work}"
-        pg("pg_ctl", number, "-w", "-l", str(work / f"{number}.log"), "-o", flags, "start")
+        pg("pg_ctl", number, "-w", "-l", str(work / f"{number}.log"), "-o", f"{flags} {_TUNING}", "start")
         stack.callback(pg, "pg_ctl", number, "-m", "immediate", "stop")
 
     with contextlib.ExitStack() as stack:
@@ -112,13 +120,53 @@ def _measure(pgbench: Sequence[str], work: Path, size: Size) -> Result:
     return result_of(latencies_s, whole_s)
 
 
-def _in_bulk(server: Server, script: Path, size: Size) -> Result:
-    """Insert each batch of events in one transaction. As in replicad, an id that the table has is left out."""
-    with script.open("w") as file:
-        for batch in in_batches(new_events(size.events)):
-            rows = [(each.id, *(each.headers or {}).values(), payload_of(each).decode()) for each in batch]
-            values = ", ".join(map(repr, rows))  # they have no single quotes, so this is SQL
-            file.write(_INSERT_EVENTS % values)
+def _in_bulk(server: Server, connections: int, size: Size) -> Result:
+    _create_table(server)
+    return Result(size.events / _insert_events(server, connections, size.events))
+
+
+def _until_indexed(server: Server, size: Size) -> Result:
+    """Insert events into a table with search indexes, and wait until each standby can search them too."""
+    _create_table(server, *_SEARCH_INDEXES)
+    inserted_s = _insert_events(server, CONNECTIONS, size.events)
+    acknowledged_at = time.perf_counter()
+    _wait_for_standbys(server)
+    waited_s = time.perf_counter() - acknowledged_at
+    # After a burst, more than half of a GIN index is its pending list and free pages, which later events would use.
+    server.ask("SET maintenance_work_mem = '1GB'", "REINDEX INDEX by_words")
+    index_bytes = int(server.ask("SELECT pg_table_size('by_words') + pg_table_size('by_user')"))
+    total_bytes = int(server.ask("SELECT pg_total_relation_size('events')"))
+    return Result(size.events / (inserted_s + waited_s), usage=DiskUsage(total_bytes - index_bytes, index_bytes))
+
+
+def _create_table(server: Server, *indexes: str) -> None:
+    """Create an empty table of events, and let the standbys finish the previous workload."""
+    server.ask("DROP TABLE IF EXISTS events", _EVENTS, *indexes)
+    _wait_for_standbys(server)
+
+
+def _wait_for_standbys(server: Server) -> None:
+    """Wait until all standbys have applied what is committed now."""
+    position = server.ask("SELECT pg_current_wal_flush_lsn()").strip()
+    query = f"SELECT bool_and(replay_lsn >= '{position}') FROM pg_stat_replication"  # noqa: S608 - from the server
+    # With remote_apply, a standby reports as soon as it has applied this commit. Otherwise that can take ten seconds.
+    server.ask("SET synchronous_commit = remote_apply", "COMMENT ON TABLE events IS 'W9'")
+    wait_until(lambda: server.ask(query).strip() == "t", "the standbys of PostgreSQL")
+
+
+def _insert_events(server: Server, connections: int, count: int) -> float:
+    """Insert each batch in one transaction, and return the seconds. As in replicad, a known id is left out."""
+    statements = []
+    for batch in in_batches(new_events(count)):
+        rows = [(event.id, *(event.headers or {}).values(), payload_of(event).decode()) for event in batch]
+        values = ", ".join(map(repr, rows))  # they have no single quotes, so this is SQL
+        statements.append(_INSERT_EVENTS % values)
+    commands = []
+    for number in range(connections):
+        script = server.work / f"events-{number}.sql"
+        script.write_text("".join(statements[number::connections]))
+        commands.append(rf"\i {script}")
     began = time.perf_counter()
-    server.ask(rf"\i {script}")
-    return Result(size.events / (time.perf_counter() - began))
+    with ThreadPoolExecutor(connections) as threads:
+        list(threads.map(server.ask, commands))
+    return time.perf_counter() - began

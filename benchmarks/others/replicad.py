@@ -9,8 +9,9 @@ from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 
-from benchmarks import wrk
+from benchmarks import indexing, wrk
 from benchmarks.others.system import CONNECTIONS, PAYLOAD, Measures, Result, Size, run
+from replicad.net import event_loop
 
 _BENCH = (sys.executable, "-m", "benchmarks", "--output", "json", "--size", str(len(PAYLOAD)))
 _ROOT = Path(__file__).resolve().parents[2]
@@ -39,4 +40,12 @@ class Replicad:
             row = json.loads(run([*_BENCH, *options, "--dir", str(directory)], env={"PYTHONPATH": str(_ROOT)}))
             return Result(row["msg_per_s"], row["p50_ms"], row["p99_ms"])
 
-        yield {key: partial(measure, workload) for key, workload in _WORKLOADS.items()}
+        yield {
+            **{key: partial(measure, workload) for key, workload in _WORKLOADS.items()},
+            ("W9/indexed", "library"): partial(_until_indexed, directory),
+        }
+
+
+def _until_indexed(directory: Path, size: Size) -> Result:
+    burst = event_loop.run(indexing.burst(directory, size.events))
+    return Result(size.events / burst.indexed_s, usage=burst.usage)

@@ -14,6 +14,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
 
+from benchmarks.indexing import DiskUsage
+
 START_S = 30.0
 STOP_S = 10.0
 PAYLOAD = b"x" * 100
@@ -32,6 +34,11 @@ class Result:
     msg_per_s: float
     p50_ms: float | None = None
     p99_ms: float | None = None
+    usage: DiskUsage | None = None  # only of W9/indexed
+
+
+#: By workload, system and client: one result for each round.
+Results = dict[tuple[str, str, str], list[Result]]
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import signal
 from pathlib import Path
 
@@ -33,6 +34,25 @@ def test_every_workload_prints_a_result_and_cleans_up(tmp_path: Path) -> None:
     assert [line["messages"] for line in lines][2:5:2] == [2000, 2000]
     assert lines[3]["messages"] >= 2000
     assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.slow
+def test_a_burst_is_measured_until_it_is_indexed(tmp_path: Path) -> None:
+    ran = CommandLine({}, module="benchmarks.indexing").run("--events", "2000", "--dir", str(tmp_path))
+    assert ran.code == 0, ran.err
+    acknowledged_rate, indexed_rate, log_bytes, index_bytes = map(float, re.findall(r": ([\d.]+)", ran.out))
+    assert 0 < indexed_rate <= acknowledged_rate
+    assert min(log_bytes, index_bytes) > 15  # the random bytes of an id
+    assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.slow
+def test_a_steady_load_keeps_to_its_rate_and_prints_the_lag_of_each_node(tmp_path: Path) -> None:
+    ran = CommandLine({}, module="benchmarks.indexing").run("--rate", "500", "--seconds", "2", "--dir", str(tmp_path))
+    assert ran.code == 0, ran.err
+    _, records, _, *lags = map(int, ran.out.splitlines()[-1].split())
+    assert records < 2000
+    assert len(lags) == 3
 
 
 def test_the_failover_benchmark_prints_the_pause_and_cleans_up(tmp_path: Path) -> None:

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from benchmarks.compare import ROOT
-from benchmarks.others.__main__ import OTHERS, table
+from benchmarks.others.__main__ import OTHERS, main, table
 from benchmarks.others.system import (
     BenchmarkError,
     Result,
@@ -86,6 +86,12 @@ def test_an_unknown_system_is_named_in_the_error() -> None:
     assert "'kafka' is not one of etcd, postgresql, redis" in done.stderr
 
 
+def test_a_partial_run_cannot_write_the_readme(capsys: pytest.CaptureFixture[str]) -> None:
+    with pytest.raises(SystemExit):
+        main(["--readme", "--workload", "W9"])
+    assert "--readme needs all systems and all workloads" in capsys.readouterr().err
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("system", OTHERS, ids=lambda system: system.name)
 def test_each_installed_system_can_be_measured(system: System, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -99,4 +105,5 @@ def test_each_installed_system_can_be_measured(system: System, monkeypatch: pyte
         results = {workload: measure(Size(0.5, 2500)) for (workload, _), measure in measures.items()}
     for workload, found in results.items():
         assert found.msg_per_s > 0
-        assert workload == "W9" or 0 < (found.p50_ms or 0) <= (found.p99_ms or 0)
+        assert workload.startswith("W9") or 0 < (found.p50_ms or 0) <= (found.p99_ms or 0)
+        assert workload != "W9/indexed" or (found.usage and min(found.usage) > 2500 * 100)

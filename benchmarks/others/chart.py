@@ -1,0 +1,83 @@
+"""Draw the summary as SVG: a bar to the right where replicad is better, and to the left where it is worse.
+
+The rows have different units, so a bar shows a ratio. The scale is logarithmic, which makes a loss as long as a win by
+the same factor. All lengths are in pixels.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from html import escape
+from math import log2
+
+from benchmarks.others.summary import Row
+
+TITLE = "replicad against the best of the other systems"
+WIDTH = 880
+MARGIN = 16
+ROWS_TOP = 76
+ROW_HEIGHT = 26
+BAR_HEIGHT = 16
+AXIS_X = 590  # where replicad and its rival are level
+LONGEST_BAR = 270
+GAP = 8  # between the axis and a text
+
+#: The chart has its own background, so it is also readable on a page whose theme differs from the browser's.
+_STYLE = """
+text { font: 13px Helvetica, Arial, sans-serif; fill: #1f2328 }
+.title { font-size: 16px; font-weight: bold }
+.page { fill: #ffffff }
+.stripe { fill: #808080; opacity: 0.1 }
+.axis { fill: #808080 }
+.better { fill: #2f81f7 }
+.worse { fill: #db6d28 }
+@media (prefers-color-scheme: dark) { text { fill: #e6edf3 } .page { fill: #0d1117 } }
+"""
+
+
+def svg(rows: Sequence[Row]) -> str:
+    """Return the chart of these rows."""
+    rows_height = len(rows) * ROW_HEIGHT
+    height = ROWS_TOP + rows_height + MARGIN
+    most_doublings = max(1, *(abs(log2(row.advantage)) for row in rows))
+    elements = [
+        f'<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{height}" viewBox="0 0 {WIDTH} {height}">',
+        f"<title>{TITLE}</title>",
+        f"<style>{_STYLE}</style>",
+        _rectangle("page", x=0, y=0, width=WIDTH, height=height),
+        f'<text class="title" x="{MARGIN}" y="28">{TITLE}</text>',
+        _text("Ratios, on a logarithmic scale", x=MARGIN, y=48),
+        _text("← replicad is worse", x=AXIS_X - GAP, y=ROWS_TOP - GAP, anchor="end"),
+        _text("replicad is better →", x=AXIS_X + GAP, y=ROWS_TOP - GAP),
+    ]
+    for number, row in enumerate(rows):
+        top = ROWS_TOP + number * ROW_HEIGHT
+        if number % 2 == 0:
+            elements.append(_rectangle("stripe", x=0, y=top, width=WIDTH, height=ROW_HEIGHT))
+        elements += _row_elements(row, top=top, length=LONGEST_BAR * abs(log2(row.advantage)) / most_doublings)
+    elements.append(_rectangle("axis", x=AXIS_X, y=ROWS_TOP, width=1, height=rows_height))
+    elements.append("</svg>\n")
+    return "\n".join(elements)
+
+
+def _row_elements(row: Row, *, top: int, length: float) -> Iterator[str]:
+    """Yield the title, the bar, and the verdict on the free side of the axis."""
+    bar_top = top + (ROW_HEIGHT - BAR_HEIGHT) // 2
+    baseline = bar_top + BAR_HEIGHT - 3
+    preposition = "with" if row.is_level else "than"
+    verdict = f"{row.verdict} {preposition} {row.rival}"
+    yield _text(row.title, x=MARGIN, y=baseline)
+    if row.advantage > 1:
+        yield _rectangle("better", x=AXIS_X, y=bar_top, width=length, height=BAR_HEIGHT)
+        yield _text(verdict, x=AXIS_X - GAP, y=baseline, anchor="end")
+    else:
+        yield _rectangle("worse", x=AXIS_X - length, y=bar_top, width=length, height=BAR_HEIGHT)
+        yield _text(verdict, x=AXIS_X + GAP, y=baseline)
+
+
+def _rectangle(style: str, *, x: float, y: int, width: float, height: int) -> str:
+    return f'<rect class="{style}" x="{x:.0f}" y="{y}" width="{width:.0f}" height="{height}"/>'
+
+
+def _text(text: str, *, x: int, y: int, anchor: str = "start") -> str:
+    return f'<text x="{x}" y="{y}" text-anchor="{anchor}">{escape(text)}</text>'

@@ -1,0 +1,48 @@
+"""The table and the chart with which benchmarks/README.md begins."""
+
+from xml.etree import ElementTree as ET
+
+from benchmarks.indexing import DiskUsage
+from benchmarks.others import chart, summary
+from benchmarks.others.__main__ import README
+from benchmarks.others.system import Result
+from benchmarks.search import Timing
+
+
+def test_replicad_is_compared_with_the_best_client_of_the_best_other_system() -> None:
+    results = {
+        ("W1", "replicad", "library"): [Result(300)],  # no other system has it
+        ("W9", "replicad", "library"): [Result(10), Result(4100), Result(4200)],
+        ("W9", "replicad", "/v1/batch"): [Result(2000)],
+        ("W9", "PostgreSQL", "fast"): [Result(4000)],
+        ("W9", "PostgreSQL", "slow"): [Result(500)],
+        ("W9", "Redis", "asyncio"): [Result(1000)],
+        ("W9/indexed", "replicad", "library"): [Result(900, usage=DiskUsage(800, 400))],
+        ("W9/indexed", "PostgreSQL", "fast"): [Result(300, usage=DiskUsage(4000, 3200))],
+    }
+    rows = [
+        *summary.rate_rows(results),
+        *summary.disk_rows(results, events=10),
+        *summary.search_rows({"a word": Timing(50, replicad_ms=18, postgresql_ms=1.5)}),
+    ]
+    assert summary.markdown(rows, ["replicad", "PostgreSQL", "Redis"]).splitlines()[2:] == [
+        "| W9: events in bulk | msg/s | **4,100** | 4,000 | 1,000 | level |",
+        "| W9: the same through /v1/batch | msg/s | 2,000 | **4,000** | 1,000 | 2.0 times worse |",
+        "| W9: until all are in the search index | msg/s | **900** | 300 |  | 3.0 times better |",
+        "| W9: disk space of an event | bytes | **80** | 400 |  | 5.0 times better |",
+        "| W9: the same with the search index | bytes | **120** | 720 |  | 6.0 times better |",
+        "| W10: find a word | ms | 18 | **1.5** |  | 12 times worse |",
+    ]
+
+
+def test_a_loss_is_drawn_as_long_as_a_win_by_the_same_factor() -> None:
+    rows = [summary.Row("a < b", unit, {"replicad": 4, "etcd": 1}) for unit in (summary.RATE, "ms")]
+    elements = {element.get("class"): element.attrib for element in ET.fromstring(chart.svg(rows))}  # noqa: S314 - ours
+    assert int(elements["better"]["width"]) == int(elements["worse"]["width"]) == chart.LONGEST_BAR
+    assert int(elements["better"]["x"]) == int(elements["worse"]["x"]) + chart.LONGEST_BAR == chart.AXIS_X
+
+
+def test_a_run_replaces_only_the_beginning_of_the_readme() -> None:
+    page = README.read_text()
+    rest = page[page.index(summary.END) :]
+    assert summary.with_written_part(page, "new") == f"# Benchmarks\n\n{summary.BEGIN}\n\nnew\n\n{rest}"
