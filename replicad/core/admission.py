@@ -20,6 +20,7 @@ from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from hashlib import sha256
+from itertools import filterfalse
 from typing import NamedTuple
 
 from replicad.core.backlog import Backlog
@@ -62,7 +63,8 @@ class Post:
     deadline: float
     expected_size: int | None  # a conditional post: its message, if it is new, must get this offset
     queried_ids: Sequence[str] = ()  # ids that are being looked up on disk
-    looked_up: dict[str, int | None] = field(default_factory=dict)  # offsets found on disk; None: not in the log
+    looked_up: set[str] = field(default_factory=set)  # ids for which the disk has answered
+    on_disk: dict[str, int] = field(default_factory=dict)  # the offsets of those that it has
     contents: dict[int, SaltedLeaf] = field(default_factory=dict)  # records to compare with, by offset
     runs: list[Run] = field(default_factory=list)
     errors: list[tuple[int, ServiceError]] = field(default_factory=list)  # with the index of the message
@@ -137,8 +139,8 @@ class Posts:
         """Let an admitted post wait for its write concern, and free what only the admission has needed."""
         post.end = max(run.first_offset + run.count for run in post.runs)
         post.messages = _NO_MESSAGES
-        post.queried_ids = ()
         post.looked_up.clear()
+        post.on_disk.clear()
         post.contents.clear()
         self._admitted[post.ticket] = post
         self._waiting.add(post.ticket, nodes=post.nodes, size=post.end, deadline=post.deadline)
@@ -149,23 +151,27 @@ class Posts:
         Each step that needs the disk returns here: by :meth:`ids_found`, :meth:`content_read` or :meth:`stored`.
         """
         ids = post.messages.ids
+        offsets = self._known_offsets(post)
         unknown = [
             message_id
-            for message_id in ids
-            if self.ids.get(message_id) is None
-            and message_id not in post.looked_up
-            and self.ids.may_be_older(message_id)
+            for message_id in filterfalse(post.looked_up.__contains__, ids)
+            if message_id not in offsets and self.ids.may_be_older(message_id)
         ]
         if unknown:
             post.queried_ids = unknown
             self._held[post.ticket] = post
             return [FindIds(post.ticket, unknown)]
 
-        offsets = {self._offset(post, message_id) for message_id in ids}
-        unread = sorted(offset for offset in offsets if offset is not None and offset not in post.contents)
+        # The usual end for random ids: the disk has none of them.
+        if not offsets and post.expected_size is None and len(set(ids)) == len(ids):
+            self._release(post)
+            self._admit_all(post)
+            return []
+
+        unread = sorted(set(offsets.values()) - post.contents.keys())
         if not unread:
             self._release(post)
-            return self._admit_each(post)
+            return self._admit_each(post, offsets)
         needed_size = unread[-1] + 1
         if needed_size > stored_size:
             self._parked.append(_ParkedPost(needed_size, post))
@@ -180,18 +186,17 @@ class Posts:
         self._held_bytes -= post.messages.size_bytes
         self.backlog.give(post.author, post.messages)
 
-    def _offset(self, post: Post, message_id: str) -> int | None:
-        """Return the id's offset; None for a new id. Check memory first: it has ids added since the look-up."""
-        offset = self.ids.get(message_id)
-        return post.looked_up.get(message_id) if offset is None else offset
+    def _known_offsets(self, post: Post) -> dict[str, int]:
+        """Return the offsets of the post's ids that are not new. Memory wins: it has ids added since the look-up."""
+        return post.on_disk | self.ids.offsets_of(post.messages.ids)
 
-    def _admit_each(self, post: Post) -> list[Effect]:
-        """Admit a post message by message. The ids are looked up, and the records to compare with are read."""
+    def _admit_each(self, post: Post, offsets: dict[str, int]) -> list[Effect]:
+        """Admit a post message by message. ``offsets`` has all its ids that are not new, and their records are read."""
         messages = post.messages
         new_indexes: list[int] = []  # indexes of new messages
         first_use: dict[str, tuple[int, int]] = {}  # by new id: the index and the offset of its first message
         for index, message_id in enumerate(messages.ids):
-            offset = self._offset(post, message_id)
+            offset = offsets.get(message_id)
             is_stored = offset is not None
             if offset is not None:
                 same = _same_content(messages, index, post.contents[offset], author=post.author)
@@ -239,8 +244,9 @@ class Posts:
         post = self._held.pop(ticket, None)
         if post is None:
             return []
-        for message_id in post.queried_ids:  # the result is valid only for these ids
-            post.looked_up[message_id] = offsets.get(message_id)
+        post.looked_up.update(post.queried_ids)  # the result is valid only for these ids
+        post.on_disk.update(offsets)
+        post.queried_ids = ()
         return self._resolve(post, stored_size)
 
     def content_read(self, ticket: int, contents: dict[int, SaltedLeaf], *, stored_size: int) -> list[Effect]:
@@ -252,12 +258,17 @@ class Posts:
         return self._resolve(post, stored_size)
 
     def read_failed(self, ticket: int, text: str) -> list[Effect]:
-        """Answer a post whose ids cannot be looked up. The outcome is unknown: it may be a retry of a stored one."""
+        """Answer a post whose ids cannot be compared with the log. None of its messages counts as new.
+
+        If one of the ids was found, the outcome is unknown: the post may be a retry of a stored one.
+        """
         post = self._held.pop(ticket, None)
         if post is None:
             return []
         self._release(post)
-        return [Answer(ticket, FrameResult(error=OutcomeUnknown(text)))]
+        has_found_none = bool(post.queried_ids) and not self._known_offsets(post)
+        error = Unavailable(text) if has_found_none else OutcomeUnknown(text)
+        return [Answer(ticket, FrameResult(error=error))]
 
     # --- the queue ---------------------------------------------------------------------------------
 
@@ -409,9 +420,10 @@ class Posts:
         answers: list[Effect] = []
         for post in refused:
             self._release(post)
+            offsets = self._known_offsets(post)
             errors: list[tuple[int, ServiceError]] = []
             for index, message_id in enumerate(post.messages.ids):
-                if self._offset(post, message_id) is None:
+                if message_id not in offsets:
                     errors.append((index, error))
                 else:
                     errors.append((index, OutcomeUnknown(_OUTCOME_UNKNOWN)))

@@ -44,8 +44,12 @@ class RecentIds:
         """Return the offset of an id that is in memory."""
         return self._offsets.get(message_id)
 
+    def offsets_of(self, ids: Sequence[str]) -> dict[str, int]:
+        """Return the offsets of those ids that are in memory."""
+        return {message_id: self._offsets[message_id] for message_id in filter(self._offsets.__contains__, ids)}
+
     def may_be_older(self, message_id: str) -> bool:
-        """Return whether an id that :meth:`get` does not know may be in the index on disk."""
+        """Return whether an id that is not in memory may be in the index on disk."""
         return message_id <= self._floor or message_id.startswith(RESERVED_ID_PREFIX)
 
     def add(self, ids: Sequence[str], first_offset: int) -> None:

@@ -9,8 +9,8 @@ import pytest
 
 from replicad.core.admission import EXPIRED_MESSAGES
 from replicad.core.backlog import MESSAGE_BYTES, POST_BYTES
-from replicad.core.effects import Answer
-from replicad.errors import OutcomeUnknown, RateLimited, StorageFull
+from replicad.core.effects import Answer, Submit
+from replicad.errors import OutcomeUnknown, RateLimited, StorageFull, Unavailable
 from replicad.log.body import decode_records
 from tests.support.builders import LogBuilder, messages
 from tests.support.post_stage import PostStage
@@ -173,6 +173,27 @@ def test_an_id_that_the_disk_does_not_know_is_new() -> None:
     assert stage.disk() == []
     stage.seal()
     assert stage.sync() == ["answer #1: [0]@2 new, on 1"]
+
+
+def test_a_frame_of_which_the_disk_has_no_id_is_admitted_as_a_whole() -> None:
+    stage = with_a_log("m")
+    posted = messages("b", "z", "a")
+    stage.out(stage.posts.submit(Submit(1, posted, "author", 1, 1e9), stored_size=stage.stored))
+    assert stage.disk() == []
+    [part] = stage.posts.take(max_bytes=1 << 20, max_records=10, tip=1)
+    assert part.messages is posted
+    assert stage.reach(4) == ["answer #1: [0-2]@1 new, on 1"]
+
+
+@pytest.mark.parametrize(("ids", "error"), [(["m", "z"], Unavailable), (["m", "y"], OutcomeUnknown)])
+def test_no_id_is_new_if_the_lookup_fails(ids: list[str], error: type[Exception]) -> None:
+    stage = with_a_log("m")
+    stage.post("y")
+    stage.seal()
+    stage.post(*ids)
+    stage.out(stage.posts.read_failed(2, "damaged"))
+    assert type(stage.answers[2].error) is error
+    assert not stage.posts.queued
 
 
 def test_a_frame_in_lookup_counts_as_queued_until_batched_or_answered() -> None:

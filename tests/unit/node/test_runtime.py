@@ -9,13 +9,16 @@ from typing import Any
 
 import pytest
 
-from replicad.core.effects import Event, FrameArrived, PeerDown, PeerUp, Promote, Tick
-from replicad.core.messages import Fetch, MasterFrame, Prepare, PreVoteReply, RootQuery, Truncate, WorkerFrame
+from replicad.core.effects import Event, FrameArrived, PeerDown, PeerUp, Promote, State, Tick
+from replicad.core.master import Master
+from replicad.core.messages import Ack, Fetch, MasterFrame, Prepare, PreVoteReply, RootQuery, Truncate, WorkerFrame
+from replicad.core.settings import NEVER
 from replicad.errors import DamagedError, DiskFullError, Unavailable
 from replicad.log.body import decode_records
-from tests.support.builders import CLUSTER, LogBuilder
+from replicad.log.results import FrameResult, Run
+from tests.support.builders import CLUSTER, LogBuilder, messages
 from tests.support.memory_store import MemoryStore
-from tests.support.script import promise, stored
+from tests.support.script import master_log, promise, stored
 from tests.support.waiting import eventually
 from tests.support.worker_runtime import worker_runtime
 
@@ -41,7 +44,8 @@ class Node:
 
     def __init__(self, store: MemoryStore) -> None:
         self.faults: list[BaseException] = []
-        self.runtime = worker_runtime(store, fatal=self.faults.append, retry_s=RETRY_S)
+        self.damage: list[DamagedError] = []
+        self.runtime = worker_runtime(store, fatal=self.faults.append, damaged=self.damage.append, retry_s=RETRY_S)
 
     def calls(self, peer: str, frame: MasterFrame) -> Link:
         """Deliver a master's first frame on a new stream."""
@@ -119,6 +123,25 @@ async def test_promises_of_a_lower_epoch_do_not_count_for_a_higher_one() -> None
         assert (node.runtime.machine.epoch, node.runtime.machine.log.tip) == (2, 0)
 
 
+async def elected(node: Node, log: LogBuilder) -> Master:
+    """Make the node an open master. The test plays n1, which has the same log."""
+    runtime = node.runtime
+    link = Link()
+    runtime.peer_up("n1", link)
+    runtime.feed(Promote())
+    asked_ms = runtime.machine.settings.uptime_ms(asyncio.get_running_loop().time())
+    runtime.frame_arrived("n1", link, PreVoteReply("n1", 0, "", 0, 0, granted=True, asked_ms=asked_ms))
+    await until(lambda: any(isinstance(frame, Prepare) for frame in link.sent), "the master asks for a promise")
+    master = runtime.machine
+    assert isinstance(master, Master)
+    size = master.log.tip
+    runtime.frame_arrived("n1", link, promise("n1", log))
+    await until(lambda: master.log.stored_size > size, "the epoch's first record is stored")
+    runtime.frame_arrived("n1", link, Ack(master.log.tip, probe=0))
+    await until(lambda: master.state is not State.OPENING, "the master is open")
+    return master
+
+
 def damaged_log(monkeypatch: pytest.MonkeyPatch, method: str, broken: list[bool]) -> tuple[MemoryStore, LogBuilder]:
     """Return a log of three batches. Reads by ``method`` report damage while ``broken`` is not empty."""
     log = LogBuilder()
@@ -164,6 +187,29 @@ async def test_local_damage_does_not_keep_a_campaigning_node_waiting(
         link = await greeted(node, "n1#1", 5)
         node.runtime.feed(FrameArrived("n1#1", question))
         await until(lambda: link.ended == "damaged", "another node is left to be asked")
+
+
+async def test_a_post_whose_id_cannot_be_looked_up_reports_the_damage_and_waits_for_the_repair(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """The store does not refuse an id that it has. Only the look-up keeps it from being stored twice."""
+    broken = [True]
+    log = master_log(1, node="n2")
+    store = stored(log)
+    monkeypatch.setattr(store, "find_ids", failing(store.find_ids, lambda _: DamagedError("bad") if broken else None))
+    last = log.appends[-1]
+    retry = messages(last.ids[0], payloads=decode_records(last.batch.body).payloads[:1])
+    async with running(store) as node:
+        runtime = node.runtime
+        master = await elected(node, log)
+        size = master.posts.next_offset
+        results = asyncio.Queue[FrameResult]()
+        runtime.submit(retry, author="author", nodes=1, deadline=NEVER, answered=results.put_nowait)
+        await until(lambda: len(node.damage) > 1, "the look-up has failed twice")
+        broken.clear()
+        result = await results.get()
+        assert list(result.runs) == [Run(0, 1, last.batch.first_offset, duplicate=True)]
+        assert master.posts.next_offset == size
 
 
 async def test_the_timer_calls_the_machine_only_when_something_is_due(monkeypatch: pytest.MonkeyPatch) -> None:
