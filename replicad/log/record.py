@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import re
 import struct
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from hashlib import sha256
 from typing import NamedTuple
@@ -125,7 +125,7 @@ def encode_headers(headers: Mapping[str, str]) -> bytes:
     if len(headers) > MAX_HEADERS:
         raise ValueError(f"{len(headers)} headers, at most {MAX_HEADERS} are allowed")
     parts: list[bytes] = []
-    for key_text, value_text in sorted(headers.items(), key=lambda item: item[0].encode()):
+    for key_text, value_text in sorted(headers.items()):  # UTF-8 keeps the order of the characters
         key = key_text.encode()
         value = value_text.encode()
         if not 1 <= len(key) <= MAX_HEADER_KEY_BYTES:
@@ -134,6 +134,30 @@ def encode_headers(headers: Mapping[str, str]) -> bytes:
             raise ValueError(f"header {key_text!r} has {len(value)} bytes, at most {MAX_HEADER_VALUE_BYTES} allowed")
         parts += (bytes((len(key),)), key, len(value).to_bytes(2, "big"), value)
     return b"".join(parts)
+
+
+def encode_each_once(
+    all_headers: Sequence[Mapping[str, str] | None], encode: Callable[[Mapping[str, str]], bytes]
+) -> list[bytes]:
+    """Return the headers of many messages as :class:`Messages` has them: encoded, or an empty list if none has any.
+
+    Most messages of a bulk post repeat the headers of another one, so ``encode`` is called only for the first.
+    """
+    if not any(all_headers):
+        return []
+    encodings: dict[tuple[tuple[str, str], ...], bytes] = {}
+    all_encoded = []
+    for headers in all_headers:
+        if not headers:
+            all_encoded.append(NO_HEADERS)
+            continue
+        pairs = tuple(headers.items())
+        encoded = encodings.get(pairs)
+        if encoded is None:
+            encoded = encode(headers)
+            encodings[pairs] = encoded
+        all_encoded.append(encoded)
+    return all_encoded
 
 
 def decode_headers(encoded: bytes) -> dict[str, str]:
@@ -199,6 +223,14 @@ def id_fault(message_id: str) -> str | None:
     if message_id.startswith(RESERVED_ID_PREFIX):
         return f"id {message_id[:32]!r} begins with {RESERVED_ID_PREFIX!r}, which is reserved; use another id"
     return None
+
+
+def are_valid_ids(ids: Sequence[str]) -> bool:
+    """Return whether no id has an :func:`id_fault`. It checks the list as a whole, which is several times as fast."""
+    joined = "".join(ids)
+    if RESERVED_ID_PREFIX in joined:  # it is allowed inside an id
+        return not any(map(id_fault, ids))
+    return joined.isascii() and joined.isprintable() and all(ids) and max(map(len, ids), default=0) <= MAX_ID_BYTES
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,9 +17,8 @@ from replicad.core.settings import BATCH_RECORDS
 from replicad.errors import BadRequest, ReplicadError, ServiceError, TooLarge
 from replicad.log.parsing import malformed, parse_peer, parse_request, varint_at
 from replicad.log.record import (
-    MAX_ID_BYTES,
-    RESERVED_ID_PREFIX,
     Messages,
+    are_valid_ids,
     check_encoded_headers,
     encode_headers,
     id_fault,
@@ -246,17 +245,8 @@ def _check_messages(
 
 def _check_ids(ids: Sequence[str]) -> None:
     """Raise BadRequest for the first invalid id."""
-    joined = "".join(ids)
-    are_all_valid = (
-        joined.isascii()
-        and joined.isprintable()
-        and max(map(len, ids)) <= MAX_ID_BYTES
-        and "" not in ids
-        and RESERVED_ID_PREFIX not in joined
-    )
-    if are_all_valid:
+    if are_valid_ids(ids):
         return
-    # Find the invalid id. There may be none, because the reserved prefix is allowed inside an id.
     for index, message_id in enumerate(ids):
         fault = id_fault(message_id)
         if fault is not None:

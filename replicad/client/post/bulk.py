@@ -21,11 +21,11 @@ from replicad.client.post.messages import (
     FRAME_MESSAGES,
     BulkMessage,
     Part,
+    Snapshot,
     iter_frames,
     parts_of,
-    snapshot,
 )
-from replicad.client.types import NewMessage, Posted, PostResult
+from replicad.client.types import Posted, PostResult
 from replicad.errors import BadRequest, IdConflict, TooLarge
 
 MAX_FRAMES_IN_FLIGHT = 8  # keeps the master busy during a round trip
@@ -140,7 +140,7 @@ class _Feed:
 
     def __init__(self, submit: Submit) -> None:
         self._submit = submit
-        self.buffer: list[BulkMessage] = []  # read, and not submitted yet
+        self.buffer = Snapshot()  # read, and not submitted yet
         self._buffer_bytes = 0
         self.in_flight: deque[asyncio.Future[list[PostResult]]] = deque()
         self.room = asyncio.Event()  # wakes the reader: a frame was answered, or the buffer was emptied
@@ -149,10 +149,9 @@ class _Feed:
     async def read(self, messages: AsyncIterable[BulkMessage]) -> None:
         """Read the input to its end, and submit each full frame. Pause while too many frames are in flight."""
         try:
-            async for original in messages:
-                message = snapshot(original)
-                self.buffer.append(message)
-                payload = message.payload if isinstance(message, NewMessage) else message
+            async for message in messages:
+                self.buffer.read([message])
+                payload = self.buffer.payloads[-1]
                 if isinstance(payload, Sized):  # any other payload is invalid, and is refused when it is submitted
                     self._buffer_bytes += len(payload)
                 self.progress.set()
@@ -168,7 +167,7 @@ class _Feed:
     def submit_buffer(self) -> None:
         """Submit all messages that were read, even if they do not fill a frame."""
         messages = self.buffer
-        self.buffer = []
+        self.buffer = Snapshot()
         self._buffer_bytes = 0
         self.in_flight.extend(map(self._submit, parts_of(messages, PROCESS_IDS)))
 

@@ -9,13 +9,15 @@ from __future__ import annotations
 import json
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
 from itertools import accumulate, islice
+from operator import add
 from typing import NamedTuple, cast
 
 from replicad.client.ids import UuidV7Source
 from replicad.client.types import NewMessage, Payload
 from replicad.errors import BadRequest
-from replicad.log.record import encode_headers, header_key_fault, id_fault
+from replicad.log.record import are_valid_ids, encode_each_once, encode_headers, header_key_fault, id_fault
 
 FRAME_BYTES = 512 << 10  # of payloads and headers; larger frames only delay the first answer
 FRAME_MESSAGES = 4096  # the server needs about 1 us for each message, and other clients wait meanwhile
@@ -53,7 +55,7 @@ def payload_bytes(payload: object) -> bytes:
             return _to_json(dict(payload)).encode()
         except (TypeError, ValueError, RecursionError) as exc:
             raise BadRequest(f"payload can't be encoded as JSON: {exc}; convert the value, for example to str") from exc
-    if isinstance(payload, BadRequest):  # from snapshot()
+    if isinstance(payload, BadRequest):  # from _frozen()
         raise payload
     raise BadRequest(f"payload is {type(payload).__name__}; give bytes, str or a dict")
 
@@ -86,15 +88,37 @@ def record_headers_bytes(headers: Mapping[str, str] | None) -> bytes:
         raise BadRequest(f"headers is {headers!r:.100}; use a mapping of text to text, such as a dict") from exc
 
 
-def snapshot(message: BulkMessage) -> BulkMessage:
-    """Copy what can change in a message: the caller may reuse a buffer or a dict before the message is encoded."""
-    if type(message) is bytes:
-        return message
-    if isinstance(message, NewMessage):
-        payload, message_id, headers = message
-        payload = _frozen(payload)
-        return NewMessage(payload, message_id, dict(headers) if isinstance(headers, Mapping) else headers)
-    return _frozen(message)
+@dataclass(slots=True)
+class Snapshot:
+    """Messages that are read and not checked yet. The caller may reuse a buffer or a dict meanwhile, so it has copies.
+
+    They are in parallel lists, because an object for each message would keep the garbage collector busy.
+    """
+
+    payloads: list[Payload] = field(default_factory=list)
+    ids: list[str | None] = field(default_factory=list)
+    headers: list[Mapping[str, str] | None] = field(default_factory=list)
+
+    def __len__(self) -> int:
+        return len(self.payloads)
+
+    def __getitem__(self, part: slice) -> Snapshot:
+        return Snapshot(self.payloads[part], self.ids[part], self.headers[part])
+
+    def read(self, messages: Iterable[BulkMessage]) -> None:
+        """Add the messages. If the input raises an error, those before it are added."""
+        for message in messages:
+            if isinstance(message, NewMessage):
+                payload, message_id, headers = message
+                if headers is not None and isinstance(headers, (dict, Mapping)):  # the test for Mapping is slow
+                    headers = dict(headers)
+            else:
+                payload = message
+                message_id = None
+                headers = None
+            self.payloads.append(payload if type(payload) is bytes else _frozen(payload))
+            self.ids.append(message_id)
+            self.headers.append(headers)
 
 
 def _frozen(payload: Payload) -> Payload:
@@ -109,12 +133,12 @@ def _frozen(payload: Payload) -> Payload:
 
 def iter_frames(messages: Iterable[BulkMessage], ids: UuidV7Source) -> Iterator[Part]:
     """Yield the messages in frames, reading about one frame ahead. An error of the input is raised after them."""
-    iterator = map(snapshot, messages)
+    iterator = iter(messages)
     read_count = FIRST_READ
     while True:
-        messages_read: list[BulkMessage] = []
+        messages_read = Snapshot()
         try:
-            messages_read.extend(islice(iterator, read_count))
+            messages_read.read(islice(iterator, read_count))
         # Post what was read before the error. If the input is a queue, these messages have left it, and would otherwise
         # be lost.
         except Exception:
@@ -133,7 +157,7 @@ def iter_frames(messages: Iterable[BulkMessage], ids: UuidV7Source) -> Iterator[
             read_count = min(FRAME_MESSAGES, 4 * read_count)
 
 
-def parts_of(messages: Sequence[BulkMessage], ids: UuidV7Source) -> list[Part]:
+def parts_of(messages: Snapshot, ids: UuidV7Source) -> list[Part]:
     """Return the messages in frames, and between these an error for each invalid message."""
     try:
         return list(split(content_of(messages, ids)))
@@ -141,28 +165,36 @@ def parts_of(messages: Sequence[BulkMessage], ids: UuidV7Source) -> list[Part]:
         if len(messages) > 1:  # halve the list until the invalid message is alone
             half = len(messages) // 2
             return parts_of(messages[:half], ids) + parts_of(messages[half:], ids)
-        error.id = str(getattr(messages[0], "id", None) or "")
+        error.id = str(messages.ids[0] or "")
         return [error]
 
 
-def content_of(messages: Sequence[BulkMessage], ids: UuidV7Source) -> Content:
+def content_of(messages: Snapshot, ids: UuidV7Source) -> Content:
     """Return the messages as parallel lists. Raises BadRequest."""
-    kinds = set(map(type, messages))
-    headers: list[bytes] = []
-    if NewMessage in kinds:
-        new_messages = [message if isinstance(message, NewMessage) else NewMessage(message) for message in messages]
-        payloads = [payload_bytes(message.payload) for message in new_messages]
-        message_ids = [ids.one() if message.id is None else checked_id(message.id) for message in new_messages]
-        headers = [headers_bytes(message.headers) for message in new_messages]
-        if not any(headers):
-            headers = []
-    elif kinds == {bytes}:  # the fastest case: there is nothing to convert
-        payloads = cast(list[bytes], list(messages))
-        message_ids = ids.many(len(payloads))
-    else:
-        payloads = list(map(payload_bytes, messages))
-        message_ids = ids.many(len(payloads))
+    payloads = [payload if type(payload) is bytes else payload_bytes(payload) for payload in messages.payloads]
+    message_ids = _all_ids(messages.ids, ids)
+    headers = _all_headers(messages.headers)
     return Content(message_ids, payloads, headers, sum(map(len, payloads)) + sum(map(len, headers)))
+
+
+def _all_ids(given: Sequence[str | None], source: UuidV7Source) -> list[str]:
+    """Return the ids, with a new one for each None. Raises BadRequest."""
+    missing = given.count(None)
+    if missing == len(given):
+        return source.many(missing)
+    new_ids = iter(source.many(missing))
+    ids = [next(new_ids) if message_id is None else message_id for message_id in given]
+    if set(map(type, ids)) == {str} and are_valid_ids(ids):
+        return ids
+    return list(map(checked_id, ids))
+
+
+def _all_headers(all_headers: Sequence[Mapping[str, str] | None]) -> list[bytes]:
+    """Return the encoded headers of each message; an empty list if none has any. Raises BadRequest."""
+    try:
+        return encode_each_once(all_headers, headers_bytes)
+    except (AttributeError, TypeError, ValueError):  # some are no mapping of text; headers_bytes() says which
+        return list(map(headers_bytes, all_headers))
 
 
 def split(content: Content) -> Iterator[Content]:
@@ -172,7 +204,7 @@ def split(content: Content) -> Iterator[Content]:
         return
     sizes = map(len, content.payloads)
     if content.headers:
-        sizes = map(sum, zip(sizes, map(len, content.headers), strict=True))
+        sizes = map(add, sizes, map(len, content.headers))
     ends = list(accumulate(sizes))  # ends[i]: size of messages 0 to i
     start = 0
     bytes_before = 0

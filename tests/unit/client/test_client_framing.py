@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Iterable, Iterator
+from typing import Any
 
 import pytest
 
@@ -15,11 +16,9 @@ from replicad.client.post.messages import (
     BulkMessage,
     Content,
     checked_id,
-    content_of,
     headers_bytes,
     iter_frames,
     payload_bytes,
-    split,
 )
 from replicad.client.types import NewMessage
 from replicad.errors import BadRequest
@@ -35,7 +34,7 @@ def frames_of(messages: Iterable[BulkMessage], ids: UuidV7Source) -> Iterator[Co
 
 
 def test_bytes_text_and_whole_messages_may_be_mixed() -> None:
-    content = content_of([b"a", "é", NewMessage("c", id="mine", headers={"k": "v"})], IDS)
+    [content] = frames_of([b"a", "é", NewMessage("c", id="mine", headers={"k": "v"})], IDS)
     assert content.payloads == [b"a", "é".encode(), b"c"]
     assert content.ids[2] == "mine"
     assert len(set(content.ids)) == 3
@@ -44,7 +43,37 @@ def test_bytes_text_and_whole_messages_may_be_mixed() -> None:
 
 
 def test_messages_without_headers_produce_no_header_list() -> None:
-    assert content_of([NewMessage("a"), "b"], IDS).headers == []
+    [content] = frames_of([NewMessage("a"), "b"], IDS)
+    assert content.headers == []
+
+
+def test_equal_headers_are_encoded_once_and_a_reused_dict_counts_as_it_was() -> None:
+    def messages() -> Iterator[NewMessage]:
+        headers = {}
+        for user in "aba":
+            headers["user"] = user
+            yield NewMessage(b"", headers=headers)
+
+    [content] = frames_of(messages(), IDS)
+    assert content.headers == [encode_headers({"user": user}) for user in "aba"]
+    assert content.headers[0] is content.headers[2]
+
+
+@pytest.mark.parametrize(
+    ("field", "wrong"),
+    [
+        *(("id", wrong) for wrong in ("", "x" * 129, "é", "\n", "replicad:x", 7, b"x")),
+        *(("headers", wrong) for wrong in ({"k": ["v"]}, {"k": 1}, {1: "v", "k": "v"}, {"replicad:k": "v"}, ["k"])),
+    ],
+)
+def test_an_invalid_message_among_others_gets_the_error_of_a_single_post(field: str, wrong: Any) -> None:
+    check = checked_id if field == "id" else headers_bytes
+    with pytest.raises(BadRequest) as alone:
+        check(wrong)
+    valid = NewMessage(b"", "not-replicad:x", {"k": "v"})
+    before, error, after = iter_frames([valid, NewMessage(b"", **{field: wrong}), valid], IDS)
+    assert before == after == next(frames_of([valid], IDS))
+    assert repr(error) == repr(alone.value)
 
 
 def test_any_bytes_like_object_is_a_payload() -> None:
@@ -92,10 +121,9 @@ def test_a_message_larger_than_a_frame_is_sent_alone() -> None:
 
 def test_headers_count_towards_the_frame_size() -> None:
     headers = {f"k{index}": "v" * 4000 for index in range(60)}
-    content = content_of([NewMessage(b"x", headers=headers)] * 4, IDS)
-    parts = list(split(content))
+    parts = list(frames_of([NewMessage(b"x", headers=headers)] * 4, IDS))
     assert [len(part.ids) for part in parts] == [2, 2]
-    assert sum(part.size_bytes for part in parts) == content.size_bytes
+    assert sum(part.size_bytes for part in parts) == 4 * (1 + len(encode_headers(headers)))
 
 
 def test_large_messages_are_read_only_a_few_ahead() -> None:
