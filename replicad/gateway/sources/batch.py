@@ -12,7 +12,8 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from operator import getitem
 from typing import Any
 
 from replicad.gateway.sources import FILE
@@ -32,24 +33,26 @@ class Selection:
     def __init__(self, key: Sequence[Pointer], headers: Mapping[str, Pointer]) -> None:
         self.key = key
         self.pointers = [*key, *headers.values()]
-        self._header_names = list(headers)
+        self._headers = list(headers.items())
 
-    def entry(self, payload: bytes, document: Any = None) -> Work[Entry]:
-        """Return the entry with this payload, which need not be JSON. ``document`` saves decoding it again."""
+    def entry(self, payload: bytes) -> Work[Entry]:
+        """Return the entry with this payload, which need not be JSON."""
         if not self.pointers:
             return Entry(None, payload, {})
-        if document is not None or is_small(payload):
-            if document is None:
-                document = decoded(payload)
-            values = [_text_at(document, pointer) for pointer in self.pointers]
-        else:
-            values = []
-            for pointer in self.pointers:
-                text = yield from _search_text_at(payload, pointer)
-                values.append(text)
-        key_values = values[: len(self.key)]
-        header_values = zip(self._header_names, values[len(self.key) :], strict=True)
-        headers = {name: short_text(value) for name, value in header_values if value}
+        if is_small(payload):
+            return self.entry_of(payload, decoded(payload), _text_at)
+        texts = {}
+        for pointer in self.pointers:
+            texts[pointer] = yield from _search_text_at(payload, pointer)
+        return self.entry_of(payload, texts, getitem)
+
+    def entry_of(self, payload: bytes, document: Any, text_at: Callable[[Any, Pointer], str]) -> Entry:
+        """Return the entry of a payload that is parsed already. ``text_at(document, pointer)`` returns a value."""
+        key_values = [text_at(document, pointer) for pointer in self.key]
+        headers = {}
+        for name, pointer in self._headers:
+            if value := text_at(document, pointer):
+                headers[name] = short_text(value)
         return Entry(key_of(key_values), payload, headers)
 
 
@@ -86,10 +89,12 @@ def parse_batch(
         if frame is None:
             yield None
             continue
-        if frame.kind is FrameKind.PIECE:
+        if frame.document is not None:
+            entry = selection.entry_of(frame.content, frame.document, _text_at)
+        elif frame.kind is FrameKind.PIECE:
             entry = Entry(None, frame.content, {})
         else:
-            entry = yield from selection.entry(frame.content, frame.document)
+            entry = yield from selection.entry(frame.content)
         # The usual entry cannot have a flaw, and skips the search for one.
         is_as_announced = entry.key is not None and not array_pointer
         if not is_as_announced and (flaw := _flaw_of(frame, entry, selection, array_pointer)):

@@ -11,9 +11,10 @@ from __future__ import annotations
 import hmac
 import json
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
+from functools import cached_property
 from hashlib import sha256
 from itertools import pairwise
 from typing import NamedTuple
@@ -76,12 +77,23 @@ class Entry(NamedTuple):
     flaw: Flaw | None = None
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class SenderIdentity:
     """The inputs of an id other than the entry: the principal's name, and the cluster's id key if it has one."""
 
     name: str
     id_key: bytes | None = field(repr=False)
+
+    def hash_of(self, content: bytes) -> str:
+        """Return the hash for an id: an HMAC if there is an id key."""
+        digest = self._keyed_hash.copy() if self._keyed_hash else sha256()
+        digest.update(content)
+        return digest.hexdigest()[:HASH_CHARS]
+
+    @cached_property
+    def _keyed_hash(self) -> hmac.HMAC | None:
+        """The HMAC before any content. To copy it takes less time than to process the key again."""
+        return hmac.new(self.id_key, digestmod=sha256) if self.id_key else None
 
 
 class EntryMessage(NamedTuple):
@@ -137,20 +149,14 @@ def id_of(entry: Entry, sender: SenderIdentity) -> str:
     if hash_in_key and sender.id_key:
         # The sender's name is hashed too. Otherwise another writer could send guesses of the content, and compare the
         # ids of its own records with this one.
-        hidden = _hash(sender.name.encode() + b"\xfd" + hash_in_key.encode(), sender.id_key)
+        hidden = sender.hash_of(sender.name.encode() + b"\xfd" + hash_in_key.encode())
         key = key.replace(hash_in_key, hidden)
     texts = [sender.name, key]
     for pair in sorted(headers.items()):
         texts += pair
     # The bytes FD, FE and FF do not occur in UTF-8, so they separate texts without ambiguity.
     content = b"\xff".join(map(str.encode, texts)) + b"\xfe" + payload
-    digest = _hash(content, sender.id_key)
-    return f"{name_of(key)}~{digest}"
-
-
-def _hash(content: bytes, id_key: bytes | None) -> str:
-    digest = hmac.new(id_key, content, sha256) if id_key else sha256(content)
-    return digest.hexdigest()[:HASH_CHARS]
+    return f"{name_of(key)}~{sender.hash_of(content)}"
 
 
 def id_after_conflict(taken_id: str) -> str:
@@ -169,12 +175,16 @@ def id_after_conflict(taken_id: str) -> str:
     return f"{original_id}~{number + 1}"
 
 
-def messages_of(entry: Entry, sender: SenderIdentity, *, payload_bytes: int) -> Iterator[EntryMessage]:
-    """Yield the entry as one message; if it has more than ``payload_bytes``, as parts with the ids ID.1, ID.2, ..."""
+def messages_of(entry: Entry, sender: SenderIdentity, *, payload_bytes: int) -> Iterable[EntryMessage]:
+    """Return the entry as one message; if it has more than ``payload_bytes``, as parts."""
     whole = EntryMessage(id_of(entry, sender), entry.payload, entry.headers)
     if len(whole.payload) <= payload_bytes:
-        yield whole
-        return
+        return (whole,)
+    return _parts_of(whole, payload_bytes)
+
+
+def _parts_of(whole: EntryMessage, payload_bytes: int) -> Iterator[EntryMessage]:
+    """Yield the parts of a large message, with the ids ID.1, ID.2, ..."""
     cuts = [0]
     while cuts[-1] < len(whole.payload):
         cuts.append(_end_of_part(whole.payload, cuts[-1], payload_bytes))

@@ -175,27 +175,31 @@ class Framer:
         frame = yield from self._line_or_binary()
         yield frame
 
-    def _simple_lines(self) -> Iterator[Frame]:
-        """Yield the next lines of the window while each is one object, or plain text.
+    def _simple_lines(self) -> Iterator[Frame | None]:
+        """Yield the next lines that have arrived, while each is one object, or plain text. Pause after each window.
 
         :meth:`_next_frames` gives the same frames, but takes several times as long.
         """
         body = self._body
-        position = body.position
-        whole_lines = body.data[: body.data.rfind(b"\n", 0, WINDOW_BYTES) + 1]
-        for line in io.BytesIO(whole_lines):
-            if line.startswith(b"{"):
-                content = line.rstrip()
-                document = decoded(content) if is_small(content) else None
-                if document is None:
+        while whole_lines := body.data[: body.data.rfind(b"\n", 0, WINDOW_BYTES) + 1]:
+            position = body.position
+            window_end = position + len(whole_lines)
+            for line in io.BytesIO(whole_lines):
+                if line.startswith(b"{"):
+                    content = line.rstrip()
+                    document = decoded(content) if is_small(content) else None
+                    if document is None:
+                        break
+                    yield Frame(content, position, FrameKind.JSON, document)
+                elif _PLAIN_LINE.fullmatch(line) and not body.converted_from:
+                    yield Frame(line[:-1].removesuffix(b"\r"), position, FrameKind.LINE)
+                else:
                     break
-                yield Frame(content, position, FrameKind.JSON, document)
-            elif _PLAIN_LINE.fullmatch(line) and not body.converted_from:
-                yield Frame(line[:-1].removesuffix(b"\r"), position, FrameKind.LINE)
-            else:
-                break
-            position += len(line)
-        body.skip(position - body.position)
+                position += len(line)
+            body.skip(position - body.position)
+            if position < window_end:
+                return
+            yield None
 
     def _object(self) -> Work[Frame]:
         """Take the JSON object that begins here (rule 2); if it is damaged, the lines that belong to it (rule 3)."""

@@ -18,9 +18,11 @@ import pytest
 from replicad.gateway.sources import stream
 from replicad.gateway.sources.batch import Selection, parse_batch
 from replicad.gateway.sources.entry import Entry, SenderIdentity, id_after_conflict, id_of, messages_of
+from replicad.gateway.sources.framing import Framer
 from replicad.gateway.sources.journal import MAX_FIELDS, SHORT_BYTES, parse_journal
 from replicad.gateway.sources.json_stream import parse_pointer
 from replicad.gateway.sources.kubernetes import parse_events
+from replicad.gateway.sources.lookahead import Lookahead
 from replicad.log.record import id_fault
 from replicad.security.roles import new_token
 from replicad.wire.v1 import otlp_pb2 as otlp
@@ -160,6 +162,19 @@ def test_the_entries_of_a_batch_keep_their_bytes(body: bytes, wanted: list[Any])
 def test_a_line_has_the_same_entry_alone_and_in_a_batch() -> None:
     line = b' {"id": 1} \r\n'
     assert entries_of(BATCH, line * 2) == entries_of(BATCH, line) * 2
+
+
+def test_lines_keep_their_bytes_and_positions_over_many_windows() -> None:
+    lines = [b'{"n": "%0200d"}' % number for number in range(700)]
+    lines[400] = b'{"damaged'
+    body = Lookahead(stream.Stream(b"\n".join(lines)))
+    list(body.fill())
+    framer = Framer(body, array_pointer=(), events_are_arrays=False, max_bytes=1 << 20)
+    frames = [frame for frame in framer.frames() if frame]
+    assert [frame.content for frame in frames] == lines
+    assert all(after.position == before.position + len(before.content) + 1 for before, after in pairwise(frames))
+    # All other lines take the shortcut, which decodes them.
+    assert [index for index, frame in enumerate(frames) if frame.document is None] == [0, 400, 699]
 
 
 def test_pointers_select_the_key_and_the_headers() -> None:
