@@ -23,11 +23,13 @@ from typing import TypeVar
 from replicad.client.availability import Availability
 from replicad.client.connection import Connection, Connections, ResponseStream, first_ready, read_response
 from replicad.client.cursors import Cursor, log_size_of
+from replicad.client.results import outcomes_of
 from replicad.client.retry import MIN_WAIT_S, Route, expects_master, may_retry, next_delay
-from replicad.client.types import Record, RecordBatches
+from replicad.client.types import PostResult, Record, RecordBatches
 from replicad.errors import (
     Applied,
     InternalError,
+    NotMaster,
     OffsetExpired,
     OutcomeUnknown,
     RateLimited,
@@ -36,10 +38,14 @@ from replicad.errors import (
 )
 from replicad.log.limits import MAX_UINT32
 from replicad.log.parsing import malformed, parse_peer
+from replicad.log.results import FrameResult
 from replicad.v1 import log_pb2 as pb
 from replicad.wire import rpcs
 from replicad.wire.errors import error_from_detail
+from replicad.wire.posts import decode_post_results
+from replicad.wire.public import public_request, public_results
 from replicad.wire.rpcs import RequestT, ResponseT, Rpc
+from replicad.wire.v1.log_pb2 import PostFrame
 
 T = TypeVar("T")
 CosignRequestT = TypeVar("CosignRequestT", pb.ReceiptRequest, pb.CheckpointRequest)
@@ -190,7 +196,12 @@ class Nodes:
 
         Raises ServiceError, whose ``applied`` covers all attempts.
         """
-        return await self._post(rpcs.POST.path, request, partial(parse_peer, pb.PostResponse), token)
+
+        async def send(connection: Connection, wait_s: float) -> pb.PostResponse:
+            data = await connection.unary(rpcs.POST.path, request.SerializeToString(), token=token, timeout_s=wait_s)
+            return parse_peer(pb.PostResponse, data)
+
+        return await self._post(request, send)
 
     async def post_batch(
         self, request: pb.PostStreamRequest, *, token: str | None = None
@@ -200,7 +211,9 @@ class Nodes:
         All messages are sent again if the error of one is worth a retry.
         """
 
-        def results_of(data: bytes) -> list[pb.PostResponse | ServiceError]:
+        async def send(connection: Connection, wait_s: float) -> list[pb.PostResponse | ServiceError]:
+            path = rpcs.POST_STREAM.path
+            data = await connection.unary(path, request.SerializeToString(), token=token, timeout_s=wait_s)
             response = parse_peer(pb.PostStreamResponse, data)
             if response.HasField("error"):
                 raise error_from_detail(response.error)
@@ -210,26 +223,53 @@ class Nodes:
                 result.posted if result.HasField("posted") else error_from_detail(result.error)
                 for result in response.results
             ]
-            errors = [result for result in results if isinstance(result, ServiceError)]
-            temporary = [error for error in errors if self._should_retry(error)]
-            if temporary:
-                # The error stands for the whole call, so it may say "not applied" only if that holds for all messages.
-                refused = [error for error in errors if error.applied is Applied.NO]
-                if len(refused) == len(results):
-                    raise temporary[0]
-                raise OutcomeUnknown(temporary[0].message)
+            self._raise_if_temporary(results)
             return results
 
-        return await self._post(rpcs.POST_STREAM.path, request, results_of, token)
+        return await self._post(request, send)
+
+    async def post_frame(self, frame: PostFrame, *, master: str, token: str | None = None) -> list[PostResult]:
+        """Post as :meth:`post_batch` does, in the library's own encoding, which costs much less for each message.
+
+        Only the master accepts that encoding, and ``master`` is its last known address. Any other node gets the public
+        one, which it forwards. So the caller need not be able to reach the master.
+        """
+
+        async def send(connection: Connection, wait_s: float) -> list[PostResult]:
+            request = frame.SerializeToString()
+            result = None
+            if connection.address == master:
+                result = await _post_to_master(connection, request, token, wait_s)
+            if result is None:
+                path = rpcs.POST_STREAM.path
+                response = await connection.unary(path, public_request(request), token=token, timeout_s=wait_s)
+                [result] = public_results(response)
+            if result.error is not None:
+                raise result.error
+            outcomes = outcomes_of(frame.ids[:], result)
+            self._raise_if_temporary(outcomes)
+            return outcomes
+
+        return await self._post(frame, send)
+
+    def _raise_if_temporary(self, results: Sequence[object]) -> None:
+        """Raise an error for a whole call if the result of one of its messages is an error that is worth a retry."""
+        errors = [result for result in results if isinstance(result, ServiceError)]
+        temporary = [error for error in errors if self._should_retry(error)]
+        if not temporary:
+            return
+        # The error may say "not applied" only if that holds for all messages.
+        refused = [error for error in errors if error.applied is Applied.NO]
+        if len(refused) == len(results):
+            raise temporary[0]
+        raise OutcomeUnknown(temporary[0].message)
 
     async def _post(
         self,
-        path: str,
-        request: pb.PostRequest | pb.PostStreamRequest,
-        decode: Callable[[bytes], T],
-        token: str | None,
+        request: pb.PostRequest | pb.PostStreamRequest | PostFrame,
+        send: Callable[[Connection, float], Awaitable[T]],
     ) -> T:
-        """Send the request until an attempt succeeds. ``decode`` returns the result, or raises the error in it."""
+        """Return the first result of ``send(connection, seconds to wait)``, which sends the request once."""
         maybe_applied = False
 
         async def attempt(connection: Connection, left_s: float) -> T:
@@ -239,7 +279,7 @@ class Nodes:
             is_last = left_s <= self._attempt_s
             wait_s = left_s + GRACE_S if is_last else self._attempt_s
             try:
-                return decode(await connection.unary(path, request.SerializeToString(), token=token, timeout_s=wait_s))
+                return await send(connection, wait_s)
             except ServiceError as error:
                 # An error of gRPC or of the network leaves open whether the node got the request.
                 is_lost = isinstance(error, Unavailable | InternalError) and not error.from_node
@@ -438,6 +478,32 @@ class _Outage:
 def _seconds_or_none(timeout_ms: int) -> float | None:
     """Return the timeout of a request, in which 0 means that it has none."""
     return timeout_ms / 1000 if timeout_ms else None
+
+
+async def _post_to_master(connection: Connection, frame: bytes, token: str | None, wait_s: float) -> FrameResult | None:
+    """Send an encoded frame on a stream of its own, and return its result. Raises ServiceError, PeerError.
+
+    Return None if the node is not the master. It has then applied nothing.
+    """
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + wait_s
+    is_accepted = False  # the node has sent its first response; only then does it read the frame
+    results: list[FrameResult] = []
+    try:
+        with connection.stream(rpcs.POST_FRAMES.path, frame, token=token) as stream:
+            while (response := await _response(stream, connection.address, deadline - loop.time())) is not None:
+                is_accepted = True
+                results += decode_post_results(response)
+    except ServiceError as error:
+        if is_accepted and error.from_node:  # for example, the token was revoked while the frame waited
+            raise OutcomeUnknown(f"the node ended the stream: {error.message}") from error
+        if isinstance(error, NotMaster):
+            return None
+        raise
+    if len(results) != 1:
+        raise Unavailable(f"{connection.address}: the stream ended with {len(results)} results for one frame")
+    [result] = results
+    return None if isinstance(result.error, NotMaster) else result
 
 
 async def _response(stream: ResponseStream, address: str, wait_s: float) -> bytes | None:

@@ -16,7 +16,7 @@ from replicad.client.cursors import Search
 from replicad.client.nodes import Nodes
 from replicad.client.status import status_of
 from replicad.client.tls import ClientTls, TlsFiles
-from replicad.client.types import RecordBatches, Status
+from replicad.client.types import PostResult, RecordBatches, Status
 from replicad.errors import Applied, ErrorVariant, Forbidden, ServiceError, Unavailable
 from replicad.gateway.groups import PostGroups
 from replicad.gateway.tuning import GatewayTuning
@@ -26,7 +26,7 @@ from replicad.wire import rpcs
 from replicad.wire.consumers import Consumer, Request
 from replicad.wire.health import MASTER, POSTS
 from replicad.wire.v1.health_pb2 import HealthCheckRequest, HealthCheckResponse
-from replicad.wire.v1.log_pb2 import PrincipalRequest, PrincipalResponse
+from replicad.wire.v1.log_pb2 import PostFrame, PrincipalRequest, PrincipalResponse
 
 CONNECT_TIMEOUT_S = 10.0
 CHECK_INTERVAL_S = 1.0  # between two health checks
@@ -58,6 +58,7 @@ class ClusterClient:
         self._nodes = _nodes(addresses, self._verified, tuning)
         self._login_nodes = _nodes(addresses, self._unverified, tuning)
         self._post_nodes = _nodes(addresses, self._verified, tuning)  # health checks point its route at the master
+        self._master = ""  # the address of the master, by the last health checks; "" if they found none
         self._groups = PostGroups(self._post_nodes)
         self._faults: dict[str, str] = {}  # by address, after its first health check; "" while the node answers
         self._ready: set[str] = set()  # the addresses at which a post with the default write concern can commit
@@ -102,6 +103,9 @@ class ClusterClient:
                 self._ready.discard(address)
             if address in self._ready and await self._is_serving(address, MASTER):
                 self._post_nodes.route.current = address
+                self._master = address
+            elif address == self._master:
+                self._master = ""
         except ServiceError as error:
             if error.from_node:  # a refusal also shows that the node is alive
                 return ""
@@ -141,9 +145,9 @@ class ClusterClient:
         """Post within ``request.timeout_ms``, or ``tuning.call_s``. An error's ``applied`` covers all attempts."""
         return await self._groups.post(token, request)
 
-    async def post_batch(self, token: str, request: pb.PostStreamRequest) -> list[pb.PostResponse | ServiceError]:
+    async def post_frame(self, token: str, frame: PostFrame) -> list[PostResult]:
         """Post as :meth:`post` does, and return a result for each message."""
-        return await self._post_nodes.post_batch(request, token=token)
+        return await self._post_nodes.post_frame(frame, master=self._master, token=token)
 
     async def principal(self, token: str, *, timeout_s: float) -> PrincipalResponse:
         """Return the name and the roles of a verified token. Raises ServiceError."""
@@ -218,8 +222,8 @@ def _connections(ca_file: str) -> Connections:
 
 
 def _nodes(addresses: Sequence[str], connections: Connections, tuning: GatewayTuning) -> Nodes:
-    # An attempt may take all the time: the health checks end the calls of a node that hangs.
     """Return a client for these nodes with a new route, so that it chooses its node independently of the others."""
+    # An attempt may take all the time: the health checks end the calls of a node that hangs.
     return Nodes(addresses, connections, timeout_s=tuning.call_s, attempt_s=math.inf, should_retry=should_retry)
 
 

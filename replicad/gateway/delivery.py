@@ -10,6 +10,7 @@ import asyncio
 import time
 from typing import NamedTuple
 
+from replicad.client.post.messages import record_headers_bytes
 from replicad.errors import (
     BadRequest,
     Forbidden,
@@ -24,7 +25,8 @@ from replicad.gateway.cluster import ClusterClient
 from replicad.gateway.metrics import GatewayMeter
 from replicad.gateway.sources import FILE, JOURNAL, Source
 from replicad.gateway.sources.entry import Entry, EntryMessage, Flaw, SenderIdentity, id_after_conflict, messages_of
-from replicad.v1 import log_pb2 as pb
+from replicad.log.record import encode_each_once
+from replicad.wire.v1.log_pb2 import PostFrame
 
 #: How long a request waits without progress: for memory, for its rate limit, and in an upload for the cluster.
 PATIENCE_S = 60.0
@@ -86,7 +88,9 @@ class Delivery:
             self.unrecognized += 1
         if entry.key is None:
             self._meter.without_id[self._source.name] += 1
-        headers_bytes = sum(map(len, entry.headers)) + sum(map(len, entry.headers.values()))
+        headers_bytes = 0
+        for name, value in entry.headers.items():
+            headers_bytes += len(name) + len(value)
         for message in messages_of(entry, self._sender, payload_bytes=self._payload_bytes):
             if entry.flaw and not self.first_unrecognized:
                 self.first_unrecognized = _Unrecognized(self._entries, message.id, entry.flaw, entry.flaw.detail)
@@ -143,10 +147,13 @@ class Delivery:
 
     async def _attempt(self, batch: list[EntryMessage]) -> list[EntryMessage]:
         """Post a batch. Return, with their next ids, the messages whose ids another writer has taken."""
-        request = pb.PostStreamRequest(write_concern="majority")
-        for message in batch:
-            request.messages.add(id=message.id, payload=message.payload, headers=message.headers)
-        results = await self._cluster.post_batch(self._token, request)
+        frame = PostFrame(
+            ids=[message.id for message in batch],
+            payloads=[message.payload for message in batch],
+            headers=encode_each_once([message.headers for message in batch], record_headers_bytes),
+            write_concern="majority",
+        )
+        results = await self._cluster.post_frame(self._token, frame)
 
         conflicting = []
         duplicates = 0

@@ -14,12 +14,12 @@ from types import MappingProxyType
 from replicad.core.settings import BATCH_RECORDS
 from replicad.errors import BadRequest, ServiceError
 from replicad.log.limits import MAX_INT64
-from replicad.log.parsing import parse_request
-from replicad.log.record import ENCRYPTION_HEADER
-from replicad.log.results import FrameResult
+from replicad.log.parsing import parse_peer, parse_request
+from replicad.log.record import ENCRYPTION_HEADER, decode_headers
+from replicad.log.results import FrameResult, Run
 from replicad.log.splice import field_bytes
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.errors import error_to_detail
+from replicad.wire.errors import error_from_detail, error_to_detail
 from replicad.wire.filters import Filter
 from replicad.wire.posts import (
     FRAME_HEADERS,
@@ -85,6 +85,37 @@ def encode_post_stream(result: FrameResult) -> bytes:
             posted.duplicate = run.duplicate
             posted.nodes = result.nodes
     return response.SerializeToString()
+
+
+def public_request(encoded_frame: bytes) -> bytes:
+    """Return a PostFrame as a PostStreamRequest."""
+    frame = internal.PostFrame.FromString(encoded_frame)
+    request = pb.PostStreamRequest(
+        sequence=frame.sequence, write_concern=frame.write_concern, timeout_ms=frame.timeout_ms
+    )
+    all_headers = frame.headers or [b""] * len(frame.ids)
+    decoded = {headers: decode_headers(headers) for headers in set(all_headers)}
+    for message_id, payload, headers in zip(frame.ids, frame.payloads, all_headers, strict=True):
+        request.messages.add(id=message_id, payload=payload, headers=decoded[headers])
+    return request.SerializeToString()
+
+
+def public_results(data: bytes) -> list[FrameResult]:
+    """Decode a PostStreamResponse. Raises PeerError."""
+    response = parse_peer(pb.PostStreamResponse, data)
+    if response.HasField("error"):
+        return [FrameResult(response.sequence, error=error_from_detail(response.error))]
+    runs = []
+    errors = []
+    node_counts = []
+    for index, result in enumerate(response.results):
+        if result.HasField("posted"):
+            posted = result.posted
+            runs.append(Run(first_index=index, count=1, first_offset=posted.offset, duplicate=posted.duplicate))
+            node_counts.append(posted.nodes)
+        elif result.HasField("error"):
+            errors.append((index, error_from_detail(result.error)))
+    return [FrameResult(response.sequence, runs, errors, nodes=min(node_counts, default=0))]
 
 
 @dataclass(frozen=True, slots=True)

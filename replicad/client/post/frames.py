@@ -9,8 +9,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from functools import partial
-from itertools import repeat
 from typing import NamedTuple, cast
 
 from replicad.client.ids import PROCESS_IDS
@@ -21,18 +19,13 @@ from replicad.errors import (
     Applied,
     IdConflict,
     OutcomeUnknown,
-    PeerError,
     ServiceError,
     Unavailable,
 )
 from replicad.log.limits import MAX_UINT32
-from replicad.log.results import FrameResult, Run
 from replicad.wire.posts import encode_post_frame
 
 MAX_MARGIN_S = 0.5  # the server's timeout ends this much earlier, so that its answer, with offset and nodes, arrives
-
-#: Posted(*values), but faster: it is called for each message.
-_make_posted = cast("partial[Posted]", partial(tuple.__new__, Posted))
 
 
 class LaneKey(NamedTuple):
@@ -219,31 +212,3 @@ def timeout_error(frame: PendingFrame, cause: ServiceError | None) -> ServiceErr
         error = Unavailable("no node accepted the message in time")
     error.__cause__ = cause
     return error
-
-
-def outcomes_of(ids: Sequence[str], result: FrameResult) -> list[PostResult]:
-    """Return the outcome of each message. Raises PeerError unless the result has exactly one for each."""
-    outcomes: list[PostResult | None] = [None] * len(ids)
-    for run in result.runs:
-        start = run.first_index
-        stop = run.first_index + run.count
-        if stop > len(ids) or outcomes[start:stop].count(None) != run.count:  # beyond the frame, or overlapping
-            raise _mismatch(result)
-        outcomes[start:stop] = _posted(ids[start:stop], run, result.nodes)
-    for index, error in result.errors:
-        if index >= len(ids) or outcomes[index] is not None:
-            raise _mismatch(result)
-        outcomes[index] = error
-    if outcomes.count(None):
-        raise _mismatch(result)
-    return cast(list[PostResult], outcomes)
-
-
-def _posted(ids: Sequence[str], run: Run, nodes: int) -> list[Posted]:
-    """Return the results of a run: messages that follow each other both in the frame and in the log."""
-    offsets = range(run.first_offset, run.first_offset + run.count)
-    return list(map(_make_posted, zip(ids, offsets, repeat(run.duplicate), repeat(nodes), strict=False)))
-
-
-def _mismatch(result: FrameResult) -> PeerError:
-    return PeerError("malformed", f"the result of frame {result.sequence} does not match its messages")

@@ -38,11 +38,12 @@ import grpc.aio
 from replicad.client.availability import Availability
 from replicad.client.connection import Connections, first_ready, read_response
 from replicad.client.post.batching import WINDOW_BYTES, Lane, Lanes
-from replicad.client.post.detour import Detour, public_request, public_results
-from replicad.client.post.frames import BulkFrame, LaneKey, PendingFrame, outcomes_of, timeout_error
+from replicad.client.post.detour import Detour
+from replicad.client.post.frames import BulkFrame, LaneKey, PendingFrame, timeout_error
 from replicad.client.post.liveness import epoch_of, wait_for_newer_master
 from replicad.client.post.messages import Content
 from replicad.client.post.stream import PostStream
+from replicad.client.results import outcomes_of
 from replicad.client.retry import Route, expects_master, may_retry, next_delay
 from replicad.client.types import Posted, PostResult
 from replicad.errors import (
@@ -63,6 +64,7 @@ from replicad.log.results import FrameResult
 from replicad.net.calls import is_cancelled
 from replicad.wire import rpcs
 from replicad.wire.posts import decode_post_results
+from replicad.wire.public import public_request, public_results
 
 #: A master accepts a stream with a greeting: a response without results, but with its epoch (the number of its term,
 #: which is higher for a newer master). After this time the client sends frames without waiting for the greeting.

@@ -7,16 +7,9 @@ import asyncio
 import pytest
 
 from replicad.client import PostResult
-from replicad.client.post.frames import (
-    MAX_MARGIN_S,
-    BulkFrame,
-    CallsFrame,
-    LaneKey,
-    final_error,
-    outcomes_of,
-    timeout_error,
-)
+from replicad.client.post.frames import MAX_MARGIN_S, BulkFrame, CallsFrame, LaneKey, final_error, timeout_error
 from replicad.client.post.messages import Content
+from replicad.client.results import outcomes_of
 from replicad.client.types import Posted
 from replicad.errors import (
     SERVICE_ERRORS,
