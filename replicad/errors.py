@@ -233,6 +233,13 @@ class TreeDamagedError(DamagedError):
     """The stored Merkle tree does not match the signed roots. A scrub finds the place, and repairs it."""
 
 
+class IdIndexDamagedError(DamagedError):
+    """A bucket of the index of ids is damaged or missing. The node rebuilds it from its own records."""
+
+    def __init__(self, row: int) -> None:
+        super().__init__(f"bucket {row} of the index of ids is damaged")
+
+
 class PromiseLostError(DamagedError):
     """The record of the node's promises and acknowledgements is lost, so its vote could contradict an earlier one."""
 

@@ -1,4 +1,4 @@
-"""A batch: the unit of group commit, signing, replication and storage.
+"""A batch: the unit of group commit, signing and replication.
 
 An *epoch* is the number of a master's term. The *tree* is the Merkle tree over all records of the log, and its *root*
 identifies their content.
@@ -9,6 +9,7 @@ from __future__ import annotations
 import struct
 from dataclasses import dataclass
 
+from replicad.log.record import Records
 from replicad.log.voters import EpochLists
 
 SIGNED_CONTEXT = b"replicad batch v1\n"  # so that no other signature of the same key is valid for a batch
@@ -21,7 +22,7 @@ class Batch:
 
     1. It holds offsets ``first_offset`` to ``end - 1``; count >= 1.
     2. ``root`` is the tree's root over all records below ``end``.
-    3. ``body`` is the encoded Records message. These bytes are stored, sent and hashed; they are never encoded again.
+    3. ``body`` is the encoded Records message. A store keeps only the records, and encodes the same bytes again.
     """
 
     epoch: int
@@ -78,10 +79,12 @@ class Append:
     1. ``ids`` are the records' ids, in order; the store adds them to its index of ids.
     2. ``tiles`` are the tiles that this batch fills, and every tile above level 0 that it changes. A tile replaces an
        earlier, shorter version of itself.
-    3. ``lists`` are the lists of voters in an epoch's first record, if the batch begins with one.
+    3. ``records`` are the decoded body, so that the store need not decode it again.
+    4. ``lists`` are the lists of voters in an epoch's first record, if the batch begins with one.
     """
 
     batch: Batch
     ids: tuple[str, ...] | list[str]
     tiles: tuple[Tile, ...] | list[Tile]
+    records: Records
     lists: EpochLists | None = None

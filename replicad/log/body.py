@@ -1,6 +1,6 @@
 """Encode and decode the body of a batch.
 
-The master encodes a body once. The same bytes are stored, replicated and sent to readers.
+Nodes replicate records in this form. They store them in another one: :mod:`replicad.log.block`.
 
 A *leaf* is the part of a record that the Merkle tree covers: its metadata, and hashes of its payload and headers. A
 *body* has, for each record, its leaf, the random salt of those hashes, its payload and its headers.

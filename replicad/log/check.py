@@ -71,7 +71,7 @@ def check_batch(
             "root",
             f"the signed root does not match the records up to the end of the batch at offset {batch.first_offset}",
         )
-    return Append(batch, ids, tiles, lists), after
+    return Append(batch, ids, tiles, records, lists), after
 
 
 def _voter_lists(batch: Batch, first_id: str, records: Records) -> EpochLists | None:

@@ -7,8 +7,8 @@ A *leaf* is the part of a record that the Merkle tree is built over. Its fields,
 - the lengths of id and author (u8 each). The fields up to here are the *head*;
 - id and author.
 
-Leaves are stored and sent as these bytes, and never encoded again. The payload is stored beside the leaf, so that
-leaves stay small, and a payload could be erased without changing the tree.
+Leaves are hashed and sent as these bytes. The payload is sent beside the leaf, so that leaves stay small. A node does
+not store leaves, but computes them again (:mod:`replicad.log.block`).
 """
 
 from __future__ import annotations

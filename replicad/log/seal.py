@@ -60,7 +60,7 @@ class Sealer:
         signature = self.sign(signed_bytes(unsigned, cluster=self.cluster))
         batch = Batch(epoch, first_offset, count, time_ms, root, self.signer, signature, encode_records(records))
         ids = [message_id for part in parts for message_id in part.messages.ids]
-        return Append(batch, ids, tiles, lists)
+        return Append(batch, ids, tiles, records, lists)
 
 
 def make_records(

@@ -2,8 +2,8 @@
 
 A *source* is a log shipper that sends events to the gateway. A large event is stored as several parts.
 
-A sender knows only its own id of an event, the key. NAME is made from the key alone, so the records of a key are
-neighbors in the index of ids (docs/understand/formats.md).
+A sender knows only its own id of an event, the key. NAME is made from the key alone, so the index of ids can find
+the records of a key (docs/understand/formats.md).
 
 For example, the key ``order:7`` has the NAME ``order%3A7``. No cryptographic key is involved.
 """
@@ -21,6 +21,7 @@ STORED_AS = "a source's event with this id is stored as"
 
 _IS_PLAIN = re.compile("[A-Za-z0-9/_.=@~-]*").fullmatch
 _SOURCE_ID = re.compile(rf"(?P<name>.+)~[0-9a-f]{{{HASH_CHARS}}}(?:\.[0-9]+)?(?:~[0-9])?")
+_ENCODED_SOURCE_ID = re.compile(_SOURCE_ID.pattern.encode())
 
 
 def name_of(key: str) -> str:
@@ -40,10 +41,12 @@ def has_key(record_id: str, *, key: str) -> bool:
     return parts is not None and parts["name"] == name_of(key)
 
 
-def id_range(key: str) -> tuple[str, str]:
-    """Return the start and stop of a range that has all ids with this key. It can have others, too."""
-    name = name_of(key)
-    return f"{name}~0", f"{name}~g"  # the hash is in hex, and "g" follows its last digit
+def names_in(record_ids: Sequence[bytes]) -> dict[int, bytes]:
+    """Return the NAME of each id that has the form of a source's, by the id's index."""
+    if b"~" not in b"".join(record_ids):  # no look at each id is needed then
+        return {}
+    matches = map(_ENCODED_SOURCE_ID.fullmatch, record_ids)
+    return {index: parts["name"] for index, parts in enumerate(matches) if parts}
 
 
 def stored_as_text(key: str, record_ids: Sequence[str], *, has_more: bool = False) -> str:

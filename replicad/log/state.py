@@ -40,7 +40,7 @@ class StoreState:
     last_epoch: int  # of the last record; 0 for an empty log
     promised_epoch: int  # masters with a lower epoch are refused
     promised_to: str  # the one node that may be the master of that epoch; "" for none
-    greatest_id: str  # the greatest id in string order, without reserved ids; "" for none
+    greatest_id: str  # no id in the log is greater in string order, except reserved ones
     commit_size: int  # as last written; the real one may be higher
     epoch_record: EpochRecord | None  # of `last_epoch`; None when the log has none
     tree: Tree  # over all `size` records; the caller may change it

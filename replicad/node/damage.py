@@ -12,10 +12,11 @@ import asyncio
 from collections.abc import Callable
 from math import inf
 
-from replicad.errors import DamagedError, TreeDamagedError
+from replicad.errors import DamagedError, IdIndexDamagedError, TreeDamagedError
 from replicad.process.logger import Logger
 
 _NO_OFFSET = -1  # damage outside of any record
+_IN_IDS = -2  # damage in the index of ids
 _SCRUBS_FOR_TREE = 2  # one scrub repairs a damaged tree; the next one finds no fault, and clears the damage
 
 
@@ -33,7 +34,17 @@ class Damage:
     @property
     def offsets(self) -> list[int]:
         """Return the offsets of the damaged records, as far as they are known."""
-        return sorted(offset for offset in self._faults if offset != _NO_OFFSET)
+        return sorted(offset for offset in self._faults if offset >= 0)
+
+    @property
+    def in_ids(self) -> bool:
+        """Return whether the index of ids is damaged."""
+        return _IN_IDS in self._faults
+
+    @property
+    def is_repairable(self) -> bool:
+        """Return whether there is damage whose repair needs no scrub."""
+        return self.in_ids or bool(self.offsets)
 
     @property
     def text(self) -> str:
@@ -42,7 +53,7 @@ class Damage:
             return ""
         first_offset = min(self._faults)
         text = "damaged on disk"
-        if first_offset != _NO_OFFSET:
+        if first_offset >= 0:
             text += f" at offset {first_offset}"
         text += f": {self._faults[first_offset]}"
         if len(self._faults) > 1:
@@ -52,6 +63,8 @@ class Damage:
     def found(self, fault: DamagedError) -> None:
         """Record damage that a read has found. Known damage is ignored."""
         offset = _NO_OFFSET if fault.offset is None else fault.offset
+        if isinstance(fault, IdIndexDamagedError):
+            offset = _IN_IDS
         if offset in self._faults:
             return
         self._faults[offset] = str(fault)
@@ -61,12 +74,18 @@ class Damage:
         if fault.offset is None:
             remedy = "if the scrub cannot repair it, stop the node and run `replicad-cli rebuild`"
         text = f"{fault}; the node does not serve these records; {remedy}"
+        if offset == _IN_IDS:
+            text = f"{fault}; posts and look-ups of its ids fail until the node has rebuilt it from its records"
         self._log.error("damaged", text, offset=fault.offset)
         self.noticed.set()
         self._changed()
 
+    def clear_ids(self) -> None:
+        """Clear the damage in the index of ids, after its repair."""
+        self.clear(_IN_IDS, _IN_IDS + 1)
+
     def clear(self, start: int = _NO_OFFSET, end: float = inf) -> None:
-        """Clear the damage at offsets ``start`` to ``end - 1``, or all of it, after a repair or a clean scrub."""
+        """Clear the damage at offsets ``start`` to ``end - 1``, or all that a clean scrub disproves."""
         remaining = {offset: text for offset, text in self._faults.items() if not start <= offset < end}
         if remaining != self._faults:
             self._faults = remaining

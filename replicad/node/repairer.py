@@ -9,14 +9,13 @@ signed root at its end.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Callable, Sequence
 
 from replicad.config.live import LiveConfig
-from replicad.errors import DamagedError, DiskFullError, PeerError, ReplicadError
+from replicad.errors import DamagedError, DiskFullError, IdIndexDamagedError, PeerError, ReplicadError
 from replicad.log.batch import Append
 from replicad.log.body import decode_records
-from replicad.log.tree import Tree, leaf_hashes
+from replicad.log.tree import TILE_WIDTH, Tree, edge_start, leaf_hashes
 from replicad.node.damage import Damage
 from replicad.node.repair import Fetch, fetch_copy
 from replicad.node.runtime import Runtime
@@ -57,10 +56,52 @@ class Repairer:
         tree_before_gap = tree if gap.start == tree.size else None
         if await self.repair(fault.offset, before=tree_before_gap):
             return tree
-        # The gap stays for now. The scrub can skip it if the stored tree at its end is readable.
-        with suppress(DamagedError):
-            return await self._read(lambda: self._store.tree_at(gap.end))
-        return None
+        return await self._read(lambda: self._tree_after(gap))  # the gap stays for now, so the scrub skips it
+
+    def _tree_after(self, gap: Gap) -> Tree | None:
+        """Return the tree at the end of the first batch after the gap at which it can be read; None if there is none.
+
+        The hashes of a tree's last tile are computed from the records, so that tile must have no damaged ones.
+        """
+        size = gap.end
+        while True:
+            try:
+                return self._store.tree_at(size)
+            except DamagedError as exc:
+                if exc.offset is None:
+                    return None
+            last_of_tile = edge_start(size, 0) + TILE_WIDTH - 1
+            next_size = self._store.next_intact(last_of_tile)
+            if next_size <= size:  # the log ends in this tile
+                return None
+            size = next_size
+
+    async def repair_ids(self) -> bool:
+        """Check all buckets of the index of ids, and rebuild the damaged ones. Return whether all are intact then.
+
+        Raises DamagedError if a record that this needs is damaged.
+        """
+        rebuilt: set[int] = set()
+        while True:
+            repair = await self._read(self._store.id_repair)
+            while await self._read(repair.step):
+                if not self._damage.in_ids and repair.rows:
+                    self._damage.found(IdIndexDamagedError(repair.rows[0]))
+            if not repair.rows:
+                break
+            if rebuilt.isdisjoint(repair.rows):
+                fault = await self._write(repair.write)
+            else:
+                fault = DamagedError("a rebuilt bucket is damaged again; stop the node and run `replicad-cli rebuild`")
+            if fault is not None:
+                self._log.warning("not_repaired", f"the index of ids is damaged and not repaired yet: {fault}")
+                return False
+            rebuilt.update(repair.rows)
+        self._damage.clear_ids()
+        if rebuilt:
+            text = "the index of ids is repaired from the node's own records"
+            self._log.warning("repaired", text, buckets=len(rebuilt))
+        return True
 
     async def repair(self, offset: int, *, before: Tree | None = None) -> bool:
         """Replace the damaged records around ``offset``; return whether that was done.
@@ -98,6 +139,8 @@ class Repairer:
 
     def _fits_next_batch(self, tree: Tree, gap: Gap) -> bool:
         """Return whether the intact records after the gap, on disk or in memory, continue this tree."""
+        if tree.root() == gap.root:  # the next batch is not needed then; it may have been edited, too
+            return True
         if gap.after is None:  # no batch follows on disk
             return self._runtime.machine.log.known_root(gap.end) == tree.root()
         after = tree.copy()
@@ -106,19 +149,7 @@ class Repairer:
 
     async def _replace(self, gap: Gap, appends: Sequence[Append], source: str) -> bool:
         """Write the batches into the gap, and return whether that worked. ``source`` is only for the log line."""
-
-        def replace() -> DamagedError | None:
-            try:
-                self._store.replace(gap, appends)
-            except DamagedError as exc:
-                # The structure of the file is damaged. Raised in the writing thread, this would stop the node.
-                return exc
-            return None
-
-        try:
-            fault: ReplicadError | None = await self._runtime.disk.written(replace)
-        except DiskFullError as exc:
-            fault = exc
+        fault = await self._write(lambda: self._store.replace(gap, appends))
         if fault is not None:
             self._log_failure(gap, str(fault))
             return False
@@ -126,3 +157,19 @@ class Repairer:
         text = f"offsets {gap.start} to {gap.end - 1} are repaired from {source}"
         self._log.warning("repaired", text, offset=gap.start, records=gap.end - gap.start)
         return True
+
+    async def _write(self, change: Callable[[], None]) -> ReplicadError | None:
+        """Make a change in the writing thread. Return why it has failed, if it has."""
+
+        def write() -> DamagedError | None:
+            try:
+                change()
+            except DamagedError as exc:
+                # The structure of the file is damaged. Raised in the writing thread, this would stop the node.
+                return exc
+            return None
+
+        try:
+            return await self._runtime.disk.written(write)
+        except DiskFullError as exc:
+            return exc

@@ -12,9 +12,10 @@ import math
 import time
 from collections.abc import Coroutine
 from contextlib import suppress
+from functools import partial
 
 from replicad.config.live import LiveConfig
-from replicad.errors import DamagedError, OffsetExpired
+from replicad.errors import DamagedError, IdIndexDamagedError, OffsetExpired
 from replicad.log.base import tree_of
 from replicad.log.tree import Tree
 from replicad.node.damage import Damage
@@ -87,8 +88,10 @@ class Scrubber:
         began = time.monotonic()
         for offset in self._damage.offsets:
             await self._run_and_record_damage(self._repairer.repair(offset))
+        if self._damage.in_ids:  # after the records, from which it is rebuilt
+            await self._run_and_record_damage(self._repairer.repair_ids())
         now = time.monotonic()
-        if self._damage.offsets:
+        if self._damage.is_repairable:
             self._retry_at = now + max(self._retry_s, SCRUB_TO_REPAIR_RATIO * (now - began))
         else:
             self._retry_at = 0.0  # new damage is repaired at once
@@ -110,7 +113,7 @@ class Scrubber:
             wait_s = 0.0
         else:
             wait_s = max(0.0, due - asyncio.get_running_loop().time())
-        if self._damage.offsets and (wait_s is None or wait_s > self._retry_s):
+        if self._damage.is_repairable and (wait_s is None or wait_s > self._retry_s):
             wait_s = self._retry_s
         with suppress(TimeoutError):
             async with asyncio.timeout(wait_s):
@@ -129,9 +132,12 @@ class Scrubber:
         last_fault: Corruption | None = None
         while tree.size < until:
             # A scrub may take days, and readers wait for the damaged records.
-            if self._damage.offsets and time.monotonic() >= self._retry_at:
+            if self._damage.is_repairable and time.monotonic() >= self._retry_at:
                 await self._repair_all()
             step = await self._scrub_step(tree, until)
+            for duplicate in step.duplicates:
+                text = f"{duplicate.reason}; a master must never accept that, so please report it as a bug"
+                self._log.error("duplicate_id", text, offset=duplicate.offset)
             tree = step.tree
             if (fault := step.fault) is not None:
                 if last_fault is not None and fault.offset == last_fault.offset and fault.reason == last_fault.reason:
@@ -148,6 +154,7 @@ class Scrubber:
             if not rate:  # a reload has turned the scrub off
                 return
             await asyncio.sleep(step.bodies / rate)  # ``bodies`` is the number of bytes that the step has read
+        await self._repairer.repair_ids()  # the look-ups of the steps need not have read every bucket
         self.scrubbed_ms = time.time_ns() // 1_000_000
         # A clean scrub disproves older damage. Damage that was reported meanwhile may be in a part that it had passed.
         if not faults and damaged_before.issuperset(self._damage.offsets):
@@ -157,4 +164,10 @@ class Scrubber:
         )
 
     async def _scrub_step(self, tree: Tree, until: int) -> ScrubStep:
-        return await self._read(lambda: self._store.scrub_step(tree, until=until, max_bytes=STEP_BYTES))
+        """Return the next step. Raises DamagedError if it needs a damaged bucket that cannot be rebuilt now."""
+        step = partial(self._store.scrub_step, tree, until=until, max_bytes=STEP_BYTES)
+        try:
+            return await self._read(step)
+        except IdIndexDamagedError:
+            await self._repairer.repair_ids()
+            return await self._read(step)

@@ -219,7 +219,14 @@ EVENTS: dict[str, EventKind] = {
         "2a3053aeb5264c8dbcf7b377ba1ab15f", "The data on disk at OFFSET is damaged. The node does not serve it."
     ),
     "repaired": EventKind(
-        "fa60bff52f9a464da285545414a43d88", "RECORDS damaged records from OFFSET on were replaced by a verified copy."
+        "fa60bff52f9a464da285545414a43d88",
+        "RECORDS damaged records from OFFSET on were replaced by a verified copy, or BUCKETS of the index of ids were "
+        "rebuilt.",
+    ),
+    "duplicate_id": EventKind(
+        "5c963a86efec477f893ee4c3527b2792",
+        "The scrub has found that the record at OFFSET has the id of an earlier one. A master must never accept that.",
+        repeats=True,
     ),
     "not_repaired": EventKind(
         "59cae9baae2d4107add11bd7d25b89bb",

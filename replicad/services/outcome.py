@@ -18,19 +18,19 @@ from replicad.errors import (
     DamagedError,
     ErrorVariant,
     NotFound,
-    ServiceError,
+    OffsetExpired,
     Unavailable,
 )
 from replicad.log.parsing import parse_request
 from replicad.log.record import MAX_ID_BYTES, StoredRecord
-from replicad.log.source_ids import STORED_AS, has_key, id_range, stored_as_text
+from replicad.log.source_ids import STORED_AS, has_key, stored_as_text
 from replicad.services.context import NodeContext
 from replicad.services.service import Service
 from replicad.transport.call import Call, Methods
 from replicad.v1 import log_pb2 as pb
 from replicad.wire import rpcs
 
-_KEY_RECORDS = 32  # that are looked at for an error's text; each can cost the read of a batch
+_KEY_RECORDS = 32  # that are looked at for an error's text; each can cost the read of a block
 
 
 class OutcomeService(Service):
@@ -98,15 +98,22 @@ class OutcomeService(Service):
 
         Raises NotFound if there are too many records to tell.
         """
+        runtime = self._runtime
         principal = call.principal.name
-        look_up = partial(self._runtime.store.ids_between, *id_range(key), limit=_KEY_RECORDS)
-        offsets = await self._runtime.read(look_up, principal)
+        offsets = await runtime.read(partial(runtime.store.offsets_with_key, key, limit=_KEY_RECORDS), principal)
         record_ids = []
-        for record_id in sorted(offsets, key=lambda record_id: offsets[record_id]):
-            if not has_key(record_id, key=key):
+        for offset in offsets:
+            try:
+                record = await self._record_at(offset, key, principal)
+            except OffsetExpired:
                 continue
-            if call.has_role(Role.READER) or await self._is_by(principal, record_id, offsets[record_id]):
-                record_ids.append(record_id)
+            except Unavailable as error:
+                if call.has_role(Role.READER):
+                    raise
+                # The error's text may be about another author's record.
+                raise Unavailable("this node cannot look up the id now; try again") from error
+            if has_key(record.id, key=key) and (call.has_role(Role.READER) or record.author == principal):
+                record_ids.append(record.id)
         if not record_ids and len(offsets) == _KEY_RECORDS:
             raise NotFound(
                 f"no record has exactly this id, and {STORED_AS} too many records to look for yours",
@@ -114,20 +121,19 @@ class OutcomeService(Service):
             )
         return record_ids
 
-    async def _is_by(self, principal: str, record_id: str, offset: int) -> bool:
-        """Return whether the principal is known to be the author of the record."""
-        try:
-            record = await self._record(record_id, offset, principal)
-        except ServiceError:  # it must not reach the caller: its text may be about another author's record
-            return False
-        return record.author == principal
-
     async def _record(self, message_id: str, offset: int, principal: str) -> StoredRecord:
         """Return the record with that id.
 
         Raises Unavailable if it cannot be read, or if this node has truncated it for a new master since, and perhaps
         stored another.
         """
+        record = await self._record_at(offset, message_id, principal)
+        if record.id != message_id:
+            raise self._truncated(message_id)
+        return record
+
+    async def _record_at(self, offset: int, message_id: str, principal: str) -> StoredRecord:
+        """Return the record at the offset that the index has for this id or key. Raises Unavailable, OffsetExpired."""
         runtime = self._runtime
         try:
             [record] = await runtime.disk.read(lambda: list(runtime.store.records([offset])), principal)
@@ -135,8 +141,6 @@ class OutcomeService(Service):
             if offset >= runtime.log.stored_size:  # it is missing for a good reason
                 raise self._truncated(message_id) from None
             raise runtime.damaged(exc) from exc
-        if record.id != message_id:
-            raise self._truncated(message_id)
         return record
 
     def _truncated(self, message_id: str) -> Unavailable:

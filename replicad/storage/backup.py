@@ -29,6 +29,7 @@ from replicad.files import sync_directory
 from replicad.log.base import retain_id
 from replicad.log.checkpoint import Checkpoint, cluster_of, origin_of
 from replicad.log.keyring import Keyring
+from replicad.log.limits import MAX_INT64
 from replicad.log.tree import Tree
 from replicad.storage.copying import STEP_BYTES, LogCopy
 from replicad.storage.data_dir import open_log
@@ -174,10 +175,10 @@ def _copy_base(reader: LogReader, copy: LogCopy, *, size: int) -> None:
     if base is None:
         return
     # Such a backup is valid only if its `size` records include the retain record that allowed the drop.
-    record_id = retain_id(base.begin)
-    offset = reader.find_ids([record_id]).get(record_id)
-    if offset is None:
+    retain = reader.last_id(retain_id(base.begin), retain_id(base.begin + 1), size=MAX_INT64)
+    if retain is None:
         raise Unavailable("this node has not caught up since it got the base of the log; back up another node")
+    _record_id, offset = retain
     if offset >= size:
         raise OffsetExpired("the node has dropped records during the backup; try again", offset=base.begin)
     try:

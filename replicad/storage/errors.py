@@ -18,7 +18,6 @@ from replicad.errors import (
     DataDirectoryError,
     DiskFailedError,
     DiskFullError,
-    DuplicateIdError,
     InvariantError,
     ReplicadError,
 )
@@ -56,8 +55,7 @@ def from_sqlite(exc: sqlite3.Error, action: str) -> ReplicadError:
     if is_damage(exc):
         return DamagedError(text)
     if primary == sqlite3.SQLITE_CONSTRAINT:
-        # Only SQLite's message names the constraint. A repeated id can come from outside; any other violation is a bug.
-        return DuplicateIdError(text) if "ids.id" in str(exc) else InvariantError(text)
+        return InvariantError(text)
     if primary in {sqlite3.SQLITE_MISUSE, sqlite3.SQLITE_ERROR, sqlite3.SQLITE_RANGE, sqlite3.SQLITE_MISMATCH}:
         return InvariantError(text)
     if primary in {sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED}:

@@ -16,14 +16,15 @@ The terms:
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol, TypeVar
 
 from replicad.errors import DamagedError, invariant
 from replicad.log.base import Base
 from replicad.log.batch import Append, Batch
-from replicad.log.body import decode_body
+from replicad.log.block import EncodedBlock, next_border
 from replicad.log.limits import MAX_INT64
 from replicad.log.record import StoredRecord
 from replicad.log.state import Membership, StoreState
@@ -32,7 +33,8 @@ from replicad.log.tree import Hashes, Tree
 T = TypeVar("T")
 
 READ_THREADS = 2  # so that one slow read, such as a long List, does not block the others
-_READ_AHEAD_BYTES = 64 << 10  # of consecutive records, so that small batches do not cost one read each
+MAX_KEY_OFFSETS = 4096  # the index of ids need not know more records with one key
+_READ_AHEAD_BYTES = 64 << 10  # so that small blocks do not cost one read each
 
 
 class Readable(Protocol):
@@ -70,6 +72,27 @@ class Readable(Protocol):
             At least one batch if any matches; [] at the end of the log.
         """
 
+    def find_batch(
+        self, from_offset: int, *, until_offset: int = MAX_INT64, since_ms: int = 0, until_ms: int = MAX_INT64
+    ) -> Batch | None:
+        """Return the first batch that :meth:`read` would return, but with an empty body. This reads no record."""
+
+    def blocks(self, ranges: Iterable[range], *, max_bytes: int) -> list[EncodedBlock]:
+        """Read records without their leaves, which is several times as fast as :meth:`read`.
+
+        Args:
+            ranges: Ranges of offsets, each with the step 1. They are read in the given order.
+            max_bytes: The read ends once the contents have so many bytes. So 1 reads one block.
+
+        Returns:
+            Blocks with exactly the records of the ranges, none across a multiple of BLOCK_RECORDS. The list ends early
+            at the end of the log, and before damaged or dropped records if it has a block by then.
+
+        Raises:
+            DamagedError: The first record is damaged.
+            OffsetExpired: The first record was dropped.
+        """
+
     def records(self, offsets: Sequence[int]) -> Iterator[StoredRecord]:
         """Yield the records at these offsets, which must ascend.
 
@@ -82,13 +105,17 @@ class Readable(Protocol):
         """
 
     def find_ids(self, ids: Sequence[str]) -> dict[str, int]:
-        """Return the offsets of those ids that are in the log."""
+        """Return the offsets of those ids that are in the log. Raises DamagedError if it cannot tell for one."""
 
-    def ids_between(self, start: str, stop: str, *, limit: int) -> dict[str, int]:
-        """Return the offsets of the first ``limit`` ids from ``start`` up to ``stop``."""
+    def offsets_with_key(self, key: str, *, limit: int) -> list[int]:
+        """Return offsets of records that may be a source's events with this key (:mod:`replicad.log.source_ids`).
+
+        They ascend. If they are fewer than ``limit``, which is at most MAX_KEY_OFFSETS, no other record has the key.
+        Rarely one has another key, so the caller must look at the records. Raises DamagedError.
+        """
 
     def last_id(self, start: str, stop: str, *, size: int) -> tuple[str, int] | None:
-        """Return the greatest id from ``start`` up to ``stop`` among the first ``size`` records, and its offset."""
+        """Return the greatest reserved id from ``start`` up to ``stop`` below offset ``size``, and its offset."""
 
     def time_range(self) -> range:
         """Return the times from that of the oldest record to that of the newest, in ms since 1970."""
@@ -120,7 +147,7 @@ class Store(Readable, Protocol):
     """A node's log on its disk.
 
     1. Every writing call is one transaction. It is on disk when the call returns; if the call raises, nothing changed.
-    2. Offsets have no gaps. An id is repeated only after a retain record has allowed to drop its former record.
+    2. Offsets have no gaps. The store does not refuse an id that it has already: the master looks each one up first.
     3. ``commit_size`` and ``promised_epoch`` never decrease, and ``commit_size <= size``.
     """
 
@@ -144,7 +171,7 @@ class Store(Readable, Protocol):
         """Delete some dropped records, in about 10 ms. Return whether more are left."""
 
     def sweep_ids(self, after: str) -> str | None:
-        """Look at some of the ids that sort after ``after``, and delete those of dropped records.
+        """Look at some of the reserved ids that sort after ``after``, and delete those of dropped records.
 
         Begin with "". Returns the ``after`` of the next call; None at the end.
         """
@@ -152,8 +179,7 @@ class Store(Readable, Protocol):
     def append(self, appends: Sequence[Append], *, commit_size: int) -> None:
         """Append batches in order, and raise the commit size to ``commit_size`` if that is higher.
 
-        Raises DuplicateIdError if an id is in the log already, or twice in ``appends``; DiskFullError; DiskFailedError;
-        InvariantError if the first batch does not begin at the end of the log.
+        Raises DiskFullError; DiskFailedError; InvariantError if the first batch does not begin at the end of the log.
         """
 
     @property
@@ -206,6 +232,7 @@ class ScrubStep:
     tree: Tree  # over the intact records
     bodies: int  # bytes checked
     fault: Corruption | None  # found at ``tree.size``
+    duplicates: tuple[Corruption, ...] = ()  # records with the id of an earlier one; nothing can repair that
 
 
 @dataclass(frozen=True, slots=True)
@@ -216,6 +243,21 @@ class Gap:
     end: int
     last_epoch: int  # of the batch before; 0 for none
     after: Batch | None  # the intact batch that begins at ``end``
+    root: bytes | None = None  # that was signed for ``end`` records, if the damage has spared it
+
+
+class IdRepair(Protocol):
+    """A search for damaged buckets of the index of ids, and their repair. It may leave some for the next one."""
+
+    @property
+    def rows(self) -> list[int]:
+        """The damaged buckets that were found so far."""
+
+    def step(self) -> bool:
+        """Read for a few milliseconds. Return whether more steps are needed. Raises DamagedError for a record."""
+
+    def write(self) -> None:
+        """Write the rebuilt buckets, after the last step. This is a writing call."""
 
 
 class RepairableStore(Store, Protocol):
@@ -226,7 +268,13 @@ class RepairableStore(Store, Protocol):
         """The id of the log, which is known even if :meth:`load` finds damage."""
 
     def scrub_step(self, tree: Tree, *, until: int, max_bytes: int) -> ScrubStep:
-        """Check the batches that follow ``tree``. Stop at offset ``until``, after ``max_bytes``, or at damage."""
+        """Check the batches that follow ``tree``. Stop at offset ``until``, after ``max_bytes``, or at damage.
+
+        Raises IdIndexDamagedError if a bucket must be repaired first.
+        """
+
+    def id_repair(self) -> IdRepair:
+        """Begin a check and repair of the index of ids."""
 
     def gap_at(self, offset: int) -> Gap:
         """Return the damaged range around the batch with ``offset``, which counts as damaged."""
@@ -251,22 +299,36 @@ def batch_at(log: Readable, offset: int) -> Batch:
     return batches[0]
 
 
-def records_from_batches(log: Readable, offsets: Sequence[int]) -> Iterator[StoredRecord]:
-    """Implement :meth:`Readable.records` for a store that keeps whole batches. Each batch is read and decoded once."""
+def records_from_blocks(log: Readable, offsets: Sequence[int]) -> Iterator[StoredRecord]:
+    """Implement :meth:`Readable.records`. Each block is read once, and only these records get their leaves."""
     start = 0  # the index of the first offset that was not yielded yet
     while start < len(offsets):
-        last_offset = offsets[-1]
-        are_consecutive = last_offset - offsets[start] + 1 == len(offsets) - start
-        max_bytes = _READ_AHEAD_BYTES if are_consecutive else 1
-        batches = log.read(offsets[start], max_bytes=max_bytes, until_offset=last_offset + 1)
-        if not batches:
+        # Read up to the last offset that the same block can have.
+        last_offset = offsets[bisect_left(offsets, next_border(offsets[start]), start) - 1]
+        blocks = log.blocks([range(offsets[start], last_offset + 1)], max_bytes=_READ_AHEAD_BYTES)
+        if not blocks:
             raise _missing_batch(offsets[start])
-        for batch in batches:
-            records = decode_body(batch)
-            stop = bisect_left(offsets, batch.end, start)
+        for encoded in blocks:
+            with parsing_block(encoded.first_offset):
+                block = encoded.decode()
+            stop = bisect_left(offsets, block.end, start)
             for offset in offsets[start:stop]:
-                yield records.at(offset - batch.first_offset, offset=offset)
+                yield block.cut(offset, offset + 1).records().at(0, offset=offset)
             start = stop
+
+
+def damaged_block(offset: int, why: ValueError) -> DamagedError:
+    """Return the error for the block with this offset."""
+    return DamagedError(f"the block with offset {offset} is damaged: {why}", offset=offset)
+
+
+@contextmanager
+def parsing_block(offset: int) -> Iterator[None]:
+    """Raise DamagedError if the code inside finds that the stored block with this offset is malformed."""
+    try:
+        yield
+    except ValueError as exc:
+        raise damaged_block(offset, exc) from exc
 
 
 def _missing_batch(offset: int) -> DamagedError:

@@ -1,8 +1,8 @@
 """Restore the Merkle tree from what a store keeps of it.
 
 A *tile* has up to 256 neighboring hashes. Those of level 0 are leaf hashes, and each hash of the next level covers one
-full tile (:mod:`replicad.log.tree`). A store keeps all tiles except the last one of level 0, which changes with every
-append until it is full. Its hashes are computed from the last records instead.
+full tile (:mod:`replicad.log.tree`). A store keeps all tiles above level 0. Those of level 0 that it does not keep are
+computed from the records.
 
 Retention drops old records. The *begin* is the oldest offset that is kept, and the *base* has the hashes that stand for
 the records below it. Its *edge* is the last tile of each level at the begin.
@@ -30,7 +30,7 @@ from replicad.log.tree import (
 
 #: Returns the hashes of the tile (level, index), or None if it is not stored.
 StoredTile = Callable[[int, int], bytes | None]
-#: Returns the leaf hashes of the records start to stop - 1, at most 255.
+#: Returns the leaf hashes of the records start to stop - 1, which belong to one tile.
 LeafHashes = Callable[[int, int], list[bytes]]
 
 
@@ -90,9 +90,9 @@ def stored_hashes(log_size: int, *, tile: StoredTile, leaf_hashes: LeafHashes) -
 
     def content_of(tile_level: int, tile_index: int) -> bytes:
         stored = tile(tile_level, tile_index)
-        if stored is None and tile_level == 0:  # it is not full yet
+        if stored is None and tile_level == 0:
             start = tile_index * TILE_WIDTH
-            return b"".join(leaf_hashes(start, min(start + TILE_WIDTH - 1, log_size)))
+            return b"".join(leaf_hashes(start, min(start + TILE_WIDTH, log_size)))
         return stored or b""
 
     def hashes(level: int, index: int) -> bytes:

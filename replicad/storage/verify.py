@@ -169,14 +169,16 @@ class _Verification:
             stored.check_surplus_tiles(self.size)
         except InvalidLogError:
             # The report names the lowest invalid offset. A surplus id among the verified records would be lower.
-            stored.check_surplus_ids(self.size, last_offset=self.size - 1)
+            stored.check_surplus_ids(last_offset=self.size - 1)
             raise
-        stored.check_surplus_ids(self.size)
+        stored.check_surplus_ids()
         if stored.base and self._retain_offset is None:
             why = "its older records were cut off, or the node has not caught up since it got its base"
             raise InvalidLogError(None, f"it begins at offset {stored.begin}, but has no retain record for that: {why}")
         stored.check_surplus_batches(self._batches)
         self._check_state()
+        stored.check_surplus_blocks(self.size)
+        stored.check_buckets()
         stored.check_structure()
 
     def prove(self, evidence: Evidence) -> None:
@@ -246,3 +248,5 @@ class _Verification:
             raise InvalidLogError(None, text)
         if not state.intact:
             raise InvalidLogError(None, "the stored promise of the node is damaged: its checksum is wrong")
+        if state.size != self.size:
+            raise InvalidLogError(None, f"the stored size is {state.size}, but the log has {self.size} records")

@@ -316,7 +316,7 @@ def a_worker_checks_only_the_leaves_of_a_batch() -> list[Replacement]:
         tiles = after.append(leaf_hashes(records.leaves))
         ids = check_records(batch, records)
         lists = parse_lists(records.payloads[0]) if batch.epoch > last_epoch else None
-        return Append(batch, ids, tiles, lists), after
+        return Append(batch, ids, tiles, records, lists), after
 
     return [(replica, "check_batch", check)]
 
@@ -738,7 +738,7 @@ def the_base_lacks_the_first_record_of_its_epoch() -> list[Replacement]:
 def a_wrong_edge_is_accepted() -> list[Replacement]:
     def check_base(base: Base, first: Batch, **_: object) -> tuple[Append, Tree]:
         tree, records = base.tree(), decode_records(first.body)
-        return Append(first, check_records(first, records), tree.append(leaf_hashes(records.leaves))), tree
+        return Append(first, check_records(first, records), tree.append(leaf_hashes(records.leaves)), records), tree
 
     return [(replica, "check_base", check_base)]
 

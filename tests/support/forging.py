@@ -14,7 +14,7 @@ from replicad.log.record import Messages, parse_leaf
 from replicad.log.seal import Part, Sealer
 from replicad.log.tree import Tree, leaf_hashes
 from replicad.security.signing_key import load_signer
-from replicad.storage.sqlite.batches import checksum_of, stored_batches
+from replicad.storage.sqlite.batches import batches_from, checksum_of
 from replicad.storage.sqlite.state import stored_state, write_state
 
 
@@ -26,7 +26,7 @@ def rewrite(file: Path, *, drop: int = 0, forger: DevNode | None = None, start: 
     """
     signer = load_signer(forger.config_file.with_name("key"), forger.name) if forger else None
     with closing(sqlite3.connect(file)) as database, database:
-        state, batches, tree = stored_state(database), [batch for batch, _ in stored_batches(database, 0)], Tree()
+        state, batches, tree = stored_state(database), list(batches_from(database, 0)), Tree()
         database.executescript("DELETE FROM batches; DELETE FROM ids; DELETE FROM tiles")
         for original in batches[: len(batches) - drop]:
             batch, records = original, decode_records(original.body)

@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from copy import copy
+from dataclasses import replace
 from typing import TypeVar
 
 from replicad.errors import DuplicateIdError, invariant
 from replicad.log.base import RETAIN_PREFIX, Base, begin_of, check_kept
 from replicad.log.batch import Append, Batch, Tile
+from replicad.log.block import EncodedBlock, block_of, next_border
 from replicad.log.limits import MAX_INT64
 from replicad.log.record import RESERVED_ID_PREFIX, Records, StoredRecord, epoch_record_id, parse_leaf
+from replicad.log.source_ids import has_key
 from replicad.log.state import NEW_MEMBER, EpochRecord, Membership, StoreState
 from replicad.log.tree import HASH_BYTES, Hashes, Tree, leaf_hashes, root_at
 from replicad.storage.sqlite import SqliteStore
@@ -23,7 +26,7 @@ from replicad.storage.store import (
     check_install,
     check_promise,
     check_truncate,
-    records_from_batches,
+    records_from_blocks,
 )
 from replicad.storage.tiles import dropped_hashes, partial_tiles, restore_tree, stored_hashes
 
@@ -57,6 +60,7 @@ class MemoryStore:
         self._promised_to = ""
         self._membership = NEW_MEMBER
         self._commit_size = 0
+        self._greatest_id = ""
         self._base: Base | None = None
         self._closed = False
 
@@ -79,7 +83,7 @@ class MemoryStore:
             last_epoch=self._batches[-1].epoch if self._batches else 0,
             promised_epoch=self._promised_epoch,
             promised_to=self._promised_to,
-            greatest_id=max((i for i in self._ids if not i.startswith(RESERVED_ID_PREFIX)), default=""),
+            greatest_id=self._greatest_id,
             commit_size=self._commit_size,
             epoch_record=self._epoch_record(),
             tree=self._tree(),
@@ -149,6 +153,8 @@ class MemoryStore:
         self._batches += [append.batch for append in appends]
         self._starts += [append.batch.first_offset for append in appends]
         for append in appends:
+            posted = [each for each in append.ids if not each.startswith(RESERVED_ID_PREFIX)]
+            self._greatest_id = max([self._greatest_id, *posted])
             self._tiles |= {(tile.level, tile.index): tile.hashes for tile in append.tiles}
 
     reusable_bytes = 0
@@ -240,20 +246,48 @@ class MemoryStore:
         return found
 
     def records(self, offsets: Sequence[int]) -> Iterator[StoredRecord]:
-        return records_from_batches(self, offsets)
+        return records_from_blocks(self, offsets)
+
+    def find_batch(
+        self, from_offset: int, *, until_offset: int = MAX_INT64, since_ms: int = 0, until_ms: int = MAX_INT64
+    ) -> Batch | None:
+        batches = self.read(from_offset, max_bytes=1, until_offset=until_offset, since_ms=since_ms, until_ms=until_ms)
+        return replace(batches[0], body=b"") if batches else None
+
+    def blocks(self, ranges: Iterable[range], *, max_bytes: int) -> list[EncodedBlock]:
+        """Return blocks that also end with each batch."""
+        blocks: list[EncodedBlock] = []
+        room = max_bytes
+        for offsets in ranges:
+            if blocks and offsets.start < self.begin:
+                break
+            check_kept(offsets.start, self.begin)
+            start = offsets.start
+            while start < min(offsets.stop, self._size):
+                [batch] = self.read(start, max_bytes=1)
+                records = self._decode(batch.body)
+                whole = block_of(Append(batch, [parse_leaf(leaf).id for leaf in records.leaves], [], records))
+                while start < min(offsets.stop, batch.end):
+                    blocks.append(whole.cut(start, min(offsets.stop, next_border(start))).encode())
+                    start = blocks[-1].end
+                    room -= len(blocks[-1].content)
+                    if room <= 0:
+                        return blocks
+            if offsets.stop > self._size:
+                break
+        return blocks
 
     def find_ids(self, ids: Sequence[str]) -> dict[str, int]:
         self._check_open()
         return {each: self._ids[each] for each in ids if self._ids.get(each, -1) >= self.begin}
 
-    def ids_between(self, start: str, stop: str, *, limit: int) -> dict[str, int]:
-        ids = sorted(each for each in self._ids if start <= each < stop)
-        return dict(list(self.find_ids(ids).items())[:limit])
+    def offsets_with_key(self, key: str, *, limit: int) -> list[int]:
+        return sorted(self.find_ids([each for each in self._ids if has_key(each, key=key)]).values())[:limit]
 
     def last_id(self, start: str, stop: str, *, size: int) -> tuple[str, int] | None:
         self._check_open()
         found = [(each, at) for each, at in self._ids.items() if start <= each < stop and self.begin <= at < size]
-        return max(found, default=None)
+        return max(((each, at) for each, at in found if each.startswith(RESERVED_ID_PREFIX)), default=None)
 
     def tile(self, level: int, index: int) -> bytes | None:
         self._check_open()

@@ -20,7 +20,7 @@ from functools import partial
 from replicad.errors import BadRequest, OffsetExpired, Unavailable
 from replicad.log.batch import Batch
 from replicad.log.parsing import parse_request
-from replicad.log.source_ids import KEY_CHARS, id_range, is_cut
+from replicad.log.source_ids import KEY_CHARS, is_cut
 from replicad.log.words import words_in
 from replicad.net.quota import Share
 from replicad.node.runtime import Runtime
@@ -112,10 +112,9 @@ class Searching:
         exact = store.find_ids([match.id]).values()
         candidates = [offset for offset in exact if offset < commit_size or offset in offsets]
         if not candidates or match.author or match.headers or match.texts or match.has_times:
-            candidates += store.ids_between(*id_range(match.id), limit=self._limits.key_records).values()
-            candidates.sort()
+            candidates = sorted({*candidates, *store.offsets_with_key(match.id, limit=self._limits.key_records)})
         if len(candidates) >= self._limits.key_records:
-            # The index is not in the order of offsets, so each page would have to read all of these ids.
+            # The index may not have all records of such a frequent key.
             return [offsets]
         step = offsets.step
         return [range(offset, offset + step, step) for offset in candidates[::step] if offset in offsets]

@@ -2,19 +2,23 @@
 
 Tables (the SQL is in :mod:`replicad.storage.sqlite.schema`):
 
-========  ==========================================================================================================
-batches   The log: a row for each signed batch of records. ``body`` contains the records.
-state     One row: the highest epoch that this node has promised, the node that it promised to follow, the commit size,
-          and the membership (:class:`replicad.log.state.Membership`).
-ids       The offset of each message id, to find duplicates.
-tiles     Hashes of the Merkle tree, 256 in a row, so that a root can be computed without reading all records.
-meta      The schema version, the names of the cluster and the node, and the base (:mod:`replicad.log.base`).
-========  ==========================================================================================================
+==========  ========================================================================================================
+blocks      The records, up to 64 in a compressed row.
+batches     A row for each signed batch of records: its offsets, epoch, time, root and signature.
+state       One row: the highest epoch that this node has promised, the node that it promised to follow, the log's size
+            and commit size, its greatest id, and the membership (:class:`replicad.log.state.Membership`).
+id_buckets  Hashes of all ids with their offsets, to find duplicates.
+id_journal  The hashes that are not in their buckets yet.
+ids         The ids of replicad's own records, in their order.
+tiles       Hashes of the Merkle tree, 256 in a row, so that a root can be computed without reading all records.
+meta        The schema version, the names of the cluster and the node, the secret with which ids are hashed, and the
+            base (:mod:`replicad.log.base`).
+==========  ========================================================================================================
 
 The write path:
 
 1. The core checks new batches and passes them to :meth:`SqliteStore.append`.
-2. One transaction inserts the batches, their ids and tiles, and raises the commit size.
+2. One transaction inserts the batches, their records, ids and tiles, and raises the size and the commit size.
 3. SQLite writes the changed pages to the write-ahead log (WAL), DATA/log.db-wal, and syncs it. Then ``append`` returns,
    and only then the node acknowledges the records.
 4. When the WAL has 16 MiB, a checkpoint copies its pages into log.db.
@@ -29,8 +33,9 @@ In this package, a *checkpoint* is SQLite's, not the signed note of :mod:`replic
 The modules:
 
 - ``database`` has the file and its connections, ``schema`` its tables, and ``wal`` the format of its WAL.
-- ``batches``, ``state``, ``id_index`` and ``tree`` each read and change one table, on the caller's connection.
-  ``insert``, ``derived``, ``scrub`` and ``sweep`` work on several.
+- ``blocks``, ``batches``, ``state`` and ``tree`` each read and change one table, on the caller's connection. The
+  package ``ids`` has the three tables of ids. ``rows``, ``insert``, ``derived``, ``scrub`` and ``sweep`` work on
+  several.
 - ``reader`` and ``store`` implement :mod:`replicad.storage.store` with these functions. ``writer`` is the store's
   connection.
 - ``inspection``, ``offline``, ``salvage`` and ``signers`` serve commands such as verify, restore and rebuild.

@@ -1,15 +1,16 @@
-"""Read the table ``batches``, which is the log itself. Each function takes the caller's connection.
+"""Read the signed batches of the log. Each function takes the caller's connection.
 
-The disk may have changed any byte, so no row is trusted. A batch is *intact* if its values have the right types and
-ranges, and match its checksum. The readers differ in what they do with a batch that is not:
+The table ``batches`` has the *head* of each batch: all but its body. That is encoded again from the table ``blocks``.
 
-- :func:`batches_from` raises DamagedError. It is for normal reads.
-- :func:`stored_batches` yields it with a flag, for callers that look for damage.
-- :func:`intact_before` and :func:`intact_after` skip it, to find the borders of a damaged range.
+The disk may have changed any byte, so no row is trusted. A batch is *intact* if its head has the right types and ranges
+and matches its checksum, and if all blocks with its records match theirs. The readers differ in what they do otherwise:
+
+- :func:`batches_from` and :func:`heads_from` raise DamagedError. They are for normal reads.
+- :func:`stored_heads` yields the head with a flag, for callers that can do without it.
+- :func:`intact_before` and :func:`intact_after` skip the batch, to find the borders of a damaged range.
 
 An *epoch* is the number of a master's term. Retention drops old records. The *begin* is the oldest offset that is kept,
-and the *base* has the hashes that stand for the records below it. A *leaf* is the part of a record that the Merkle tree
-covers: its metadata, and hashes of its payload and headers.
+and the *base* has the hashes that stand for the records below it.
 """
 
 from __future__ import annotations
@@ -19,23 +20,27 @@ import struct
 import zlib
 from collections.abc import Generator, Iterator
 from contextlib import closing
+from itertools import chain
 from typing import NamedTuple
 
 from replicad.errors import DamagedError
 from replicad.log.base import begin_of
 from replicad.log.batch import Batch
-from replicad.log.body import decode_body
-from replicad.log.limits import MAX_INT64, MAX_UINT32
-from replicad.log.record import Leaf, Records, epoch_record_id, parse_leaf
+from replicad.log.block import Block, join_blocks
+from replicad.log.body import encode_records
+from replicad.log.limits import MAX_INT64, MAX_PAYLOAD_BYTES, MAX_UINT32
+from replicad.log.record import Records, epoch_record_id
 from replicad.log.state import EpochRecord
 from replicad.log.tree import EMPTY_ROOT
+from replicad.storage.sqlite.blocks import decoded_blocks
 from replicad.storage.sqlite.schema import check_types
-from replicad.storage.sqlite.state import stored_base
+from replicad.storage.sqlite.state import intact_state, stored_base
 
 _MAX_FIELD_BYTES = (1 << 16) - 1  # of a signer, signature or root: checksums and statements use 16-bit lengths
+_MAX_BATCH_BYTES = 4 * MAX_PAYLOAD_BYTES  # no master makes such a batch; a forged count must not exhaust the memory
 
-#: The columns of a batch in the order of Batch's fields, then its checksum.
-_COLUMNS = "epoch, first_offset, count, time_ms, root, signer, signature, body, checksum"
+#: The columns of a batch in the order of Batch's fields, then its checksum. X'' is the empty body of a head.
+_COLUMNS = "epoch, first_offset, count, time_ms, root, signer, signature, X'', checksum"
 COLUMN_TYPES = (int, int, int, int, bytes, str, bytes, bytes)
 _BATCH_NUMBERS = struct.Struct(">qqqqHHI")  # what the checksum begins with
 
@@ -65,7 +70,7 @@ def checksum_of(batch: Batch) -> int:
         len(batch.signature),
         len(batch.root),
     )
-    return zlib.crc32(batch.body, zlib.crc32(b"".join((head, signer, batch.signature, batch.root))))
+    return zlib.crc32(b"".join((head, signer, batch.signature, batch.root)))
 
 
 def has_valid_ranges(batch: Batch) -> bool:
@@ -75,10 +80,10 @@ def has_valid_ranges(batch: Batch) -> bool:
     return min(batch.first_offset, batch.epoch, batch.time_ms) >= 0 and 1 <= batch.count <= MAX_UINT32
 
 
-def stored_batches(
+def stored_heads(
     connection: sqlite3.Connection, start: int, *, until: int = MAX_INT64
 ) -> Generator[tuple[Batch, bool], None, None]:
-    """Read the batches from the one that contains ``start`` up to ``until``, one at a time.
+    """Read the heads from that of the batch that contains ``start`` up to ``until``, one at a time.
 
     Yields each with whether it is intact. Raises DamagedError at a row that is no batch at all.
     """
@@ -99,16 +104,15 @@ def stored_batches(
                 # An error without a code is from Python's module: a text is not UTF-8.
                 raise DamagedError(f"the batch at offset {offset} is damaged: {exc}", offset=offset) from exc
             if batch.end > start:  # otherwise `start` is beyond the log's last batch
-                # Rows that release 0.1 wrote have no checksum.
-                intact = has_valid_ranges(batch) and checksum in (None, checksum_of(batch))
+                intact = has_valid_ranges(batch) and checksum == checksum_of(batch)
                 yield batch, intact
                 offset = batch.end
 
 
-def batches_from(connection: sqlite3.Connection, start: int, *, until: int = MAX_INT64) -> Generator[Batch, None, None]:
-    """Like :func:`stored_batches`, but raise DamagedError at a damaged or missing batch."""
+def heads_from(connection: sqlite3.Connection, start: int, *, until: int = MAX_INT64) -> Generator[Batch, None, None]:
+    """Like :func:`stored_heads`, but raise DamagedError at a damaged or missing head."""
     expected = start
-    with closing(stored_batches(connection, start, until=until)) as batches:
+    with closing(stored_heads(connection, start, until=until)) as batches:
         for batch, intact in batches:
             offset = max(start, batch.first_offset)  # `start` may be in the middle of the first batch
             if offset != expected:
@@ -119,16 +123,54 @@ def batches_from(connection: sqlite3.Connection, start: int, *, until: int = MAX
                 )
             yield batch
             expected = batch.end
+    if expected < until and expected < intact_state(connection).size:
+        raise DamagedError(f"the batch with offset {expected} is missing", offset=expected)
+
+
+def batches_from(connection: sqlite3.Connection, start: int, *, until: int = MAX_INT64) -> Generator[Batch, None, None]:
+    """Like :func:`heads_from`, but with the bodies. Raises DamagedError at a damaged or missing block, too."""
+    with closing(records_by_batch(connection, start, until=until)) as batches:
+        for head, records in batches:
+            yield with_body(head, records.records())
+
+
+def with_body(head: Batch, records: Records) -> Batch:
+    """Return the batch of a head and its records."""
+    body = encode_records(records)
+    return Batch(head.epoch, head.first_offset, head.count, head.time_ms, head.root, head.signer, head.signature, body)
+
+
+def records_by_batch(
+    connection: sqlite3.Connection, start: int, *, until: int = MAX_INT64
+) -> Generator[tuple[Batch, Block], None, None]:
+    """Yield each head of :func:`heads_from` with its records. A block with many batches is decoded only once."""
+    with closing(heads_from(connection, start, until=until)) as heads:
+        first = next(heads, None)
+        if first is None:
+            return
+        with closing(decoded_blocks(connection, first.first_offset, MAX_INT64)) as blocks:
+            block = next(blocks)
+            for head in chain([first], heads):
+                parts = [block.cut(head.first_offset, head.end)]  # empty if the former batch ended with the block
+                size_bytes = 0
+                while block.end < head.end:
+                    block = next(blocks)
+                    parts.append(block.cut(head.first_offset, head.end))
+                    size_bytes += block.size_bytes + len(block.salts)
+                    if size_bytes > _MAX_BATCH_BYTES:
+                        text = f"the batch at offset {head.first_offset} is damaged: it has too many records"
+                        raise DamagedError(text, offset=head.first_offset)
+                yield head, join_blocks(parts)
 
 
 def intact_batch(connection: sqlite3.Connection, first_offset: int) -> Batch | None:
     """Return the batch that begins at ``first_offset``, if it is intact."""
     try:
-        with closing(stored_batches(connection, first_offset, until=first_offset + 1)) as batches:
-            batch, intact = next(batches)
+        with closing(batches_from(connection, first_offset, until=min(first_offset + 1, MAX_INT64))) as batches:
+            batch = next(batches)
     except (sqlite3.DatabaseError, DamagedError, StopIteration):
         return None
-    return batch if intact and batch.first_offset == first_offset else None
+    return batch if batch.first_offset == first_offset else None
 
 
 def intact_before(connection: sqlite3.Connection, offset: int) -> Iterator[Batch]:
@@ -198,14 +240,12 @@ def epoch_record(connection: sqlite3.Connection, epoch: int) -> EpochRecord | No
     # If a damaged epoch misled the search, the search ended next to that batch. So check both neighbors.
     if offset > begin_of(base):
         _check_epoch(connection, offset - 1, below=epoch)
-    with closing(batches_from(connection, offset, until=offset + 1)) as batches:
-        batch = next(batches, None)
-    if batch is None:
-        raise DamagedError(f"the batch with offset {offset} is missing", offset=offset)
-    records = decode_body(batch)
-    if _first_leaf(records, batch).id != epoch_record_id(epoch):
+    [record] = decoded_blocks(connection, offset, offset + 1)
+    if record.stamps[0].epoch != epoch:
+        raise DamagedError(f"the batch at offset {offset} is damaged: its records are of another epoch", offset=offset)
+    if record.ids[0] != epoch_record_id(epoch).encode():
         return None
-    return EpochRecord(batch.first_offset, records.payloads[0])
+    return EpochRecord(offset, record.payloads[0])
 
 
 def _start_of_epoch(connection: sqlite3.Connection, epoch: int, *, low: int, high: int) -> int:
@@ -226,23 +266,19 @@ def _check_epoch(connection: sqlite3.Connection, offset: int, *, below: int) -> 
 
     Raises DamagedError.
     """
-    with closing(stored_batches(connection, offset, until=offset + 1)) as batches:
-        for batch, intact in batches:
-            # Each leaf repeats the epoch. If the two agree, the damage is in another part of the batch.
-            epoch_is_valid = intact or _first_leaf(decode_body(batch), batch).epoch == batch.epoch
-            if epoch_is_valid and batch.epoch < below:
+    with closing(stored_heads(connection, offset, until=offset + 1)) as heads:
+        for head, intact in heads:
+            # Each record repeats the epoch. If the two agree, the damage is in another part of the head.
+            epoch_is_valid = intact or _epoch_at(connection, offset) == head.epoch
+            if epoch_is_valid and head.epoch < below:
                 return
             raise DamagedError(
-                f"the batch at offset {batch.first_offset} is damaged: its records are of another epoch",
-                offset=batch.first_offset,
+                f"the batch at offset {head.first_offset} is damaged: its records are of another epoch",
+                offset=head.first_offset,
             )
     raise DamagedError(f"the batch with offset {offset} is missing", offset=offset)
 
 
-def _first_leaf(records: Records, batch: Batch) -> Leaf:
-    """Return the leaf of the batch's first record."""
-    try:
-        return parse_leaf(records.leaves[0])
-    except ValueError as exc:
-        text = f"the batch at offset {batch.first_offset} has an invalid leaf: {exc}"
-        raise DamagedError(text, offset=batch.first_offset) from exc
+def _epoch_at(connection: sqlite3.Connection, offset: int) -> int:
+    [record] = decoded_blocks(connection, offset, offset + 1)
+    return record.stamps[0].epoch

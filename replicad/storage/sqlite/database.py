@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import secrets
 import shutil
 import sqlite3
 from collections.abc import Iterator
@@ -20,10 +21,9 @@ from pathlib import Path
 
 from replicad.errors import DataDirectoryError, DiskFullError, PromiseLostError
 from replicad.files import exists, is_file, sync_directory
-from replicad.log.state import NEW_MEMBER
 from replicad.storage.errors import from_sqlite, is_damage, opening, translated
-from replicad.storage.sqlite.schema import SCHEMA, SCHEMA_VERSION, check_meta
-from replicad.storage.sqlite.state import StoredState, write_state
+from replicad.storage.sqlite.schema import ID_SECRET_KEY, SCHEMA, SCHEMA_VERSION, check_meta
+from replicad.storage.sqlite.state import NEW_STATE, write_state
 from replicad.storage.sqlite.wal import WalIndex, ignored_commits
 
 DATABASE_NAME = "log.db"
@@ -34,13 +34,15 @@ _MAGIC = b"SQLite format 3\0"
 _APPLICATION_ID_AT = 68
 _HEADER_BYTES = 100
 
+_ID_SECRET_BYTES = 16
+
 #: The mode of a connection to a file that nobody changes. SQLite then takes no locks, and ignores the WAL.
 IMMUTABLE = "ro&immutable=1"
 
 # Measured on a virtio disk with an fsync of 0.15 ms, with batches of 1 and 4000 records of 250 bytes: with pages of 8
 # and 16 KiB, small commits take 10 to 30 % longer (each writes three whole pages), and large ones 15 % less.
 PAGE_BYTES = 4096
-# 2, 4 and 8 MB are equally fast if ids are ordered by time. 4 MB hold the inner pages of an index of 10 million ids.
+# 2, 4 and 8 MB are equally fast: an append changes only neighboring pages of each table.
 WRITER_CACHE_KIB = 4000
 # A reader's cache is invalid after each commit, so it need only hold what one call reads.
 READER_CACHE_KIB = 1000
@@ -158,8 +160,8 @@ def _set_up_writer(connection: sqlite3.Connection, path: Path) -> None:
     # The store makes the checkpoints: SQLite's automatic ones ignore errors of fsync.
     connection.execute("PRAGMA wal_autocheckpoint = 0")
     connection.execute(f"PRAGMA journal_size_limit = {WAL_KEEP_BYTES}")
-    # Debian's build overwrites deleted data with zeros, so that a truncation would write each page twice.
-    connection.execute("PRAGMA secure_delete = OFF")
+    # Overwrite what is deleted. Otherwise the copies that a full block replaces would outlast the retention period.
+    connection.execute("PRAGMA secure_delete = ON")
 
 
 def grow_wal(connection: sqlite3.Connection, path: Path, *, headroom: int = _WAL_HEADROOM) -> int:
@@ -242,7 +244,7 @@ def open_read_only(path: Path) -> Iterator[sqlite3.Connection]:
 def set_up(connection: sqlite3.Connection, *, cache_kib: int) -> None:
     """Apply the settings that readers and the writer share."""
     connection.execute(f"PRAGMA cache_size = -{cache_kib}")
-    connection.execute("PRAGMA temp_store = MEMORY")  # only the ids of one batch are sorted
+    connection.execute("PRAGMA temp_store = MEMORY")  # only the rows of one append are sorted
     connection.execute("PRAGMA trusted_schema = OFF")  # a data directory may come from elsewhere
 
 
@@ -301,10 +303,10 @@ def _create_file(path: Path, *, cluster: str, node: str) -> None:
             connection.execute(f"PRAGMA application_id = {APPLICATION_ID}")
             for statement in SCHEMA:
                 connection.execute(statement)
-            write_state(connection, StoredState(promised_epoch=0, promised_to="", commit_size=0, membership=NEW_MEMBER))
+            write_state(connection, NEW_STATE)
             connection.execute(
-                "INSERT INTO meta VALUES ('schema_version', ?), ('cluster', ?), ('node', ?)",
-                (str(SCHEMA_VERSION), cluster, node),
+                "INSERT INTO meta VALUES ('schema_version', ?), ('cluster', ?), ('node', ?), (?, ?)",
+                (str(SCHEMA_VERSION), cluster, node, ID_SECRET_KEY, secrets.token_urlsafe(_ID_SECRET_BYTES)),
             )
             connection.execute("COMMIT")
         sync_file(draft)

@@ -7,46 +7,52 @@ checksum covers these rows.
 
 from __future__ import annotations
 
-import json
 import sqlite3
 from contextlib import suppress
 
 from replicad.errors import DamagedError
 from replicad.log.batch import Append, Batch, Tile
 from replicad.log.tree import HASH_BYTES, TILE_HEIGHT, TILE_WIDTH
-from replicad.storage.sqlite.tree import stored_tile
+from replicad.storage.sqlite.ids.reserved import reserved_in
+from replicad.storage.sqlite.tree import stored_tile, tiles_to_store
 from replicad.storage.store import Corruption
 
 _TILE_BYTES = TILE_WIDTH * HASH_BYTES
-
-# The first id of a JSON list that is not indexed at the given offset plus its index in the list (`key`).
-_WRONG_ID = """SELECT listed.key, listed.value, ids."offset" FROM json_each(?) AS listed
-LEFT JOIN ids ON ids.id = listed.value WHERE ids."offset" IS NOT listed.key + ? ORDER BY listed.key LIMIT 1"""
 
 _IN_TIME = "SELECT 1 FROM batches INDEXED BY batches_by_time WHERE time_ms = ? AND first_offset = ?"
 
 
 def find_entry_damage(connection: sqlite3.Connection, append: Append, *, ids_from: int) -> Corruption | None:
-    """Check the batch's ids in the index and its hashes in the tiles. Return the first one that is missing or wrong.
+    """Check the batch's rows in the tables ``ids`` and ``tiles``. Return the first one that is missing or wrong.
 
-    ``ids_from`` is from :func:`replicad.storage.sqlite.id_index.complete_from`; ids below it are not checked.
+    ``ids_from`` is from :func:`replicad.storage.sqlite.ids.reserved.complete_from`; ids below it are not checked.
     """
     if append.batch.first_offset >= ids_from and (damage := _find_id_damage(connection, append)):
         return damage
-    for tile in append.tiles:
+    for tile in _expected_tiles(connection, append):
         if damage := find_tile_damage(connection, tile, may_grow=True):
             return damage
     return None
 
 
 def _find_id_damage(connection: sqlite3.Connection, append: Append) -> Corruption | None:
-    first = append.batch.first_offset
-    row = connection.execute(_WRONG_ID, (json.dumps(append.ids), first)).fetchone()
-    if row is None:
-        return None
-    index, message_id, indexed = row
-    where = "is missing in the index of ids" if indexed is None else f"is indexed at offset {indexed}"
-    return Corruption(first + index, f"id {message_id!r} {where}")
+    for record_id, offset in reserved_in([append]).items():
+        row = connection.execute('SELECT "offset" FROM ids WHERE id = ?', (record_id,)).fetchone()
+        if row != (offset,):
+            where = "is missing in the index of ids" if row is None else f"is indexed at offset {row[0]}"
+            return Corruption(offset, f"id {record_id!r} {where}")
+    return None
+
+
+def _expected_tiles(connection: sqlite3.Connection, append: Append) -> list[Tile]:
+    """Return the batch's tiles that must be stored, and those that are nevertheless: proofs would use them."""
+    query = 'SELECT 1 FROM tiles WHERE level = ? AND "index" = ?'
+    required = tiles_to_store(append)
+    return [
+        tile
+        for tile in append.tiles
+        if tile in required or connection.execute(query, (tile.level, tile.index)).fetchone()
+    ]
 
 
 def find_time_index_damage(connection: sqlite3.Connection, batch: Batch) -> Corruption | None:
@@ -63,7 +69,7 @@ def repaired_tiles(connection: sqlite3.Connection, append: Append) -> list[Tile]
     batch's version would lose 30.
     """
     tiles = []
-    for tile in append.tiles:
+    for tile in _expected_tiles(connection, append):
         stored = None
         with suppress(DamagedError):
             stored = stored_tile(connection, tile.level, tile.index)

@@ -1,11 +1,11 @@
-"""Insert batches, with their ids and tiles and a new commit size, by one SQL statement that returns no rows.
+"""Insert batches, with their records, ids and tiles and the new state, by one SQL statement that returns no rows.
 
 The sqlite3 module releases the GIL for every step of a statement, and may wait milliseconds for it while the event loop
 is busy in another thread. So the batches are inserted into a temporary view, a trigger distributes them over the
-tables, and json_each() turns a list of ids into rows inside SQLite.
+tables, and json_each() turns lists into rows inside SQLite.
 
 A *tile* has up to 256 neighboring hashes of the log's Merkle tree. An *Append* is a batch with the ids and tree hashes
-that a store writes with it. The *commit size* is the number of records that a majority is known to have.
+that a store writes with it.
 """
 
 from __future__ import annotations
@@ -13,69 +13,133 @@ from __future__ import annotations
 import json
 import sqlite3
 from collections.abc import Sequence
+from typing import NamedTuple
 
-from replicad.log.batch import Append, Tile
+from replicad.log.batch import Append, Batch, Tile
 from replicad.storage.sqlite.batches import checksum_of
-from replicad.storage.sqlite.state import StoredState, checksum_with
+from replicad.storage.sqlite.blocks import BlockChange
+from replicad.storage.sqlite.ids.reserved import reserved_in
+from replicad.storage.sqlite.ids.waiting import IndexChange
+from replicad.storage.sqlite.rows import pack_rows, store_sql
+from replicad.storage.sqlite.state import StoredState, state_checksum
+from replicad.storage.sqlite.tree import tiles_to_store
 
-# One row for each batch. The first row also has the ids, tiles and commit size of all batches: `ids` is a JSON list,
-# `tile_places` is a JSON list of [level, index, start, length], where start is the position in `tile_hashes`, from 1.
-_APPEND_VIEW = """CREATE TEMP VIEW append AS SELECT 0 AS first_offset, 0 AS count, 0 AS epoch, 0 AS time_ms, 0 AS root,
-  0 AS signer, 0 AS signature, 0 AS body, 0 AS checksum, 0 AS ids, 0 AS tile_places, 0 AS tile_hashes,
-  0 AS commit_size, 0 AS state_checksum"""
-# Ids are inserted in sorted order, so that each page of the index is changed once. With random ids and batches of 4000,
-# a record takes 20 % less time; with UUIDv7, which are sorted already, the order makes no measurable difference.
-_APPEND_TRIGGER = """CREATE TEMP TRIGGER append_row INSTEAD OF INSERT ON append BEGIN
-  INSERT INTO batches VALUES (NEW.first_offset, NEW.count, NEW.epoch, NEW.time_ms,
-                              NEW.root, NEW.signer, NEW.signature, NEW.body, NEW.checksum);
-  INSERT INTO ids SELECT value, key + NEW.first_offset FROM json_each(NEW.ids) ORDER BY value;
-  INSERT INTO tiles SELECT value ->> 0, value ->> 1, substr(NEW.tile_hashes, value ->> 2, value ->> 3)
-    FROM json_each(NEW.tile_places) WHERE true
-    ON CONFLICT (level, "index") DO UPDATE SET hashes = excluded.hashes;
-  UPDATE state SET commit_size = NEW.commit_size, checksum = NEW.state_checksum
-    WHERE commit_size < NEW.commit_size;
-END"""
+# The view has one row for each batch.
+_HEAD_COLUMNS = ("first_offset", "count", "epoch", "time_ms", "root", "signer", "signature", "checksum")
+
+
+class Changes(NamedTuple):
+    """The changes of the other tables. They are the view's other columns, and only its first row has them.
+
+    None changes nothing. Each pair of places and data is from :func:`replicad.storage.sqlite.rows.pack_rows`.
+    """
+
+    reserved_ids: str | None = None  # a JSON object of offsets
+    tile_places: str | None = None  # a JSON list of [level, index, start in tile_hashes from 1, length]
+    tile_hashes: bytes | None = None
+    delete_blocks_from: int | None = None
+    block_places: str | None = None
+    block_data: bytes | None = None
+    bucket_places: str | None = None
+    bucket_data: bytes | None = None
+    journal_places: str | None = None
+    journal_data: bytes | None = None
+    expired_turn: int | None = None
+    size: int | None = None
+    commit_size: int | None = None
+    greatest_id: str | None = None
+    state_checksum: int | None = None
+
+
+_VIEW_COLUMNS = (*_HEAD_COLUMNS, *Changes._fields)
+_APPEND_VIEW = "CREATE TEMP VIEW append AS SELECT " + ", ".join(f"0 AS {name}" for name in _VIEW_COLUMNS)
+
+# The statements of each trigger, by its condition. A small append skips most of them. Their order does not matter.
+_TRIGGERS = {
+    "true": """INSERT INTO batches VALUES (NEW.first_offset, NEW.count, NEW.epoch, NEW.time_ms,
+        NEW.root, NEW.signer, NEW.signature, NEW.checksum)""",
+    # An id is there already if retention has allowed it again.
+    "NEW.reserved_ids NOT NULL": """INSERT INTO ids SELECT key, value FROM json_each(NEW.reserved_ids) WHERE true
+        ON CONFLICT DO UPDATE SET "offset" = excluded."offset" """,
+    "NEW.tile_places NOT NULL": """INSERT INTO tiles
+        SELECT value ->> 0, value ->> 1, substr(NEW.tile_hashes, value ->> 2, value ->> 3)
+        FROM json_each(NEW.tile_places) WHERE true ON CONFLICT DO UPDATE SET hashes = excluded.hashes""",
+    "NEW.size NOT NULL": f"""DELETE FROM blocks
+        WHERE first_offset >= NEW.delete_blocks_from AND first_offset < NEW.size;
+        {store_sql("blocks", places="NEW.block_places", data="NEW.block_data")};
+        UPDATE state SET size = NEW.size, commit_size = NEW.commit_size, greatest_id = NEW.greatest_id,
+        checksum = NEW.state_checksum""",  # noqa: S608 (constants only)
+    "NEW.expired_turn NOT NULL": f"""{store_sql("id_buckets", places="NEW.bucket_places", data="NEW.bucket_data")};
+        {store_sql("id_journal", places="NEW.journal_places", data="NEW.journal_data")};
+        DELETE FROM id_journal WHERE turn <= NEW.expired_turn""",  # noqa: S608 (constants only)
+}
 
 #: The most batches in one statement. Python keeps a prepared statement for each number, and more would save little.
 MAX_BATCHES = 32
 
-_VIEW_COLUMNS = 14
-_ROW = "(" + ", ".join("?" * _VIEW_COLUMNS) + ")"
-_INSERT_BY_ROWS = tuple(f"INSERT INTO append VALUES {', '.join([_ROW] * rows)}" for rows in range(MAX_BATCHES + 1))  # noqa: S608
+_FIRST_ROW = "(" + ", ".join("?" * len(_VIEW_COLUMNS)) + ")"
+_LATER_ROW = ", (" + ", ".join(["?"] * len(_HEAD_COLUMNS) + ["NULL"] * len(Changes._fields)) + ")"
+_INSERT_BY_ROWS = {
+    rows: f"INSERT INTO append VALUES {_FIRST_ROW}{_LATER_ROW * (rows - 1)}"  # noqa: S608 (constants only)
+    for rows in range(1, MAX_BATCHES + 1)
+}
 
 
 def prepare_inserts(connection: sqlite3.Connection) -> None:
-    """Create the view and its trigger. They belong to the connection, not to the file."""
+    """Create the view and its triggers. They belong to the connection, not to the file."""
     connection.execute(_APPEND_VIEW)
-    connection.execute(_APPEND_TRIGGER)
+    for number, (condition, statements) in enumerate(_TRIGGERS.items()):
+        connection.execute(
+            f"CREATE TEMP TRIGGER append_{number} INSTEAD OF INSERT ON append WHEN {condition} BEGIN {statements}; END"
+        )
 
 
-def insert_batches(
-    connection: sqlite3.Connection, appends: Sequence[Append], state: StoredState, *, commit_size: int
-) -> None:
-    """Insert up to MAX_BATCHES consecutive batches. The statement is a transaction of its own if none is open.
+def changes_of_append(
+    appends: Sequence[Append], blocks: BlockChange, index: IndexChange, state: StoredState
+) -> Changes:
+    """Return the changes that append these batches, and leave the log in this state."""
+    reserved_ids = reserved_in(appends)
+    return Changes(
+        json.dumps(reserved_ids) if reserved_ids else None,
+        *_pack_tiles([tile for append in appends for tile in tiles_to_store(append)]),
+        blocks.delete_from,
+        *pack_rows(blocks.rows),
+        *pack_rows(index.bucket_rows),
+        *pack_rows(index.journal_rows),
+        index.expired_turn,
+        state.size,
+        state.commit_size,
+        state.greatest_id,
+        state_checksum(state),
+    )
 
-    ``commit_size`` is stored only if it is higher than the stored one. ``state`` is needed for the new checksum then.
+
+def changes_of_repair(reserved_ids: dict[str, int], tiles: Sequence[Tile]) -> Changes:
+    """Return the changes that write only these ids and tiles."""
+    return Changes(json.dumps(reserved_ids), *_pack_tiles(tiles))
+
+
+def insert_batches(connection: sqlite3.Connection, appends: Sequence[Append], changes: Changes) -> None:
+    """Insert the heads of these batches, and make the changes.
+
+    Up to MAX_BATCHES take one statement, which is a transaction of its own if none is open. More need an open one.
     """
-    tile_places, tile_hashes = _pack_tiles(appends)
-    ids = json.dumps([message_id for append in appends for message_id in append.ids])
-    of_all_batches: tuple[object, ...] = (ids, tile_places, tile_hashes, commit_size, checksum_with(state, commit_size))
-    values: list[object] = []
-    for append in appends:
-        batch = append.batch
-        values += (batch.first_offset, batch.count, batch.epoch, batch.time_ms)
-        values += (batch.root, batch.signer, batch.signature, batch.body, checksum_of(batch))
-        values += of_all_batches
-        of_all_batches = (None, None, None, None, None)  # only the first row has them
-    connection.execute(_INSERT_BY_ROWS[len(appends)], values)
+    for start in range(0, len(appends), MAX_BATCHES):
+        first, *others = appends[start : start + MAX_BATCHES]
+        values = [*_head_values(first.batch), *(changes if start == 0 else Changes())]
+        for append in others:
+            values += _head_values(append.batch)
+        connection.execute(_INSERT_BY_ROWS[1 + len(others)], values)
 
 
-def _pack_tiles(appends: Sequence[Append]) -> tuple[str | None, bytes | None]:
-    """Return the positions (JSON) and the joined hashes of the last version of each changed tile."""
-    tiles: dict[tuple[int, int], Tile] = {}
-    for append in appends:
-        for tile in append.tiles:
-            tiles[tile.level, tile.index] = tile
+def _head_values(batch: Batch) -> tuple[object, ...]:
+    numbers = (batch.first_offset, batch.count, batch.epoch, batch.time_ms)
+    return (*numbers, batch.root, batch.signer, batch.signature, checksum_of(batch))
+
+
+def _pack_tiles(versions: Sequence[Tile]) -> tuple[str | None, bytes | None]:
+    """Return the positions (JSON) and the joined hashes of the last version of each tile."""
+    tiles = {(tile.level, tile.index): tile for tile in versions}
     if not tiles:
         return None, None
     places = []

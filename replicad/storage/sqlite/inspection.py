@@ -14,26 +14,31 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import cached_property
 from pathlib import Path
 
-from replicad.errors import DamagedError
+from replicad.errors import DamagedError, IdIndexDamagedError
 from replicad.log.base import Base
 from replicad.log.batch import Append, Batch, Tile
 from replicad.log.limits import MAX_INT64
-from replicad.log.state import Membership
 from replicad.log.tree import Hashes
-from replicad.storage.sqlite import database, id_index, schema
-from replicad.storage.sqlite.batches import has_valid_ranges, stored_batches
+from replicad.storage.sqlite import database, schema
+from replicad.storage.sqlite.batches import batches_from
+from replicad.storage.sqlite.blocks import block_at
 from replicad.storage.sqlite.derived import find_entry_damage, find_tile_damage
-from replicad.storage.sqlite.state import StoredState, stored_base, stored_state
-from replicad.storage.sqlite.tree import tree_hashes
+from replicad.storage.sqlite.ids import reserved
+from replicad.storage.sqlite.ids.lookup import IndexCheck
+from replicad.storage.sqlite.ids.repair import bucket_ranges, damaged_rows
+from replicad.storage.sqlite.ids.waiting import WaitingEntries
+from replicad.storage.sqlite.state import NEW_STATE, intact_state, stored_base, stored_state
+from replicad.storage.sqlite.tree import LeafHashCache, tiles_to_store, tree_hashes
 from replicad.storage.tiles import partial_tiles
 
 # The ids up to offset :last, without those that need not be complete. A negative offset is included: it is surplus.
-_COMPARED_IDS = 'FROM ids WHERE "offset" <= :last AND "offset" NOT BETWEEN 0 AND :first - 1'
-_COUNT_IDS = f"SELECT count(*) {_COMPARED_IDS}"
-_SURPLUS_ID = f"""SELECT "offset" {_COMPARED_IDS}
-GROUP BY "offset" HAVING "offset" < 0 OR "offset" >= :size OR count(*) > 1 LIMIT 1"""
+_INDEXED_OFFSETS = """SELECT "offset" FROM ids WHERE "offset" <= :last AND "offset" NOT BETWEEN 0 AND :first - 1
+ORDER BY "offset" """
+_SURPLUS_BLOCK = "SELECT first_offset FROM blocks WHERE first_offset < 0 OR first_offset > ?"
+_LOOKUP_BYTES = 256 << 10  # the ids of so many bytes of batches are looked up together
 
 _COUNT_DROPPED_TILES = 'SELECT count(*) FROM tiles WHERE level = ? AND "index" >= 0 AND "index" < ?'
 _COUNT_KEPT_BATCHES = "SELECT count(*) FROM batches WHERE first_offset NOT BETWEEN 0 AND ? - 1"
@@ -67,11 +72,15 @@ class Inspection:
         self.node = meta.get("node", "")
         self.note = meta.get(schema.CHECKPOINT_KEY)  # the signed note that a backup may have
         # start() reads the following. A report has these values if it fails.
-        self.state = StoredState(promised_epoch=0, promised_to="", commit_size=0, membership=Membership())
+        self.state = NEW_STATE
         self.base: Base | None = None
         self.begin = 0
         self._ids_from = 0  # the offset from which on all ids must be in the index
         self._last_tiles: dict[int, Tile] = {}  # by level: the newest tile that the verified batches give
+        self._leaf_tiles = 0  # the number of tiles of level 0 that they give and that are stored
+        self._reserved_offsets: list[int] = []  # of their records that the table `ids` must have
+        self._unchecked: list[Append] = []  # verified batches whose ids were not looked up yet
+        self._unchecked_bytes = 0
 
     def start(self) -> None:
         """Check the schema, and read the state and the base."""
@@ -85,31 +94,84 @@ class Inspection:
         except DamagedError as exc:
             raise InvalidLogError(None, str(exc)) from exc
         self.state = state
-        self._ids_from = id_index.complete_from(self._connection)
+        self._ids_from = reserved.complete_from(self._connection)
         if self.base:
             self.begin = self.base.begin
-            self._last_tiles = {tile.level: tile for tile in self.base.tiles()}
+            self._last_tiles = {tile.level: tile for tile in self.base.tiles() if tile.level > 0}
 
     def batches(self) -> Iterator[Batch]:
-        """Yield the kept batches, for the caller to verify.
-
-        A wrong checksum is raised only when the caller asks for the next batch: its own checks can name the record.
-        """
-        offset = self.begin
-        for batch, intact in stored_batches(self._connection, self.begin):
-            if not has_valid_ranges(batch):
-                raise InvalidLogError(offset, f"the batch at offset {batch.first_offset} has invalid numbers")
-            yield batch
-            if not intact:
-                raise InvalidLogError(batch.first_offset, f"the batch at {batch.first_offset} has a wrong checksum")
-            offset = batch.end
+        """Yield the kept batches, for the caller to verify."""
+        try:
+            yield from batches_from(self._connection, self.begin)
+        except DamagedError as exc:
+            raise InvalidLogError(exc.offset, str(exc)) from exc
 
     def check_entries(self, append: Append) -> None:
         """Check that the index of ids and the tiles have the next verified batch."""
         if damage := find_entry_damage(self._connection, append, ids_from=self._ids_from):
             raise InvalidLogError(damage.offset, damage.reason)
-        for tile in append.tiles:
-            self._last_tiles[tile.level] = tile
+        for tile in tiles_to_store(append):
+            if tile.level == 0:
+                self._leaf_tiles += 1
+            else:
+                self._last_tiles[tile.level] = tile
+        if append.batch.first_offset >= self._ids_from:
+            self._reserved_offsets += reserved.reserved_in([append]).values()
+        # The master would take a greater id for a new one, without a look-up.
+        if self.state.intact and reserved.greatest_posted([append]) > self.state.greatest_id:
+            raise InvalidLogError(append.batch.first_offset, "the batch has a greater id than the stored state allows")
+        self._unchecked.append(append)
+        self._unchecked_bytes += len(append.batch.body)
+        if self._unchecked_bytes >= _LOOKUP_BYTES:
+            self._look_up_ids()
+
+    @cached_property
+    def _waiting(self) -> WaitingEntries | DamagedError:
+        """The part of the index of ids that a node would restore at its start, or why it could not."""
+        try:
+            return WaitingEntries(self._connection, begin=self.begin, size=intact_state(self._connection).size)
+        except DamagedError as exc:
+            return exc
+
+    def _look_up_ids(self) -> None:
+        """Check that the index finds the ids of the batches since the last call, and that none is a duplicate."""
+        appends = self._unchecked
+        self._unchecked = []
+        self._unchecked_bytes = 0
+        # Damage at the end of the log is reported later, so that the report shows how many records are valid.
+        if not appends or isinstance(self._waiting, DamagedError):
+            return
+        check = IndexCheck(self._waiting, appends)
+        try:
+            check.fetch(self._connection, begin=self.begin)
+        except IdIndexDamagedError:
+            return  # check_buckets() reports it
+        faults = list(check.missing())
+        faults += check.duplicates(self._connection, unique_from=self._ids_from)
+        if faults:
+            first = min(faults, key=lambda fault: fault.offset)
+            raise InvalidLogError(first.offset, first.reason)
+
+    def check_buckets(self) -> None:
+        """After the last batch, finish the checks of the index of ids."""
+        if isinstance(self._waiting, DamagedError):
+            raise InvalidLogError(self._waiting.offset, str(self._waiting))
+        self._look_up_ids()
+        buckets = self._waiting.buckets
+        for numbers in bucket_ranges(buckets):
+            for row in damaged_rows(self._connection, buckets, numbers, range(self.begin, self.state.size)):
+                raise InvalidLogError(None, str(IdIndexDamagedError(row)))
+
+    def check_surplus_blocks(self, size: int) -> None:
+        """Check that the blocks end with the ``size`` verified records. Reading those has found any overlap."""
+        last_offset = -1  # at which the last block of these records begins
+        if size:
+            last = block_at(self._connection, size - 1)
+            if last.end != size:
+                raise InvalidLogError(size, "the last block has records that belong to no batch")
+            last_offset = last.first_offset
+        if row := self._connection.execute(_SURPLUS_BLOCK, (last_offset,)).fetchone():
+            raise InvalidLogError(None, f"the block at offset {row[0]} belongs to no batch")
 
     def check_surplus_tiles(self, size: int) -> None:
         """After the last batch, check that no tile has more hashes than the log, and that there are no other tiles."""
@@ -119,6 +181,7 @@ class Inspection:
         # Each level must have the tiles from the one with the begin to the last. Older ones may still await deletion.
         first_kept = {level: index for level, index, _length in partial_tiles(self.begin)}
         expected = sum(tile.index + 1 - first_kept.get(tile.level, 0) for tile in self._last_tiles.values())
+        expected += self._leaf_tiles
         (tiles,) = self._connection.execute("SELECT count(*) FROM tiles").fetchone()
         for level, index in first_kept.items():
             (dropped,) = self._connection.execute(_COUNT_DROPPED_TILES, (level, index)).fetchone()
@@ -126,15 +189,13 @@ class Inspection:
         if tiles != expected:
             raise InvalidLogError(size, f"there are {tiles} tiles, but the log has {expected}")
 
-    def check_surplus_ids(self, size: int, *, last_offset: int = MAX_INT64) -> None:
-        """Check that up to ``last_offset``, the index has only the ids of the ``size`` verified records."""
-        bounds = {"last": last_offset, "first": self._ids_from, "size": size}
-        (count,) = self._connection.execute(_COUNT_IDS, bounds).fetchone()
-        if count == max(0, size - self._ids_from):
-            return
-        row = self._connection.execute(_SURPLUS_ID, bounds).fetchone()
-        offset = row[0] if row else None
-        raise InvalidLogError(offset, f"the index of ids has an id at offset {offset} that no record has")
+    def check_surplus_ids(self, *, last_offset: int = MAX_INT64) -> None:
+        """Check that up to ``last_offset``, the table ``ids`` has only the reserved ids of the verified records."""
+        rows = self._connection.execute(_INDEXED_OFFSETS, {"last": last_offset, "first": self._ids_from})
+        expected = iter(self._reserved_offsets)
+        for (offset,) in rows:
+            if offset != next(expected, None):
+                raise InvalidLogError(offset, f"the index of ids has an id at offset {offset} that no record has")
 
     def check_surplus_batches(self, verified: int) -> None:
         """Check that the table has only as many batches as were verified."""
@@ -150,4 +211,4 @@ class Inspection:
 
     def tree_hashes(self, size: int) -> Hashes:
         """Return the hashes of the stored tree, once all ``size`` records are verified."""
-        return tree_hashes(self._connection, size)
+        return tree_hashes(self._connection, self.state._replace(size=size), LeafHashCache())

@@ -11,25 +11,41 @@ of the Merkle tree over all records up to some offset.
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Callable, Iterator, Sequence
+import threading
+from collections.abc import Callable, Iterable, Iterator, Sequence, Sized
 from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import TypeVar
 
-from replicad.errors import DamagedError, invariant
-from replicad.log.base import Base, begin_of
+from replicad.errors import DamagedError, OffsetExpired, invariant
+from replicad.log.base import Base, begin_of, check_kept
 from replicad.log.batch import Batch
+from replicad.log.block import EncodedBlock
 from replicad.log.limits import MAX_INT64
 from replicad.log.record import StoredRecord
+from replicad.log.source_ids import name_of
 from replicad.log.tree import Hashes, root_at
 from replicad.storage.errors import translated
-from replicad.storage.sqlite import database, id_index, schema
-from replicad.storage.sqlite.batches import batches_from, log_end
-from replicad.storage.sqlite.state import StoredState, base_unless_expired, intact_state, stored_base
-from replicad.storage.sqlite.tree import tree_hashes
-from replicad.storage.store import records_from_batches
+from replicad.storage.sqlite import database, schema
+from replicad.storage.sqlite.batches import heads_from, log_end, records_by_batch, with_body
+from replicad.storage.sqlite.blocks import blocks_from
+from replicad.storage.sqlite.ids import reserved
+from replicad.storage.sqlite.ids.entries import OF_KEY
+from replicad.storage.sqlite.ids.lookup import Lookup, confirmed_ids, lookup_of
+from replicad.storage.sqlite.ids.waiting import WaitingEntries
+from replicad.storage.sqlite.state import (
+    StoredState,
+    base_unless_expired,
+    intact_state,
+    stored_base,
+    stored_begin,
+    stored_state,
+)
+from replicad.storage.sqlite.tree import LeafHashCache, tree_hashes
+from replicad.storage.store import MAX_KEY_OFFSETS, parsing_block, records_from_blocks
 
 T = TypeVar("T")
+L = TypeVar("L", bound=Lookup)
 
 
 # The next batch within a range of times. The clock may have been set back, so that is not always the one with the
@@ -52,16 +68,37 @@ AND first_offset >= :begin AND first_offset < :size GROUP BY 1"""
 
 
 @contextmanager
-def _up_to_damage(batches: list[Batch]) -> Iterator[None]:
-    """End the block without an error at damage, if it has added something to ``batches``.
+def _up_to_damage(results: Sized) -> Iterator[None]:
+    """End the code inside without an error at damaged or dropped records, if it has added something to ``results``.
 
-    The caller gets the intact batches. Its next read begins with the damaged one, and raises the error.
+    The caller gets the intact records. Its next read begins with the others, and raises the error.
     """
     try:
         yield
-    except (DamagedError, sqlite3.DatabaseError) as exc:
-        if not batches or isinstance(exc, sqlite3.OperationalError):  # the latter is no damage, but e.g. an I/O error
+    except (DamagedError, OffsetExpired, sqlite3.DatabaseError) as exc:
+        if not results or isinstance(exc, sqlite3.OperationalError):  # the latter is no damage, but e.g. an I/O error
             raise
+
+
+def _find_batch(connection: sqlite3.Connection, start: int, until: int, times: range) -> Batch | None:
+    """Return the head of the first batch within these times, from the one that contains ``start`` up to ``until``."""
+    offset = start
+    while offset is not None:
+        with closing(heads_from(connection, offset, until=until)) as heads:
+            head = next(heads, None)
+        if head is None or head.time_ms in times:
+            return head
+        bounds = {"since": times.start, "before": times.stop, "start": head.end, "until": until}
+        (offset,) = connection.execute(_NEXT_IN_TIME, bounds).fetchone()
+    return None
+
+
+def _cut_to(block: EncodedBlock, offsets: range) -> EncodedBlock:
+    """Return the block without its records outside of the range."""
+    if offsets.start <= block.first_offset and block.end <= offsets.stop:
+        return block
+    with parsing_block(max(offsets.start, block.first_offset)):
+        return block.decode().cut(offsets.start, offsets.stop).encode()
 
 
 class LogReader:
@@ -74,6 +111,9 @@ class LogReader:
         # Queries of the indexes ignore the rows below this offset. Only the writing subclass raises it: another process
         # cannot know it without a read, and so may find ids and times of dropped records until they are swept.
         self._begin = 0
+        self._leaf_hashes = LeafHashCache()
+        # A look-up of ids reads the waiting entries, and then the database. A truncation must not come between the two.
+        self._lookup_lock = threading.Lock()
 
     def prepare(self, connections: int) -> None:
         """Open connections now, because later there may be no free file descriptor. Raises sqlite3.Error."""
@@ -125,8 +165,9 @@ class LogReader:
 
     def size_and_state(self) -> tuple[int, StoredState]:
         """Return the log's size and the node's state at one moment. Raises PromiseLostError if that is damaged."""
-        with self.snapshot() as connection:
-            return log_end(connection).size, intact_state(connection)
+        with self._connection() as connection:
+            state = intact_state(connection)
+        return state.size, state
 
     def commit_size(self) -> int:
         """Return the stored commit size. Raises PromiseLostError if it is damaged."""
@@ -136,7 +177,8 @@ class LogReader:
     def size(self) -> int:
         """Return the number of records, also if they are damaged."""
         with self._connection() as connection:
-            return log_end(connection).size
+            state = stored_state(connection)
+            return state.size if state.intact else log_end(connection).size
 
     def read(
         self,
@@ -150,41 +192,76 @@ class LogReader:
         batches: list[Batch] = []
         remaining_bytes = max_bytes
         offset = from_offset
+        times = range(since_ms, until_ms)
+        with self.snapshot() as connection, _up_to_damage(batches):
+            base_unless_expired(connection, needed_offset=from_offset)  # only to raise OffsetExpired
+            # Find the next match, and read batches in order while they match.
+            while first := _find_batch(connection, offset, until_offset, times):
+                with closing(records_by_batch(connection, first.first_offset, until=until_offset)) as stored:
+                    for head, block in stored:
+                        if head.time_ms not in times:
+                            break
+                        batches.append(with_body(head, block.records()))
+                        offset = head.end
+                        remaining_bytes -= len(batches[-1].body)
+                        if remaining_bytes <= 0 or offset >= until_offset:
+                            return batches
+        return batches
+
+    def find_batch(
+        self, from_offset: int, *, until_offset: int = MAX_INT64, since_ms: int = 0, until_ms: int = MAX_INT64
+    ) -> Batch | None:
         with self.snapshot() as connection:
             base_unless_expired(connection, needed_offset=from_offset)  # only to raise OffsetExpired
-            while True:
-                # Read batches in order while they match, then find the next match in the index.
-                search_from = None  # set at a batch whose time does not match
-                with closing(batches_from(connection, offset, until=until_offset)) as stored, _up_to_damage(batches):
-                    for batch in stored:
-                        if not since_ms <= batch.time_ms < until_ms:
-                            search_from = batch.end
-                            break
-                        batches.append(batch)
-                        remaining_bytes -= len(batch.body)
+            return _find_batch(connection, from_offset, until_offset, range(since_ms, until_ms))
+
+    def blocks(self, ranges: Iterable[range], *, max_bytes: int) -> list[EncodedBlock]:
+        blocks: list[EncodedBlock] = []
+        remaining_bytes = max_bytes
+        with self.snapshot() as connection, _up_to_damage(blocks):
+            begin = stored_begin(connection)
+            size = intact_state(connection).size
+            for offsets in ranges:
+                check_kept(offsets.start, begin)
+                with closing(blocks_from(connection, offsets.start, min(offsets.stop, size))) as stored:
+                    for block in stored:
+                        blocks.append(_cut_to(block, offsets))
+                        remaining_bytes -= len(blocks[-1].content)
                         if remaining_bytes <= 0:
-                            return batches
-                if search_from is None:
-                    return batches
-                bounds = {"since": since_ms, "before": until_ms, "start": search_from, "until": until_offset}
-                (offset,) = connection.execute(_NEXT_IN_TIME, bounds).fetchone()
-                if offset is None:
-                    return batches
+                            return blocks
+                if offsets.stop > size:
+                    break
+        return blocks
 
     def records(self, offsets: Sequence[int]) -> Iterator[StoredRecord]:
-        return records_from_batches(self, offsets)
+        return records_from_blocks(self, offsets)
+
+    def _waiting_entries(self, connection: sqlite3.Connection) -> WaitingEntries:
+        """Return the part of the index of ids that is not in its buckets. Only the writing subclass keeps it."""
+        return WaitingEntries(connection, begin=stored_begin(connection), size=intact_state(connection).size)
+
+    @contextmanager
+    def _looking_up(self, start: Callable[[WaitingEntries], L]) -> Iterator[tuple[sqlite3.Connection, L]]:
+        """Start a look-up in memory, and finish it in a read transaction that stays open for the caller."""
+        with self.snapshot() as connection:
+            with self._lookup_lock:
+                lookup = start(self._waiting_entries(connection))
+                begin = stored_begin(connection)  # the transaction sees the state of the log at its first read
+            lookup.fetch(connection, begin=begin)
+            yield connection, lookup
 
     def find_ids(self, ids: Sequence[str]) -> dict[str, int]:
-        with self._connection() as connection:
-            return id_index.find(connection, ids, begin=self._begin)
+        with self._looking_up(lambda waiting: lookup_of(waiting, ids)) as (connection, lookup):
+            return confirmed_ids(connection, lookup, ids)
 
-    def ids_between(self, start: str, stop: str, *, limit: int) -> dict[str, int]:
-        with self._connection() as connection:
-            return id_index.between(connection, start, stop, begin=self._begin, limit=limit)
+    def offsets_with_key(self, key: str, *, limit: int) -> list[int]:
+        invariant(limit <= MAX_KEY_OFFSETS, f"the index of ids need not have {limit} records of one key")
+        with self._looking_up(lambda waiting: lookup_of(waiting, [name_of(key)])) as (_, lookup):
+            return sorted(set(lookup.offsets(0, OF_KEY)))[:limit]
 
     def last_id(self, start: str, stop: str, *, size: int) -> tuple[str, int] | None:
         with self._connection() as connection:
-            return id_index.last(connection, start, stop, begin=self._begin, size=size)
+            return reserved.last(connection, start, stop, begin=self._begin, size=size)
 
     def time_range(self) -> range:
         with self._connection() as connection:
@@ -213,11 +290,12 @@ class LogReader:
         return self.with_tree(size, lambda hashes: root_at(hashes, size))
 
     def with_tree(self, size: int, use: Callable[[Hashes], T]) -> T:
+        cache = self._leaf_hashes  # before the snapshot: a repair replaces it, and the new one must get no old hashes
         with self.snapshot() as connection:
-            log_size = log_end(connection).size
-            invariant(0 <= size <= log_size, f"no root at size {size}: the log has {log_size} records")
+            state = intact_state(connection)
+            invariant(0 <= size <= state.size, f"no root at size {size}: the log has {state.size} records")
             base_unless_expired(connection, needed_offset=size)  # only to raise OffsetExpired
-            return use(tree_hashes(connection, log_size))
+            return use(tree_hashes(connection, state, cache))
 
     def close(self) -> None:
         """Close idle connections; a connection in use is closed at the end of its call."""

@@ -21,8 +21,8 @@ from replicad.log.batch import Batch
 from replicad.log.limits import MAX_INT64
 from replicad.log.state import Membership
 from replicad.storage.errors import opening, translated
-from replicad.storage.sqlite import database, id_index, schema
-from replicad.storage.sqlite.batches import intact_batch, last_batch_offset, next_intact
+from replicad.storage.sqlite import database, schema
+from replicad.storage.sqlite.batches import intact_batch, next_intact
 from replicad.storage.sqlite.state import intact_state, stored_base
 
 
@@ -72,42 +72,9 @@ def salvaging(path: Path, *, cluster: str, node: str) -> Iterator[Salvaged]:
             raise
         except (sqlite3.DatabaseError, DamagedError) as exc:
             raise PromiseLostError(f"the stored promise of this node cannot be read ({exc})") from exc
-        try:
-            size = max(_former_size(connection), state.commit_size)
-            why = ""
-        except DamagedError as exc:
-            size = None
-            why = str(exc)
         yield Salvaged(
-            connection, node, state.promised_epoch, state.promised_to, state.commit_size, state.membership, size, why
+            connection, node, state.promised_epoch, state.promised_to, state.commit_size, state.membership, state.size
         )
-
-
-def _former_size(connection: sqlite3.Connection) -> int:
-    """Return the size that the log had before the damage. Raises DamagedError if no table shows it.
-
-    Both the last batch and the number of ids show it, and the larger result counts: a partly unreadable table appears
-    smaller than it was, and the missing records may have been acknowledged.
-    """
-    sizes = []
-    errors = []
-    try:
-        last_offset = last_batch_offset(connection)
-        if last_offset is not None and (last := intact_batch(connection, last_offset)):
-            sizes.append(last.end)
-    except sqlite3.DatabaseError as exc:
-        errors.append(str(exc))
-    try:
-        # From this offset on, each record has exactly one row in the index of ids.
-        ids_from = id_index.complete_from(connection)
-        query = 'SELECT count(*) FROM ids WHERE "offset" NOT BETWEEN 0 AND ? - 1'
-        (count,) = connection.execute(query, (ids_from,)).fetchone()
-        sizes.append(ids_from + count)
-    except (sqlite3.DatabaseError, DamagedError) as exc:
-        errors.append(str(exc))
-    if not sizes:
-        raise DamagedError("; ".join(errors))
-    return max(sizes)
 
 
 def apply_wal(path: Path) -> None:

@@ -19,11 +19,11 @@ from replicad.storage.errors import opening
 META_KEYS = frozenset({"schema_version", "cluster", "node"})  # the rows of meta in every database
 CHECKPOINT_KEY = "checkpoint"  # one more row, only in a backup: the signed note that proves it
 BASE_KEY = "base"  # another one, in a log that begins after offset 0
-SCHEMA_VERSION = 4
+ID_SECRET_KEY = "id_secret"  # noqa: S105 - the row with the random text with which ids are hashed
+SCHEMA_VERSION = 5
 
 
-# STRICT makes SQLite refuse values of a wrong type when they are written. `body` comes after the columns that are read
-# without it, so that SQLite need not read its pages for them. `checksum` is NULL in rows that release 0.1 wrote.
+# STRICT makes SQLite refuse values of a wrong type when they are written.
 SCHEMA = (
     """CREATE TABLE meta (
   key TEXT PRIMARY KEY,
@@ -37,6 +37,8 @@ SCHEMA = (
   log_id INTEGER NOT NULL,
   partial INTEGER NOT NULL,
   bootstrap INTEGER NOT NULL,
+  size INTEGER NOT NULL,
+  greatest_id TEXT NOT NULL,
   checksum INTEGER NOT NULL
 ) STRICT""",
     """CREATE TABLE batches (
@@ -47,10 +49,12 @@ SCHEMA = (
   root BLOB NOT NULL,
   signer TEXT NOT NULL,
   signature BLOB NOT NULL,
-  body BLOB NOT NULL,
-  checksum INTEGER
+  checksum INTEGER NOT NULL
 ) STRICT""",
     "CREATE INDEX batches_by_time ON batches (time_ms)",
+    "CREATE TABLE blocks (first_offset INTEGER PRIMARY KEY, data BLOB NOT NULL) STRICT",
+    "CREATE TABLE id_buckets (number INTEGER PRIMARY KEY, data BLOB NOT NULL) STRICT",
+    "CREATE TABLE id_journal (turn INTEGER PRIMARY KEY, data BLOB NOT NULL) STRICT",
     """CREATE TABLE ids (
   id TEXT PRIMARY KEY,
   "offset" INTEGER NOT NULL
@@ -73,13 +77,14 @@ def check_types(row: tuple[Any, ...], types: tuple[type, ...], table: str) -> tu
 
 
 def read_meta(connection: sqlite3.Connection, path: Path, *, cluster: str | None = None) -> dict[str, str]:
-    """Return the rows of ``meta`` but the base, after a check of the schema version and of a given cluster.
+    """Return the rows of ``meta`` but the base and the secret, after a check of the schema version and a given cluster.
 
     Raises DataDirectoryError, DamagedError.
     """
     with opening(path):
         try:
-            meta = dict(connection.execute("SELECT key, value FROM meta WHERE key != ?", (BASE_KEY,)).fetchall())
+            rows = connection.execute("SELECT key, value FROM meta WHERE key NOT IN (?, ?)", (BASE_KEY, ID_SECRET_KEY))
+            meta = dict(rows.fetchall())
         except sqlite3.OperationalError as exc:  # SQLITE_ERROR: no such table; others: damage, or the disk failed
             if getattr(exc, "sqlite_errorcode", None) != sqlite3.SQLITE_ERROR:
                 raise

@@ -1,6 +1,6 @@
 """Check the log for damage by the disk, step by step, while it is in use.
 
-A scrub checks each batch's checksum, that it continues the previous batch, and its entries in the indexes and tiles. It
+A scrub checks the checksums of each batch, that its records give its root, and its entries in the indexes and tiles. It
 changes nothing. It does not check signatures, which detect forged records: :mod:`replicad.storage.verify` does that.
 
 A *tile* has up to 256 neighboring hashes of the log's Merkle tree. The *begin* is the oldest offset that retention has
@@ -10,67 +10,96 @@ kept. A ``tree`` covers the records that are checked so far, so its size is the 
 from __future__ import annotations
 
 import sqlite3
-from contextlib import closing
+from collections.abc import Sequence
+from contextlib import closing, suppress
+from dataclasses import replace
 
-from replicad.errors import DamagedError, PeerError
+from replicad.errors import DamagedError
 from replicad.log.base import begin_of
 from replicad.log.batch import Append, Batch
-from replicad.log.body import decode_records
-from replicad.log.check import check_records
+from replicad.log.block import Block
 from replicad.log.tree import Tree, leaf_hashes
-from replicad.storage.sqlite import id_index
-from replicad.storage.sqlite.batches import intact_after, intact_before, stored_batches
+from replicad.storage.sqlite.batches import (
+    heads_from,
+    intact_after,
+    intact_before,
+    records_by_batch,
+    with_body,
+)
 from replicad.storage.sqlite.derived import find_entry_damage, find_time_index_damage
+from replicad.storage.sqlite.ids import reserved
+from replicad.storage.sqlite.ids.lookup import IndexCheck
 from replicad.storage.sqlite.state import base_unless_expired, stored_begin
+from replicad.storage.sqlite.tree import read_tree
 from replicad.storage.store import Corruption, Gap, ScrubStep
 
 
-def scrub_step(connection: sqlite3.Connection, tree: Tree, *, until: int, max_bytes: int) -> ScrubStep:
-    """Check the batches that follow ``tree``. Stop at offset ``until``, after ``max_bytes``, or at the first damage."""
+def check_batches(
+    connection: sqlite3.Connection, tree: Tree, *, until: int, max_bytes: int
+) -> tuple[ScrubStep, list[Append]]:
+    """Check the batches that follow ``tree``. Stop at offset ``until``, after ``max_bytes``, or at the first damage.
+
+    Also returns the batches that have passed. The caller must check that the buckets have their ids.
+    """
     begin = begin_of(base_unless_expired(connection, needed_offset=tree.size))
     checked_bytes = 0
+    passed: list[Append] = []
+    fault = None
     try:
-        ids_from = id_index.complete_from(connection)
-        with closing(stored_batches(connection, tree.size, until=until)) as batches:
-            for batch, intact in batches:
-                outcome = _check(connection, tree, batch, intact=intact, ids_from=ids_from)
-                checked_bytes += len(batch.body)
-                if isinstance(outcome, Corruption):
-                    # A damaged hash in a tile may be that of a dropped record. Report a kept offset.
-                    return ScrubStep(tree, checked_bytes, outcome._replace(offset=max(outcome.offset, begin)))
-                tree = outcome
+        ids_from = reserved.complete_from(connection)
+        with closing(records_by_batch(connection, tree.size, until=until)) as batches:
+            for head, block in batches:
+                append, after = _checked(tree, head, block)
+                checked_bytes += len(append.batch.body)
+                fault = find_entry_damage(connection, append, ids_from=ids_from)
+                fault = fault or find_time_index_damage(connection, head)
+                if fault:
+                    # The batch is intact, so the repair needs no other node. A damaged hash in a tile may be that of a
+                    # dropped record, so report a kept offset.
+                    fault = Corruption(max(fault.offset, begin), fault.reason, append)
+                    break
+                passed.append(append)
+                tree = after
                 if checked_bytes >= max_bytes:
-                    return ScrubStep(tree, checked_bytes, None)
+                    break
     except sqlite3.OperationalError:  # no damage of the file, but e.g. an I/O error
         raise
     except (sqlite3.DatabaseError, DamagedError) as exc:
-        return ScrubStep(tree, checked_bytes, Corruption(tree.size, str(exc)))
-    if tree.size < until:
-        return ScrubStep(tree, checked_bytes, Corruption(tree.size, f"the batch with offset {tree.size} is missing"))
-    return ScrubStep(tree, checked_bytes, None)
+        fault = Corruption(tree.size, str(exc))
+    if not fault and not passed and tree.size < until:
+        fault = Corruption(tree.size, f"the batch with offset {tree.size} is missing")
+    return ScrubStep(tree, checked_bytes, fault), passed
 
 
-def _check(
-    connection: sqlite3.Connection, tree: Tree, batch: Batch, *, intact: bool, ids_from: int
-) -> Tree | Corruption:
-    """Return a new tree that includes the batch, or the damage that was found."""
-    if not intact:
-        return Corruption(tree.size, "the batch is damaged: its checksum is wrong")
-    if batch.first_offset != tree.size:
-        return Corruption(tree.size, f"no batch begins at offset {tree.size}")
-    try:
-        records = decode_records(batch.body)
-        ids = check_records(batch, records)
-    except PeerError as exc:
-        return Corruption(tree.size, f"{exc.reason}: {exc}")
+def _checked(tree: Tree, head: Batch, block: Block) -> tuple[Append, Tree]:
+    """Return the batch, and a new tree that includes it. Raises DamagedError."""
+    if head.first_offset != tree.size:
+        raise DamagedError(f"no batch begins at offset {tree.size}")
+    if any(stamp.epoch != head.epoch or stamp.time_ms != head.time_ms for stamp in set(block.stamps)):
+        raise DamagedError("the batch has another epoch or time than its records")
+    records = block.records()
     after = tree.copy()
-    append = Append(batch, ids, after.append(leaf_hashes(records.leaves)))
-    if after.root() != batch.root:
-        return Corruption(tree.size, "the batch does not have the root that was signed")
-    mismatch = find_entry_damage(connection, append, ids_from=ids_from) or find_time_index_damage(connection, batch)
-    if mismatch:
-        return mismatch._replace(append=append)  # the batch is intact, so the repair needs no other node
-    return after
+    tiles = after.append(leaf_hashes(records.leaves))
+    if after.root() != head.root:
+        raise DamagedError("the batch does not have the root that was signed")
+    ids = [record_id.decode("ascii", "replace") for record_id in block.ids]
+    return Append(with_body(head, records), ids, tiles, records), after
+
+
+def check_ids(
+    connection: sqlite3.Connection, check: IndexCheck, appends: Sequence[Append], *, tree: Tree, step: ScrubStep
+) -> ScrubStep:
+    """Complete the result of :func:`check_batches`, which began at ``tree``, with a look-up of the batches' ids."""
+    fault = min(check.missing(), key=lambda fault: fault.offset, default=None)
+    if fault is None:
+        duplicates = check.duplicates(connection, unique_from=reserved.complete_from(connection))
+        return replace(step, duplicates=tuple(duplicates))
+    # The step ends before the batch with the fault, so that the scrub checks it again after the repair.
+    before = [append for append in appends if append.batch.end <= fault.offset]
+    tree = tree.copy()
+    for append in before:
+        tree.append(leaf_hashes(append.records.leaves))
+    return ScrubStep(tree, step.bodies, fault._replace(append=appends[len(before)]))
 
 
 def gap_at(connection: sqlite3.Connection, offset: int, *, size: int) -> Gap:
@@ -82,16 +111,36 @@ def gap_at(connection: sqlite3.Connection, offset: int, *, size: int) -> Gap:
     begin = stored_begin(connection)
     if offset < begin:  # dropped meanwhile: nothing is left to repair
         return Gap(start=begin, end=begin, last_epoch=0, after=None)
-    start = begin
-    last_epoch = 0
+    before = _batch_before_gap(connection, offset, begin=begin)
+    start = before.end if before else begin
+    last_epoch = before.epoch if before else 0
+    after = next((batch for batch in intact_after(connection, offset) if batch.first_offset >= start), None)
+    end = after.first_offset if after else size
+    return Gap(start, end, last_epoch, after, _signed_root(connection, end))
+
+
+def _batch_before_gap(connection: sqlite3.Connection, offset: int, *, begin: int) -> Batch | None:
+    """Return the last intact batch below ``offset`` at whose end the tree can be read; None if there is none.
+
+    A repair needs that tree, and it is computed from up to 255 records. If they are damaged too, the gap includes them.
+    """
     for batch in intact_before(connection, offset + 1):
         if batch.first_offset < begin:  # dropped, but not swept yet
-            break
-        if batch.end <= offset:
-            start = batch.end
-            last_epoch = batch.epoch
-            break
-    for batch in intact_after(connection, offset):
-        if batch.first_offset >= start:
-            return Gap(start, batch.first_offset, last_epoch, after=batch)
-    return Gap(start, size, last_epoch, after=None)
+            return None
+        if batch.end > offset:
+            continue
+        try:
+            read_tree(connection, batch.end)
+        except DamagedError as exc:
+            if exc.offset is not None:
+                offset = exc.offset
+                continue
+        return batch
+    return None
+
+
+def _signed_root(connection: sqlite3.Connection, size: int) -> bytes | None:
+    """Return the root of the batch that ends at ``size``, if its head is intact."""
+    with suppress(DamagedError), closing(heads_from(connection, size - 1, until=size)) as heads:
+        return next((head.root for head in heads if head.end == size), None)
+    return None

@@ -17,11 +17,11 @@ from replicad.log.batch import Batch
 from replicad.log.record import EPOCH_PREFIX
 from replicad.storage.errors import opening, translated
 from replicad.storage.sqlite import database, schema
-from replicad.storage.sqlite.batches import COLUMN_TYPES, has_valid_ranges, log_end, stored_batches
+from replicad.storage.sqlite.batches import COLUMN_TYPES, has_valid_ranges, log_end, stored_heads
 from replicad.storage.sqlite.schema import check_types
 from replicad.storage.sqlite.state import stored_begin
 
-# X'' is an empty body: a signature can be checked without it, and SQLite need not read its pages.
+# X'' is an empty body: a signature can be checked without it.
 _SIGNED_BY = """SELECT epoch, first_offset, count, time_ms, root, signer, signature, X'' FROM batches
 WHERE signer = ? AND first_offset >= ? ORDER BY first_offset DESC"""
 
@@ -54,7 +54,7 @@ def _batch_of(row: tuple[Any, ...]) -> Batch:
 
 
 def ends_of_epochs(path: Path, *, cluster: str) -> Iterator[tuple[Batch, int]]:
-    """Yield the first and the last kept batch of each epoch if they are intact, with the offset at which it ends."""
+    """Yield the heads of the first and last kept batch of each epoch if intact, with the offset at which it ends."""
     with database.open_read_only(path) as connection, translated(f"read {path}"):
         connection.execute("BEGIN")  # all statements see the same state of the log
         schema.read_meta(connection, path, cluster=cluster)  # checks the cluster
@@ -65,6 +65,6 @@ def ends_of_epochs(path: Path, *, cluster: str) -> Iterator[tuple[Batch, int]]:
             borders.add(max(begin, offset))
         for first, stop in pairwise(sorted(borders)):
             for offset in sorted({first, stop - 1}):
-                for batch, intact in stored_batches(connection, offset, until=offset + 1):
+                for batch, intact in stored_heads(connection, offset, until=offset + 1):
                     if intact:
                         yield batch, stop

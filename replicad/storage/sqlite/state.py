@@ -14,18 +14,16 @@ from __future__ import annotations
 
 import base64
 import sqlite3
-import struct
 import zlib
 from functools import lru_cache
 from typing import NamedTuple
 
 from replicad.errors import DamagedError, PromiseLostError
 from replicad.log.base import Base, begin_of, check_kept, parse_retain
-from replicad.log.state import Membership
+from replicad.log.state import NEW_MEMBER, Membership
 from replicad.storage.sqlite.schema import BASE_KEY, check_types
 
-_COLUMN_TYPES = (int, str, int, int, int, int)  # of the columns between `one` and `checksum`
-_CHECKED_NUMBERS = struct.Struct(">5q")
+_COLUMN_TYPES = (int, str, int, int, int, int, int, str)  # of the columns between `one` and `checksum`
 
 
 class StoredState(NamedTuple):
@@ -35,35 +33,43 @@ class StoredState(NamedTuple):
     promised_to: str
     commit_size: int
     membership: Membership
+    size: int  # stored here too, so that the loss of the last batches does not look like a shorter log
+    greatest_id: str
     intact: bool = True  # False if it was read with a wrong checksum
 
 
-def _columns(state: StoredState, commit_size: int) -> tuple[int, str, int, int, int, int]:
+#: The state in a new data directory.
+NEW_STATE = StoredState(promised_epoch=0, promised_to="", commit_size=0, membership=NEW_MEMBER, size=0, greatest_id="")
+
+
+def _columns(state: StoredState) -> tuple[int | str, ...]:
     """Return the columns that the checksum covers, in the order of the table."""
     membership = state.membership
     return (
         state.promised_epoch,
         state.promised_to,
-        commit_size,
+        state.commit_size,
         membership.log_id,
-        membership.partial,
-        membership.bootstrap,
+        int(membership.partial),
+        int(membership.bootstrap),
+        state.size,
+        state.greatest_id,
     )
 
 
-def _checksum(promised_epoch: int, promised_to: str, *numbers: int) -> int:
-    return zlib.crc32(_CHECKED_NUMBERS.pack(promised_epoch, *numbers) + promised_to.encode())
+def _checksum(columns: tuple[int | str, ...]) -> int:
+    return zlib.crc32("\n".join(map(str, columns)).encode())
 
 
-def checksum_with(state: StoredState, commit_size: int) -> int:
-    """Return the checksum that the row needs if only its commit size changes."""
-    return _checksum(*_columns(state, commit_size))
+def state_checksum(state: StoredState) -> int:
+    """Return the checksum of the state's row: a CRC-32 of its columns as lines of text."""
+    return _checksum(_columns(state))
 
 
 def write_state(connection: sqlite3.Connection, state: StoredState) -> None:
     """Replace the state, with a valid checksum."""
-    columns = _columns(state, state.commit_size)
-    connection.execute("INSERT OR REPLACE INTO state VALUES (1, ?, ?, ?, ?, ?, ?, ?)", (*columns, _checksum(*columns)))
+    values = (*_columns(state), state_checksum(state))
+    connection.execute("INSERT OR REPLACE INTO state VALUES (1, ?, ?, ?, ?, ?, ?, ?, ?, ?)", values)
 
 
 def stored_state(connection: sqlite3.Connection) -> StoredState:
@@ -74,9 +80,9 @@ def stored_state(connection: sqlite3.Connection) -> StoredState:
     [row] = rows
     columns = check_types(row[1:-1], _COLUMN_TYPES, "state")
     checksum = row[-1]
-    epoch, master, commit_size, log_id, partial, bootstrap = columns
+    epoch, master, commit_size, log_id, partial, bootstrap, size, greatest_id = columns
     membership = Membership(log_id, partial=bool(partial), bootstrap=bool(bootstrap))
-    return StoredState(epoch, master, commit_size, membership, intact=checksum == _checksum(*columns))
+    return StoredState(epoch, master, commit_size, membership, size, greatest_id, intact=checksum == _checksum(columns))
 
 
 def intact_state(connection: sqlite3.Connection) -> StoredState:

@@ -20,31 +20,44 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 
-from replicad.errors import DamagedError, DuplicateIdError, invariant
+from replicad.errors import DamagedError, invariant
 from replicad.log.base import Base
 from replicad.log.batch import Append, Batch
-from replicad.log.body import decode_body
-from replicad.log.record import parse_leaf
+from replicad.log.block import block_of, join_blocks
 from replicad.log.state import Membership, StoreState
 from replicad.log.tree import Tree
 from replicad.storage.errors import creating_files, translated
 from replicad.storage.lock import DirectoryLock, prepare_directory
 from replicad.storage.reserve import Reserve
-from replicad.storage.sqlite import database, id_index, schema, scrub, sweep
-from replicad.storage.sqlite.batches import batches_from, epoch_record, log_end, next_intact
+from replicad.storage.sqlite import database, schema, scrub, sweep
+from replicad.storage.sqlite.batches import epoch_record, log_end, next_intact
+from replicad.storage.sqlite.blocks import Loose, decoded_blocks, plan_append, splice, stored_loose
 from replicad.storage.sqlite.derived import repaired_tiles
-from replicad.storage.sqlite.insert import MAX_BATCHES, insert_batches, prepare_inserts
+from replicad.storage.sqlite.ids import buckets, reserved
+from replicad.storage.sqlite.ids.buckets import Buckets
+from replicad.storage.sqlite.ids.lookup import IndexCheck
+from replicad.storage.sqlite.ids.repair import BucketRepair
+from replicad.storage.sqlite.ids.waiting import WaitingEntries, forget_journal
+from replicad.storage.sqlite.insert import (
+    MAX_BATCHES,
+    changes_of_append,
+    changes_of_repair,
+    insert_batches,
+    prepare_inserts,
+)
 from replicad.storage.sqlite.reader import LogReader
+from replicad.storage.sqlite.rows import store_rows
 from replicad.storage.sqlite.state import StoredState, intact_state, stored_begin, write_base, write_state
-from replicad.storage.sqlite.tree import cut_tiles, read_tree
+from replicad.storage.sqlite.tree import LeafHashCache, cut_tiles, read_tree
 from replicad.storage.sqlite.writer import Writer
 from replicad.storage.store import (
     READ_THREADS,
     Gap,
+    IdRepair,
     ScrubStep,
     check_appends,
     check_drop,
@@ -99,9 +112,6 @@ class SqliteStore(LogReader):
         """Read and check the sizes and the state, and prepare the connections."""
         connection = self._writer.connection
         schema.check_schema(connection)  # otherwise a damaged schema would look like a bug
-        end = log_end(connection)
-        self._size = end.size
-        self._last_epoch = end.last_epoch
         self._state = intact_state(connection)
         commit_size = self._state.commit_size
         if not 0 <= commit_size <= self._size:
@@ -109,10 +119,29 @@ class SqliteStore(LogReader):
         self._begin = stored_begin(connection)
         if self._begin and self._begin >= commit_size:  # the first kept batch is always committed
             raise DamagedError(f"{self._path} begins at {self._begin}, but the commit size is {commit_size}")
+        self._loose: Loose | None = None  # None if the next append must read them from the disk
+        self._waiting: WaitingEntries | None = None  # None while records that they need are damaged
+        self._has_failed_entries = False  # an append has added waiting entries, and has then failed
+        with suppress(DamagedError):  # load() raises it again, and its caller can repair the records
+            self._writable_entries(connection)
         self._writer.grow_wal()
         self._count_free_pages()
         prepare_inserts(connection)
         self.prepare(READ_THREADS)
+
+    def _writable_entries(self, connection: sqlite3.Connection) -> WaitingEntries:
+        """Return the waiting entries of the index of ids, after restoring them if necessary. Raises DamagedError."""
+        if self._waiting is None or self._has_failed_entries:
+            self._waiting = WaitingEntries(connection, begin=self._begin, size=self._size)
+            self._has_failed_entries = False
+        return self._waiting
+
+    def _waiting_entries(self, connection: sqlite3.Connection) -> WaitingEntries:
+        return self._waiting or super()._waiting_entries(connection)
+
+    @property
+    def _size(self) -> int:
+        return self._state.size
 
     @property
     def log_id(self) -> int:
@@ -136,20 +165,25 @@ class SqliteStore(LogReader):
             self._reserve.reusable_bytes = database.reusable_bytes(self._writer.connection)
 
     def load(self) -> StoreState:
-        """Return the core's start state. This reads only the last batches, and one tile on each level of the tree.
+        """Return the core's start state. This reads only the last records, and one tile on each level of the tree.
 
         Raises DamagedError if the root of the tree is not the last batch's.
         """
         with translated(f"read {self._path}"):
-            tree = read_tree(self._writer.connection)
-            greatest = id_index.greatest_posted(self._writer.connection)
-            record = epoch_record(self._writer.connection, self._last_epoch)
+            connection = self._writer.connection
+            end = log_end(connection)
+            if end.size != self._size:
+                text = f"the log has {self._size} records, but its last batch ends at offset {end.size}"
+                raise DamagedError(text, offset=self._size - 1 if self._size else None)
+            tree = read_tree(connection, self._size)
+            record = epoch_record(connection, end.last_epoch)
+            self._writable_entries(connection)
         return StoreState(
             size=self._size,
-            last_epoch=self._last_epoch,
+            last_epoch=end.last_epoch,
             promised_epoch=self._state.promised_epoch,
             promised_to=self._state.promised_to,
-            greatest_id=greatest,
+            greatest_id=self._state.greatest_id,
             commit_size=self._state.commit_size,
             epoch_record=record,
             tree=tree,
@@ -161,39 +195,32 @@ class SqliteStore(LogReader):
         if not appends:
             self.set_commit_size(commit_size)
             return
-        end = check_appends(appends, size=self._size, commit_size=commit_size)
-        try:
-            self._append(appends, commit_size)
-        except DuplicateIdError:
-            self._append_reusing_ids(appends, commit_size)
-        self._size = end
-        self._last_epoch = appends[-1].batch.epoch
-        if commit_size > self._state.commit_size:
-            self._state = self._state._replace(commit_size=commit_size)
+        check_appends(appends, size=self._size, commit_size=commit_size)
+        state = self._state_after(appends, commit_size)
+        # The usual case is one statement, which needs no BEGIN and COMMIT.
+        writing = self._writer.writing if len(appends) <= MAX_BATCHES else self._writer.transaction
+        with writing("append") as connection:
+            self._reserve.check(sum(len(append.batch.body) for append in appends))
+            if self._loose is None:
+                self._loose = stored_loose(connection, begin=self._begin, size=self._size)
+            new = join_blocks([block_of(append) for append in appends])
+            blocks = plan_append(self._loose, new)
+            waiting = self._writable_entries(connection)
+            self._has_failed_entries = True  # until the commit has succeeded
+            index = waiting.add(connection, new, begin=self._begin)
+            insert_batches(connection, appends, changes_of_append(appends, blocks, index, state))
+        self._has_failed_entries = False
+        waiting.committed(index)
+        self._loose = blocks.loose
+        self._state = state
         self._writer.checkpoint_if_due()
 
-    def _append(self, appends: Sequence[Append], commit_size: int) -> None:
-        """Insert the batches in one transaction. Raises DuplicateIdError if the index has one of their ids."""
-        with self._writer.writing("append") as connection:
-            self._reserve.check(sum(len(append.batch.body) for append in appends))
-            if len(appends) <= MAX_BATCHES:  # the usual case: one statement, which needs no BEGIN and COMMIT
-                insert_batches(connection, appends, self._state, commit_size=commit_size)
-                return
-            connection.execute("BEGIN IMMEDIATE")
-            for start in range(0, len(appends), MAX_BATCHES):
-                insert_batches(connection, appends[start : start + MAX_BATCHES], self._state, commit_size=commit_size)
-            connection.execute("COMMIT")
-
-    def _append_reusing_ids(self, appends: Sequence[Append], commit_size: int) -> None:
-        """Append batches of which the index already has an id.
-
-        That is allowed if the master has dropped the older record with that id, and so no longer knew it. Any other
-        duplicate raises DuplicateIdError again.
-        """
-        with self._writer.transaction("append") as connection:
-            for append in appends:  # one at a time: each may have a retain record, which frees more ids
-                id_index.delete_below(connection, append.ids, id_index.complete_from(connection))
-                insert_batches(connection, [append], self._state, commit_size=commit_size)
+    def _state_after(self, appends: Sequence[Append], commit_size: int) -> StoredState:
+        return self._state._replace(
+            size=appends[-1].batch.end,
+            commit_size=max(self._state.commit_size, commit_size),
+            greatest_id=max(self._state.greatest_id, reserved.greatest_posted(appends)),
+        )
 
     def check_disk_space(self) -> None:
         with translated(f"check the free space for {self._path}"):
@@ -203,7 +230,8 @@ class SqliteStore(LogReader):
         check_promise(epoch, master, promised_epoch=self._state.promised_epoch, promised_to=self._state.promised_to)
         membership = membership or self._state.membership
         if (epoch, membership) != (self._state.promised_epoch, self._state.membership):
-            self._write_state("promise", StoredState(epoch, master, self._state.commit_size, membership))
+            state = self._state._replace(promised_epoch=epoch, promised_to=master, membership=membership)
+            self._write_state("promise", state)
 
     def set_commit_size(self, commit_size: int) -> None:
         invariant(commit_size <= self._size, f"commit size {commit_size} exceeds the log's size {self._size}")
@@ -227,15 +255,20 @@ class SqliteStore(LogReader):
     def install(self, base: Base, first: Append) -> None:
         """Replace the whole log by the master's base and first kept batch, on a node that is too far behind."""
         end = check_install(base, first, size=self._size)
+        state = self._state_after([first], commit_size=end)
+        appends = [replace(first, tiles=[*base.tiles(), *first.tiles])]
+        new = block_of(first)
+        blocks = plan_append(Loose(), new)
         with self._writer.transaction("store the base") as connection:
             write_base(connection, base)  # all former rows are below its begin, so they now count as dropped
-            id_index.delete(connection, first.ids)  # a dropped record may have had the same id
-            with_base_tiles = replace(first, tiles=[*base.tiles(), *first.tiles])
-            insert_batches(connection, [with_base_tiles], self._state, commit_size=end)
+            waiting = WaitingEntries(connection, begin=base.begin, size=base.begin)
+            index = waiting.add(connection, new, begin=base.begin)
+            insert_batches(connection, appends, changes_of_append(appends, blocks, index, state))
+        waiting.committed(index)
+        self._waiting = waiting
+        self._loose = blocks.loose
         self._begin = base.begin
-        self._size = end
-        self._state = self._state._replace(commit_size=end)
-        self._last_epoch = first.batch.epoch
+        self._state = state
         self._writer.checkpoint_if_due()
 
     def sweep(self) -> bool:
@@ -248,45 +281,41 @@ class SqliteStore(LogReader):
 
     @contextmanager
     def _sweeping(self) -> Iterator[sqlite3.Connection]:
-        """Open a transaction that overwrites what it deletes, so that dropped records leave the file."""
-        with self._writer.writing("delete dropped records") as connection:
-            connection.execute("PRAGMA secure_delete = ON")
-            try:
-                connection.execute("BEGIN IMMEDIATE")
-                yield connection
-                connection.execute("COMMIT")
-            finally:
-                connection.execute("PRAGMA secure_delete = OFF")
+        """Open a transaction for one step of a sweep."""
+        self._loose = None  # dropped records among them must not be written again
+        with self._writer.transaction("delete dropped records") as connection:
+            yield connection
         self._writer.checkpoint_if_due()
         self._count_free_pages()
 
     def truncate(self, size: int) -> Tree:
         """Delete the uncommitted records from offset ``size`` on, which the caller has copied to quarantine."""
         check_truncate(size, log_size=self._size, commit_size=self._state.commit_size)
-        with self._writer.transaction("truncate") as connection:
-            row = connection.execute("SELECT 1 FROM batches WHERE first_offset = ?", (size,)).fetchone()
-            invariant(row is not None or size == self._size, f"truncate to {size}: no batch begins there")
-            ids_from = id_index.complete_from(connection)
-            for batch in batches_from(connection, size):
-                self._delete_ids(batch, are_indexed=batch.first_offset >= ids_from)
-            connection.execute("DELETE FROM batches WHERE first_offset >= ?", (size,))
-            cut_tiles(connection, size)
-            tree = read_tree(connection)  # before the commit, so that damage rolls everything back
-            end = log_end(connection)
-        self._size = size
-        self._last_epoch = end.last_epoch
+        state = self._state._replace(size=size)
+        with self._lookup_lock:
+            with self._writer.transaction("truncate") as connection:
+                self._delete_from(connection, size)
+                write_state(connection, state)
+                # Both are read before the commit, so that damage rolls everything back. The buckets need no change:
+                # readers ignore what later turns have added to them, and those entries that remain now wait again.
+                tree = read_tree(connection, size)
+                waiting = WaitingEntries(connection, begin=self._begin, size=size)
+            self._waiting = waiting
+        self._loose = None
+        self._state = state
         self._writer.checkpoint_if_due()
         return tree
 
-    def _delete_ids(self, batch: Batch, *, are_indexed: bool) -> None:
-        """Delete the ids of a batch that is truncated. If they ``are_indexed``, a missing one is damage."""
-        try:
-            ids = [parse_leaf(leaf).id for leaf in decode_body(batch).leaves]
-        except ValueError as exc:
-            raise DamagedError(f"the batch at offset {batch.first_offset} has an invalid leaf: {exc}") from exc
-        deleted = id_index.delete_below(self._writer.connection, ids, batch.end)
-        if are_indexed and deleted != batch.count:
-            raise DamagedError(f"the index has only {deleted} of the {batch.count} ids at offset {batch.first_offset}")
+    def _delete_from(self, connection: sqlite3.Connection, size: int) -> None:
+        """Delete the rows of all records from offset ``size`` on."""
+        row = connection.execute("SELECT 1 FROM batches WHERE first_offset = ?", (size,)).fetchone()
+        invariant(row is not None or size == self._size, f"truncate to {size}: no batch begins there")
+        for block in decoded_blocks(connection, size, self._size):
+            reserved.delete(connection, [record_id.decode("ascii", "replace") for record_id in block.ids])
+        connection.execute("DELETE FROM batches WHERE first_offset >= ?", (size,))
+        splice(connection, size, self._size)
+        forget_journal(connection, size, self._size)
+        cut_tiles(connection, size)
 
     def shrink_wal(self) -> str:
         self._count_free_pages()
@@ -300,7 +329,15 @@ class SqliteStore(LogReader):
 
     def scrub_step(self, tree: Tree, *, until: int, max_bytes: int) -> ScrubStep:
         with self.snapshot() as connection:
-            return scrub.scrub_step(connection, tree, until=until, max_bytes=max_bytes)
+            step, appends = scrub.check_batches(connection, tree, until=until, max_bytes=max_bytes)
+        if not appends or self._waiting is None:
+            return step
+        with self._looking_up(lambda waiting: IndexCheck(waiting, appends)) as (connection, check):
+            return scrub.check_ids(connection, check, appends, tree=tree, step=step)
+
+    def id_repair(self) -> IdRepair:
+        with self.snapshot() as connection:
+            return _IdRepair(self, self._writer, BucketRepair(Buckets(connection)))
 
     def gap_at(self, offset: int) -> Gap:
         with self.snapshot() as connection:
@@ -346,20 +383,41 @@ class SqliteStore(LogReader):
     def _replace(self, gap: Gap, appends: Sequence[Append]) -> None:
         """Delete the rows of the gap, and insert the batches with their ids and tiles, in one transaction."""
         with self._writer.transaction("repair") as connection:
-            ids_from = id_index.complete_from(connection)
             connection.execute("DELETE FROM batches WHERE first_offset >= ? AND first_offset < ?", (gap.start, gap.end))
+            splice(connection, gap.start, gap.end, [block_of(append) for append in appends])
+            # Below `ids_from`, a newer record may have the same id, and must keep its row.
+            ids_from = reserved.complete_from(connection)
+            reserved.delete_offsets(connection, max(gap.start, ids_from), gap.end)
             for append in appends:
-                batch = append.batch
-                # Below `ids_from`, a newer record may have the same id, and must keep its entry.
-                ids = append.ids if batch.first_offset >= ids_from else []
-                if id_index.delete(connection, ids) < len(ids):
-                    # Some entries are damaged, so only their offsets can find them. That is slow, but rare.
-                    id_index.delete_offsets(connection, batch.first_offset, batch.end)
-                repaired = replace(append, ids=ids, tiles=repaired_tiles(connection, append))
-                insert_batches(connection, [repaired], self._state, commit_size=0)  # 0 leaves it unchanged
-        if gap.end == self._size:
-            self._last_epoch = appends[-1].batch.epoch
+                ids = reserved.reserved_in([append]) if append.batch.first_offset >= ids_from else {}
+                insert_batches(connection, [append], changes_of_repair(ids, repaired_tiles(connection, append)))
+            waiting = self._repair_entries(connection, appends)
+        self._waiting = waiting
+        self._loose = None
+        self._leaf_hashes = LeafHashCache()
         self._writer.checkpoint_if_due()
+
+    def _repair_entries(self, connection: sqlite3.Connection, appends: Sequence[Append]) -> WaitingEntries | None:
+        """Make sure that no id of these repaired batches looks new. Return the waiting entries to use from now on.
+
+        Entries are missing only if somebody has edited a record or the index, and has corrected its checksum.
+        """
+        waiting = self._waiting
+        # If other records or buckets are damaged too, look-ups fail, and the scrub checks the ids after their repair.
+        with suppress(DamagedError):
+            if waiting is None or self._incomplete_rows(connection, waiting, appends):
+                forget_journal(connection, appends[0].batch.first_offset, appends[-1].batch.end)
+                waiting = WaitingEntries(connection, begin=self._begin, size=self._size)
+                rows = self._incomplete_rows(connection, waiting, appends)
+                store_rows(connection, buckets.TABLE, dict.fromkeys(rows, buckets.INCOMPLETE))
+        return waiting
+
+    def _incomplete_rows(
+        self, connection: sqlite3.Connection, waiting: WaitingEntries, appends: Sequence[Append]
+    ) -> set[int]:
+        check = IndexCheck(waiting, appends)
+        check.fetch(connection, begin=self._begin)
+        return check.incomplete_rows()
 
     def close(self) -> None:
         """Close the database and unlock the directory. May be called twice."""
@@ -368,3 +426,27 @@ class SqliteStore(LogReader):
         super().close()
         self._writer.close()
         self._lock.close()
+
+
+class _IdRepair:
+    """Gives a repair of buckets its transactions. :class:`replicad.storage.store.IdRepair` documents the methods."""
+
+    def __init__(self, reader: LogReader, writer: Writer, repair: BucketRepair) -> None:
+        self._reader = reader
+        self._writer = writer
+        self._repair = repair
+
+    @property
+    def rows(self) -> list[int]:
+        return self._repair.rows
+
+    def step(self) -> bool:
+        with self._reader.snapshot() as connection:
+            state = intact_state(connection)
+            kept = range(stored_begin(connection), state.size)
+            return self._repair.step(connection, kept, commit_size=state.commit_size)
+
+    def write(self) -> None:
+        with self._writer.transaction("repair the index of ids") as connection:
+            self._repair.write(connection, range(stored_begin(connection), intact_state(connection).size))
+        self._writer.checkpoint_if_due()

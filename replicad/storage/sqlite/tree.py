@@ -1,28 +1,38 @@
-"""The stored Merkle tree: the table ``tiles``, and the newest records.
+"""The stored Merkle tree: the table ``tiles``, and the records.
 
 A *leaf* is the part of a record that the tree covers. A *tile* has up to 256 neighboring hashes: of leaves on level 0,
 and of full tiles of the level below on the others. The *edge* is the last tile of each level, which is not full yet.
 If retention has dropped the records below an offset, the *begin*, the log keeps the edge at that offset in its *base*.
 
-All tiles are stored except the last one of level 0, which changes with every append. With 600 records, the hashes of
-0 to 511 are in two stored tiles, and those of 512 to 599 are computed from the batches. If the begin is 520, those of
-512 to 519 come from the base.
+Tiles above level 0 are stored. Those of level 0 would take 32 bytes a record, so they are computed from the records. If
+the begin is 520, the hashes of 512 to 519 come from the base. The exception are full tiles of large records, which are
+stored: hashing them would make each proof slow, and their hashes add less than 1 %.
 """
 
 from __future__ import annotations
 
 import sqlite3
-from contextlib import closing
+import threading
+from collections import OrderedDict
 from functools import partial
 
 from replicad.errors import DamagedError
-from replicad.log.body import decode_body
-from replicad.log.limits import MAX_INT64
+from replicad.log.batch import Append, Tile
 from replicad.log.tree import HASH_BYTES, TILE_WIDTH, Hashes, Tree, edge_length, edge_start, leaf_hashes, tile_levels
-from replicad.storage.sqlite.batches import batches_from, log_end, stored_batches
+from replicad.storage.sqlite.batches import heads_from, log_end
+from replicad.storage.sqlite.blocks import decoded_blocks
 from replicad.storage.sqlite.schema import check_types
-from replicad.storage.sqlite.state import base_unless_expired, stored_begin
+from replicad.storage.sqlite.state import StoredState, base_unless_expired, stored_begin
 from replicad.storage.tiles import dropped_hashes, hash_in, partial_tiles, restore_tree, stored_hashes
+
+_LARGE_RECORD_BYTES = 4096
+_CACHED_TILES = 64  # about 1 MB
+
+
+def tiles_to_store(append: Append) -> list[Tile]:
+    """Return those tiles of a batch that are stored."""
+    has_large_records = len(append.batch.body) > _LARGE_RECORD_BYTES * append.batch.count
+    return [tile for tile in append.tiles if tile.level > 0 or has_large_records]
 
 
 def stored_tile(connection: sqlite3.Connection, level: int, index: int) -> bytes | None:
@@ -31,35 +41,43 @@ def stored_tile(connection: sqlite3.Connection, level: int, index: int) -> bytes
     return check_types(row, (bytes,), "tiles")[0] if row else None
 
 
-def _computed_leaf_hashes(
-    connection: sqlite3.Connection, start: int, stop: int, *, accept_damage: bool = False
-) -> list[bytes]:
-    """Compute the leaf hashes of the records ``start`` to ``stop - 1``, which belong to one tile that is not stored.
-
-    ``accept_damage`` ignores the checksums of batches, so that a damaged payload does not make the tree unreadable. A
-    leaf is stored beside its payload, with the hash of the original, and only leaves are read here. The caller must
-    compare the root with the signed one, which reveals a damaged leaf.
-    """
+def _computed_leaf_hashes(connection: sqlite3.Connection, start: int, stop: int) -> list[bytes]:
+    """Compute the leaf hashes of the records ``start`` to ``stop - 1``, which belong to one tile."""
     # The base has the hashes of dropped records only for the tile in which the log begins. Earlier tiles have expired.
     last_of_tile = edge_start(start, 0) + TILE_WIDTH - 1
     hashes = dropped_hashes(base_unless_expired(connection, needed_offset=last_of_tile), start, stop)
-    first_kept = start + len(hashes)
-    if accept_damage:
-        batches = (batch for batch, _intact in stored_batches(connection, first_kept, until=stop))
-    else:
-        batches = batches_from(connection, first_kept, until=stop)
-    with closing(batches):
-        for batch in batches:
-            leaves = decode_body(batch).leaves
-            first_index = max(first_kept - batch.first_offset, 0)
-            hashes += leaf_hashes(leaves[first_index : stop - batch.first_offset])
-    if len(hashes) != stop - start:
-        raise DamagedError(f"offsets {start} to {stop - 1} have only {len(hashes)} records")
+    for block in decoded_blocks(connection, start + len(hashes), stop):
+        hashes += leaf_hashes(block.records().leaves)
     return hashes
 
 
-def read_tree(connection: sqlite3.Connection, size: int = MAX_INT64) -> Tree:
-    """Return the tree over the log, or over its first ``size`` records, from tiles and the last records.
+class LeafHashCache:
+    """The leaf hashes of the tiles that were used last. Several threads may use it.
+
+    It has only committed records, which never change. Receipts for new records all need the last tile, and so each of
+    its records is hashed only once.
+    """
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._tiles: OrderedDict[int, list[bytes]] = OrderedDict()  # the first hashes of each, by its first offset
+
+    def leaf_hashes(self, connection: sqlite3.Connection, start: int, stop: int, *, commit_size: int) -> list[bytes]:
+        """Return the leaf hashes from ``start``, where a tile begins, up to ``stop``."""
+        with self._lock:
+            hashes = self._tiles.get(start, [])
+        if start + len(hashes) < stop:
+            hashes = hashes + _computed_leaf_hashes(connection, start + len(hashes), stop)
+        with self._lock:
+            self._tiles[start] = hashes[: max(0, commit_size - start)]
+            self._tiles.move_to_end(start)
+            if len(self._tiles) > _CACHED_TILES:
+                self._tiles.popitem(last=False)
+        return hashes[: stop - start]
+
+
+def read_tree(connection: sqlite3.Connection, size: int) -> Tree:
+    """Return the tree over the first ``size`` records, from tiles and the last of these records.
 
     Raises DamagedError if a tile is missing, or the root is not the signed one.
 
@@ -67,8 +85,6 @@ def read_tree(connection: sqlite3.Connection, size: int = MAX_INT64) -> Tree:
     scrub) asks for the tree at the end of a range that it could not repair, in order to go on behind it.
     """
     end = log_end(connection, size)
-    if size == MAX_INT64:
-        size = end.size
     base = base_unless_expired(connection, needed_offset=size)
     if base and size == base.begin:
         return base.tree()
@@ -84,27 +100,28 @@ def read_tree(connection: sqlite3.Connection, size: int = MAX_INT64) -> Tree:
             return [hash_in(stored, index) for index in range(stop - start)]
         if start == stop:
             return []
-        return _computed_leaf_hashes(connection, start, stop, accept_damage=True)
+        return _computed_leaf_hashes(connection, start, stop)
 
     tree = restore_tree(size, tile=last_tile, leaf_hashes=last_leaf_hashes)
     if end.size == size and tree.root() != end.root:
         _check_last_batches(connection, size)  # the better error: a node can repair a batch whose offset it knows
-        raise DamagedError(f"the tiles do not match the root that was signed for {end.size} records")
+        raise DamagedError(
+            f"the tiles or the last records do not match the root that was signed for {end.size} records"
+        )
     return tree
 
 
 def _check_last_batches(connection: sqlite3.Connection, size: int) -> None:
     """Raise DamagedError, with its offset, for a damaged batch in the last tile of the first ``size`` records."""
     start = max(edge_start(size, 0), stored_begin(connection))
-    for _ in batches_from(connection, start, until=size):
+    for _ in heads_from(connection, start, until=size):
         pass
 
 
-def tree_hashes(connection: sqlite3.Connection, log_size: int) -> Hashes:
+def tree_hashes(connection: sqlite3.Connection, state: StoredState, cache: LeafHashCache) -> Hashes:
     """Return the function that looks up a hash in the stored tree, for roots and proofs."""
-    return stored_hashes(
-        log_size, tile=partial(stored_tile, connection), leaf_hashes=partial(_computed_leaf_hashes, connection)
-    )
+    computed = partial(cache.leaf_hashes, connection, commit_size=state.commit_size)
+    return stored_hashes(state.size, tile=partial(stored_tile, connection), leaf_hashes=computed)
 
 
 def cut_tiles(connection: sqlite3.Connection, size: int) -> None:
