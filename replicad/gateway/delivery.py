@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from dataclasses import replace
 from typing import NamedTuple
 
 from replicad.client.post.messages import record_headers_bytes
@@ -159,7 +160,7 @@ class Delivery:
         duplicates = 0
         for message, result in zip(batch, results, strict=True):
             if isinstance(result, IdConflict):
-                conflicting.append(message._replace(id=id_after_conflict(message.id)))
+                conflicting.append(replace(message, id=id_after_conflict(message.id)))
             elif isinstance(result, ServiceError):
                 raise result
             elif result.duplicate:

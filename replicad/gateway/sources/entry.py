@@ -96,7 +96,8 @@ class SenderIdentity:
         return hmac.new(self.id_key, digestmod=sha256) if self.id_key else None
 
 
-class EntryMessage(NamedTuple):
+@dataclass(slots=True)  # not frozen: that would slow down each event
+class EntryMessage:
     """An entry, or a part of one, that a node accepts."""
 
     id: str
@@ -151,11 +152,12 @@ def id_of(entry: Entry, sender: SenderIdentity) -> str:
         # ids of its own records with this one.
         hidden = sender.hash_of(sender.name.encode() + b"\xfd" + hash_in_key.encode())
         key = key.replace(hash_in_key, hidden)
-    texts = [sender.name, key]
-    for pair in sorted(headers.items()):
-        texts += pair
+    texts = [sender.name.encode(), key.encode()]
+    for name in sorted(headers):
+        texts.append(name.encode())
+        texts.append(headers[name].encode())
     # The bytes FD, FE and FF do not occur in UTF-8, so they separate texts without ambiguity.
-    content = b"\xff".join(map(str.encode, texts)) + b"\xfe" + payload
+    content = b"\xff".join(texts) + b"\xfe" + payload
     return f"{name_of(key)}~{sender.hash_of(content)}"
 
 

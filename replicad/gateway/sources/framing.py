@@ -24,9 +24,10 @@ import io
 import re
 import sys
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 from enum import Enum, auto
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any
 
 from replicad.gateway.sources import json_stream
 from replicad.gateway.sources.json_stream import Pointer, decoded, is_small
@@ -84,7 +85,8 @@ class FrameKind(Enum):
     PIECE = auto()  # a piece of a line that is too long
 
 
-class Frame(NamedTuple):
+@dataclass(slots=True)  # not frozen: that would slow down each event
+class Frame:
     """The bytes of an event, and how many bytes of the body precede them. ``document`` is set if they were decoded."""
 
     content: bytes
@@ -214,7 +216,9 @@ class Framer:
         # ends before a line that begins with {", which is the next event of JSON lines.
         not_indented = re.compile(rb'\n(?![ \t]{%d}|[ \t]*[}\]])|\n[ \t]*\{"' % (indent + 1))
         frame = yield from self._take_lines(FrameKind.DAMAGED, not_indented)
-        return frame if frame.kind is FrameKind.PIECE else frame._replace(content=frame.content.rstrip())
+        if frame.kind is not FrameKind.PIECE:
+            frame.content = frame.content.rstrip()
+        return frame
 
     def _is_array_of_events(self) -> Work[bool]:
         """Return whether an array begins here whose elements are events, although no pointer names it."""
@@ -258,7 +262,8 @@ class Framer:
                 return
             has_comma = body.data.startswith(b",", end)
             frame = self._take(kind, end, end + 1 if has_comma else end)
-            yield frame._replace(content=frame.content.rstrip())
+            frame.content = frame.content.rstrip()
+            yield frame
         self.ends_in_array = not body.data
         end = yield from self._measure(partial(json_stream.leave_array, pointer=pointer))
         end_with_space = yield from body.match(_AFTER_VALUE, end)
@@ -272,15 +277,17 @@ class Framer:
             before = self._gap  # what looked like a gap, such as NULs, may be a part of the data
             end = yield from body.find(_NEXT_TEXT, 1, self._max_bytes)
             frame = self._take(FrameKind.BINARY, end, end)
-            return frame._replace(content=before + frame.content)
+            frame.content = before + frame.content
+            return frame
         before = self._indentation()
         frame = yield from self._take_lines(FrameKind.LINE, _LINE_END)
         if body.converted_from and frame.kind is FrameKind.LINE:
             # If a program has appended ASCII to a file of UTF-16, the conversion has garbled it. Undo the conversion.
             original = frame.content.decode(errors="replace").encode(body.converted_from)
             if _ASCII_LINE.search(original):
-                return frame._replace(content=original, kind=FrameKind.BINARY)
-        return frame._replace(content=before + frame.content.removesuffix(b"\r"))
+                return Frame(original, frame.position, FrameKind.BINARY)
+        frame.content = before + frame.content.removesuffix(b"\r")
+        return frame
 
     def _binary_file(self) -> Iterator[Frame | None]:
         """Yield the whole body as binary frames of the largest size."""

@@ -30,7 +30,7 @@ def check_accepted(entries: Iterable[Entry]) -> None:
     """Check that a node accepts the messages of each entry, and that they have its whole payload."""
     for entry in entries:
         messages = [
-            pb.Message(**each._asdict())
+            pb.Message(id=each.id, payload=each.payload, headers=each.headers)
             for each in messages_of(entry, SenderIdentity("sender", None), payload_bytes=PAYLOAD_BYTES)
         ]
         checked = checked_messages(messages, payload_bytes=PAYLOAD_BYTES, frame_bytes=4 << 20)

@@ -123,7 +123,7 @@ def test_a_large_entry_is_cut_between_words_or_characters(text: str) -> None:
     parts = list(messages_of(entry, SenderIdentity("shop", None), payload_bytes=11))
     assert "".join(part.payload.decode() for part in parts) == text
     assert " " not in text or all(part.payload.endswith(b" ") for part in parts[:-1])
-    assert parts[1][::2] == (
+    assert (parts[1].id, parts[1].headers) == (
         f"{id_of(entry, SenderIdentity('shop', None))}.2",
         {"host": "a", "part": f"2/{len(parts)}"},
     )
