@@ -26,6 +26,7 @@ from replicad.node.repair import Fetch
 from replicad.storage.lock import as_owner_of
 from replicad.storage.quarantine import Signing, write_quarantine
 from replicad.storage.salvage import OldLog, emptying
+from replicad.storage.store import head_at
 from replicad.wire.frames import encode_batch
 
 
@@ -96,7 +97,7 @@ async def _common_size(local_log: OldLog, begin: int, name: str, fetch: Fetch) -
     low = begin
     high = local_log.size()
     while low < high:
-        batch = local_log.read((low + high) // 2, max_bytes=1)[0]  # a read returns at least one batch
+        batch = head_at(local_log, (low + high) // 2)
         remote_batches = await fetch(name, max(begin, batch.first_offset), batch.end)
         if any(remote.root == batch.root for remote in remote_batches):
             common = batch.end

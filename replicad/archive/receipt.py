@@ -29,7 +29,7 @@ from replicad.log.receipt import RecordProof
 from replicad.log.record import Records
 from replicad.log.source_ids import NAMED_IDS, stored_as_text
 from replicad.log.tree import Hashes, hashes_after, inclusion_beyond, leaf_hashes
-from replicad.wire.records import Record, stored_records
+from replicad.wire.records import Record, body_records
 
 
 class _Version(NamedTuple):
@@ -82,8 +82,7 @@ def receipt_of(
         remedy = "give --offset, or the --policy of only one log"
         raise CommandRefused(f"several records match: {places}", remedy=remedy, exit_code=ExitCode.USAGE)
     [(proof, match)] = proved.values()
-    decode_slice = stored_records(encode_records(match.records), proof.checkpoint.size)
-    [record] = decode_slice(slice(1))
+    [record] = body_records(encode_records(match.records.cut(0, 1)), proof.checkpoint.size)
     return proof, record
 
 

@@ -153,7 +153,7 @@ class Cursor(ABC):
 
 
 class Scan(Cursor):
-    """Reads the batches as they are stored, which costs a node a tenth of a search. Only a list can skip by time."""
+    """Reads the records as they are stored, which costs a node far less than a search. Only a list can skip by time."""
 
     def __init__(self, read_range: Range) -> None:
         super().__init__(read_range)
@@ -166,8 +166,10 @@ class Scan(Cursor):
         read_range = self.range
         offset = self.next_offset
         if read_range.follow:
-            return log_pb2.TailRequest(from_offset=offset, level=read_range.level).SerializeToString()
-        request = log_pb2.ListRequest(from_offset=offset, level=read_range.level, min_offset=read_range.min_offset)
+            return log_pb2.TailRequest(from_offset=offset, level=read_range.level, blocks=True).SerializeToString()
+        request = log_pb2.ListRequest(
+            from_offset=offset, level=read_range.level, min_offset=read_range.min_offset, blocks=True
+        )
         if read_range.end < MAX_INT64:
             request.limit = read_range.end - offset
         elif read_range.limit and self.left:

@@ -167,7 +167,7 @@ def _is_search(read_range: Range) -> bool:
     match = read_range.filter
     if match.id or match.author or match.headers or match.texts or read_range.newest_first:
         return True
-    # A list of stored batches can skip by time, but not for a tail, and not if the caller wants all records examined.
+    # A list of stored records can skip by time, but not for a tail, and not if the caller wants all records examined.
     return match.has_times and (read_range.follow or read_range.scan)
 
 

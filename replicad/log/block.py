@@ -36,6 +36,8 @@ from replicad.log.record import (
 #: No stored block crosses an offset that is a multiple of this. With 128 records, a log is 3 to 20 % smaller, and each
 #: match of a search costs up to twice as much.
 BLOCK_RECORDS = 64
+#: A block ends with the record at which its headers and payloads reach this size, so that one record is cheap to read.
+BLOCK_BYTES = 64 << 10
 
 _COLUMNS = 3  # ids, headers and payloads
 _LENGTH_BYTES = 4
@@ -168,19 +170,26 @@ class EncodedBlock:
             raise ValueError(f"the runs of a block do not cover exactly its {self.count} records")
         return stamps
 
-    def decode(self) -> Block:
-        """Return all records."""
-        count = self.count
+    def decode(self, offsets: range | None = None) -> Block:
+        """Return all records, or only those at these consecutive offsets, which the block must have."""
+        if offsets is None:
+            offsets = range(self.first_offset, self.end)
+        first = offsets.start - self.first_offset
+        last = offsets.stop - self.first_offset
         content = self.content
         borders = self.borders()
-        values = [content[start:stop] for start, stop in pairwise(borders)]
+
+        def column(number: int) -> list[bytes]:
+            at = number * self.count
+            return [content[start:stop] for start, stop in pairwise(borders[at + first : at + last + 1])]
+
         return Block(
-            self.first_offset,
-            ids=values[:count],
-            headers=values[count : 2 * count],
-            payloads=values[2 * count :],
-            stamps=self.stamps(borders[-1]),
-            salts=self.salts,
+            offsets.start,
+            ids=column(0),
+            headers=column(1),
+            payloads=column(2),
+            stamps=self.stamps(borders[-1])[first:last],
+            salts=self.salts[SALT_BYTES * first : SALT_BYTES * last],
         )
 
 

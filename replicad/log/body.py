@@ -69,15 +69,6 @@ def leaf_hashes_of(batch: Batch) -> list[bytes]:
     return leaf_hashes(decode_body(batch).leaves)
 
 
-def cut_body(batch: Batch, start: int, end: int) -> bytes:
-    """Return a body with the batch's records from offset ``start`` up to ``end``: its own if that is all of them."""
-    if start == batch.first_offset and end == batch.end:
-        return batch.body
-    if start >= end:
-        return b""
-    return encode_records(decode_records(batch.body).cut(start - batch.first_offset, end - batch.first_offset))
-
-
 def _list_bytes(values: Sequence[bytes]) -> int:
     """Return the encoded size of a repeated bytes field."""
     lengths = set(map(len, values))

@@ -44,6 +44,14 @@ def words_of(payload: bytes) -> bytes:
     return b" %b " % b" \n ".join(lines)
 
 
+def is_plain(payload: bytes) -> bool:
+    """Return whether :func:`words_of` has nothing to decode or normalize, so that each word is in ``payload.lower()``.
+
+    Joined payloads are plain exactly if each of them is.
+    """
+    return payload.isascii() and b"\\" not in payload and b"\x1b" not in payload
+
+
 def words_in(text: str) -> list[bytes]:
     """Return the words of a text that somebody searches for."""
     return _separate_words(text.encode(errors="replace")).split()
@@ -116,7 +124,10 @@ def _separate_words(content: bytes) -> bytes:
 
 
 def _decode_escapes(payload: bytes) -> bytes:
-    """Decode those escapes that change words. The payload need not be JSON: it may be a part of a large entry."""
+    """Decode those escapes that change words. The payload need not be JSON: it may be a part of a large entry.
+
+    :func:`is_plain` must know each byte that begins an escape.
+    """
     if b"\\" in payload:
         # A zero byte stands for an escaped backslash meanwhile, so that it does not begin another escape.
         marked = _CONTROL_ESCAPE.sub(b" ", payload.replace(b"\\\\", b"\0"))

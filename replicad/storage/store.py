@@ -291,6 +291,14 @@ class RepairableStore(Store, Protocol):
         """
 
 
+def head_at(log: Readable, offset: int) -> Batch:
+    """Like :func:`batch_at`, but with an empty body. This reads no record."""
+    batch = log.find_batch(offset)
+    if batch is None:
+        raise _missing_batch(offset)
+    return batch
+
+
 def batch_at(log: Readable, offset: int) -> Batch:
     """Return the batch that contains this offset. Raises DamagedError if there is none; OffsetExpired."""
     batches = log.read(offset, max_bytes=1)

@@ -1,9 +1,11 @@
-"""Records as readers get them, and the responses that carry stored batches to readers.
+"""Records as readers get them, and the responses that carry them.
+
+A response has blocks (:mod:`replicad.log.block`), or bodies if the node or the client is of release 0.4.
 
 The body of a batch has parallel lists of leaves, payloads and headers. A leaf is the part of a record that the Merkle
 tree covers: a head of fixed size (version, epoch, offset, time, lengths and digests), then id and author.
 
-A Python step for each record would be most of the cost of a read. So a body is decoded into columns, such as all
+A Python step for each record would be most of the cost of a read. So both are decoded into columns, such as all
 offsets and all ids, and ``zip`` makes records of them.
 
 A batch is a run of records that are signed and stored together. The commit size is the number of records that a
@@ -14,13 +16,14 @@ from __future__ import annotations
 
 import json
 import struct
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
-from itertools import chain, repeat
+from itertools import chain, groupby, repeat
 from types import MappingProxyType
 from typing import Any, NamedTuple, cast
 
 from replicad.errors import PeerError
+from replicad.log.block import Block, EncodedBlock, join_blocks
 from replicad.log.parsing import malformed, parse_peer
 from replicad.log.record import (
     AUTHOR_LENGTH_AT,
@@ -46,7 +49,6 @@ _COMMIT_SIZE_FIELD = log_pb2.ListResponse.COMMIT_SIZE_FIELD_NUMBER
 _RECORDS_FIELD = log_pb2.ListResponse.RECORDS_FIELD_NUMBER
 
 _NO_HEADERS: Mapping[str, str] = MappingProxyType({})
-_ALL = slice(None)
 _MIN_UNIFORM_LEAVES = 8  # fewer leaves are faster to decode one by one
 
 
@@ -126,35 +128,68 @@ def _restored(*values: Any) -> Record:
 _make_record = cast("partial[Record]", partial(tuple.__new__, Record))
 
 
-def encode_list_response(commit_size: int, bodies: Sequence[bytes], *, stale: bool = False) -> bytes:
-    """Encode a ListResponse message without parsing the bodies; each is copied once."""
+def encode_list_response(
+    commit_size: int, bodies: Sequence[bytes] = (), *, blocks: Sequence[EncodedBlock] = (), stale: bool = False
+) -> bytes:
+    """Encode a ListResponse message without parsing the bodies or blocks; each is copied once."""
     parts = integer_field(_COMMIT_SIZE_FIELD, commit_size)
     if stale:
         parts += integer_field(log_pb2.ListResponse.STALE_FIELD_NUMBER, 1)
     for body in bodies:
         parts += bytes_field(_RECORDS_FIELD, (body,))
+    for block in blocks:
+        head = log_pb2.Block(first_offset=block.first_offset, count=block.count).SerializeToString()
+        content = bytes_field(log_pb2.Block.CONTENT_FIELD_NUMBER, (block.content,))
+        parts += bytes_field(log_pb2.ListResponse.BLOCKS_FIELD_NUMBER, (head, *content))
     return b"".join(parts)
 
 
 def decode_list_response(data: bytes) -> tuple[int, list[list[Record]]]:
-    """Decode a ListResponse message into the commit size and a list of records for each body.
+    """Decode a ListResponse message into the commit size and lists of consecutive records.
 
     Raises PeerError: "malformed", or "gap" if the offsets in a body are not consecutive.
     """
     response = parse_peer(log_pb2.ListResponse, data)
     commit_size = response.commit_size
     try:
-        return commit_size, [_records_of(body, commit_size) for body in response.records]
-    except (ValueError, struct.error) as exc:  # of an invalid leaf or header
+        lists = [_records_of(body, commit_size) for body in response.records]
+        lists += [block_records(block, commit_size) for block in _joined_blocks(response.blocks)]
+    except (ValueError, struct.error) as exc:  # of an invalid block, leaf or header
         raise malformed(f"a record is invalid: {exc}") from exc
+    return commit_size, lists
 
 
-def stored_records(body: bytes, commit_size: int) -> Callable[[slice], list[Record]]:
-    """Return a function that decodes a slice of the records of a batch, which this node has checked and stored.
+def _joined_blocks(messages: Iterable[log_pb2.Block]) -> list[Block]:
+    """Decode blocks, and join the consecutive ones, because each list of records costs a reader time."""
+    runs: list[list[Block]] = []
+    for message in messages:
+        block = EncodedBlock(message.first_offset, message.count, salts=b"", content=message.content).decode()
+        if runs and runs[-1][-1].end == block.first_offset:
+            runs[-1].append(block)
+        else:
+            runs.append([block])
+    return [join_blocks(run) for run in runs]
 
-    The body is parsed once, and a search then decodes only the records that it needs.
-    """
-    return partial(_records_of, body_pb2.Records.FromString(body), commit_size)
+
+def block_records(block: Block, commit_size: int) -> list[Record]:
+    """Return the records of a block as a reader gets them. Raises ValueError if one is invalid."""
+    if not b"".join(block.ids).isascii():
+        raise ValueError("an id is not ASCII")
+    epochs: list[int] = []
+    times: list[int] = []
+    authors: list[str] = []
+    for stamp, run in groupby(block.stamps):
+        count = len(list(run))
+        epochs += [stamp.epoch] * count
+        times += [stamp.time_ms] * count
+        authors += [stamp.author.decode()] * count
+    columns = (range(block.first_offset, block.end), epochs, times, map(bytes.decode, block.ids), authors)
+    return _zip_records(columns, headers=block.headers, payloads=block.payloads, commit_size=commit_size)
+
+
+def body_records(body: bytes, commit_size: int) -> list[Record]:
+    """Return the records of a checked body as a reader gets them."""
+    return _records_of(body_pb2.Records.FromString(body), commit_size)
 
 
 def committed_record(stored: StoredRecord) -> Record:
@@ -174,31 +209,36 @@ def committed_record(stored: StoredRecord) -> Record:
     )
 
 
-def _records_of(body: body_pb2.Records, commit_size: int, part: slice = _ALL) -> list[Record]:
-    """Decode the records of a body, or a slice of them. Raises PeerError or ValueError if they are invalid."""
-    leaves = body.leaves[part]
-    payloads = body.payloads[part]
+def _records_of(body: body_pb2.Records, commit_size: int) -> list[Record]:
+    """Decode the records of a body. Raises PeerError or ValueError if they are invalid."""
+    leaves = body.leaves[:]  # a slice of a repeated field is a plain list
+    payloads = body.payloads[:]
     count = len(leaves)
     if not count:
         return []
     if len(payloads) != count or len(body.headers) not in (0, len(body.leaves)):
         raise malformed(f"{count} leaves with {len(payloads)} payloads and {len(body.headers)} headers")
-    uniform = _columns_of_uniform(leaves)
-    offsets, epochs, times, ids, authors = uniform if uniform is not None else _columns_of_any(leaves)
+    columns = _columns_of_uniform(leaves) or _columns_of_any(leaves)
+    offsets, *_ = columns
     first = offsets[0]
-    end = offsets[0] + count
-    if list(offsets) != list(range(first, end)):
+    if list(offsets) != list(range(first, first + count)):
         raise PeerError("gap", f"records from offset {first} are not consecutive")
-    if first < commit_size < end:
+    return _zip_records(columns, headers=body.headers[:], payloads=payloads, commit_size=commit_size)
+
+
+def _zip_records(
+    columns: _Columns, *, headers: Sequence[bytes], payloads: Sequence[bytes], commit_size: int
+) -> list[Record]:
+    """Make one or more consecutive records of their columns. Raises ValueError if headers are invalid."""
+    offsets, *_ = columns
+    if offsets[0] < commit_size <= offsets[-1]:
         committed: Iterable[bool] = [offset < commit_size for offset in offsets]
     else:
-        committed = repeat(end <= commit_size)
-    headers, encrypted = _headers_of(body.headers[part])
+        committed = repeat(offsets[-1] < commit_size)
+    decoded_headers, encrypted = _headers_of(headers)
     not_decrypted = repeat(False)
-    columns = zip(
-        offsets, epochs, times, ids, authors, headers, payloads, committed, encrypted, not_decrypted, strict=False
-    )
-    return list(map(_make_record, columns))
+    rows = zip(*columns, decoded_headers, payloads, committed, encrypted, not_decrypted, strict=False)
+    return list(map(_make_record, rows))
 
 
 #: offsets, epochs, times, ids, authors; a column whose values are all equal may be an endless repeat()
@@ -242,7 +282,7 @@ def _columns_of_any(leaves: Sequence[bytes]) -> _Columns:
 
 def _headers_of(encoded: Sequence[bytes]) -> tuple[Iterable[Mapping[str, str]], Iterable[bool]]:
     """Return the headers of each record, and whether its payload is encrypted."""
-    if not encoded:
+    if not any(encoded):
         return repeat(_NO_HEADERS), repeat(False)
     # Records with equal headers share one mapping, which is why it is read-only.
     decoded = {data: MappingProxyType(decode_headers(data)) for data in set(encoded)}

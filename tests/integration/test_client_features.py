@@ -28,7 +28,6 @@ from replicad.client import (
 )
 from replicad.dev import DevCluster
 from replicad.errors import NotFound, TooLarge
-from replicad.services.search.searching import SLICE_RECORDS
 from replicad.wire.json_text import time_text
 from tests.faults.release import on_previous_release, previous_release
 from tests.support.commandline import CommandLine
@@ -38,7 +37,7 @@ from tests.support.rawlog import new_id
 from tests.support.results import all_posted
 from tests.support.waiting import PATIENCE_S
 
-COUNT = 3 * SLICE_RECORDS
+COUNT = 3072
 KEY = "bOYbM4qT3ZX7mUSrSLQJQmXyyOAaXtGWbJh1Ynm0YfE="
 
 

@@ -15,8 +15,8 @@ import pytest
 from replicad.client import AsyncClient, Posted, Status
 from replicad.dev import DevCluster, DevNode
 from replicad.errors import ExitCode, OperatorError, OutcomeUnknown, Unavailable
+from replicad.log.block import BLOCK_RECORDS
 from replicad.log.tree import TILE_WIDTH
-from replicad.services.search.blocks import BLOCK_RECORDS
 from tests.support.commandline import CommandLine
 from tests.support.daemon import run as daemon
 from tests.support.nodes import TOKEN, edit, events, raw_logs, reload, wait_in_sync

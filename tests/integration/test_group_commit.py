@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.records import decode_list_response
+from replicad.wire.frames import decode_batch
 from replicad.wire.v1 import log_pb2 as internal
 from tests.support.nodes import PATIENT
 from tests.support.public_log import PublicLog
@@ -39,7 +39,7 @@ async def test_a_post_waits_for_a_call_that_has_begun_but_never_for_itself(logs:
         await call.write(pb.PostRequest(id=f"~~{time.time_ns()}").SerializeToString())
         await call.done_writing()
     assert sorted([pb.PostResponse.FromString(await call).offset for call in calls]) == [size, size + 1, size + 2]
-    request = internal.ListRequest(from_offset=size).SerializeToString()
-    method: Any = log.channel.unary_stream("/replicad.wire.v1.Log/List")
-    pages = method(request, metadata=log.metadata)
-    assert [len(batch) async for page in pages for batch in decode_list_response(page)[1]] == [3]
+    request = internal.StoredRequest(from_offset=size).SerializeToString()
+    method: Any = log.channel.unary_unary("/replicad.wire.v1.Log/Batches")
+    stored = internal.StoredResponse.FromString(await method(request, metadata=log.metadata))
+    assert [decode_batch(batch).count for batch in stored.batches] == [3]

@@ -236,6 +236,7 @@ async def test_an_offset_range_is_exact_also_inside_batches(logs: Logs) -> None:
             records = (await logs[name].list(first + start, limit=limit)).records
             until = min(start + limit, 100) if limit else 100
             assert [record.offset for record in records] == list(range(first + start, first + until))
+            assert (await logs[name].list(first + start, limit=limit, blocks=False)).records == records
 
 
 async def test_a_time_range_returns_exactly_its_records(logs: Logs) -> None:

@@ -116,6 +116,7 @@ class RawLog:
         min_offset: int | None = None,
         since_ms: int | None = None,
         until_ms: int | None = None,
+        blocks: bool = True,
     ) -> Page:
         """Read a range. The commit size is the last one that the node sent."""
         request = pb.ListRequest(
@@ -125,6 +126,7 @@ class RawLog:
             min_offset=min_offset,
             since_ms=since_ms,
             until_ms=until_ms,
+            blocks=blocks,
         )
         list_call: aio.UnaryStreamMultiCallable[bytes, bytes] = self.channel.unary_stream(f"{LOG}/List")
         commit_size, records = 0, []

@@ -9,6 +9,7 @@ from types import SimpleNamespace
 from typing import Any, TypeVar, cast
 
 from replicad.config.tuning import Tuning
+from replicad.errors import DamagedError, Unavailable
 from replicad.log.record import Messages, encode_headers
 from replicad.log.seal import Part, Sealer
 from replicad.log.tree import Tree
@@ -26,8 +27,6 @@ from replicad.wire.records import Record
 
 T = TypeVar("T")
 
-_NO_RETENTION = SimpleNamespace(config=SimpleNamespace(retention=None), tuning=Tuning())
-
 
 class SearchedLog:
     """It also stands for the runtime, of which a search needs only the store."""
@@ -40,6 +39,8 @@ class SearchedLog:
         self.data_dir, self.store, self.disk = data_dir, SqliteStore(data_dir, cluster="test", node="n1"), self
         self.index = SearchIndex(data_dir, self.store, self.index_limits)
         self.records = list[Record]()
+        self.tuning = Tuning()
+        self.damage = list[DamagedError]()  # that searches have reported
         self._tree = Tree()
         self._sealer = Sealer("test", "n1", lambda _: bytes(64), bytes)
 
@@ -102,7 +103,8 @@ class SearchedLog:
 
     @property
     def searching(self) -> Searching:
-        node = NodeContext(cast(Any, _NO_RETENTION), cast(Any, self), None, cast(Any, None))
+        live = SimpleNamespace(config=SimpleNamespace(retention=None, nodes=["n1"]), tuning=self.tuning)
+        node = NodeContext(cast(Any, live), cast(Any, self), None, cast(Any, None))
         return Searching(node.runtime, LogReader(node), self.index, self.limits)
 
     async def read(self, function: Callable[[], T], principal: str = "") -> T:
@@ -110,6 +112,10 @@ class SearchedLog:
 
     async def visible_size(self, level: str) -> int:
         return len(self.records)
+
+    def damaged(self, fault: DamagedError) -> Unavailable:
+        self.damage.append(fault)
+        return Unavailable(str(fault))
 
     def check_readable(self, level: str) -> None:
         pass

@@ -198,9 +198,9 @@ class Changes:
         if time_ms > now_ms() + FUTURE_MS:
             raise BadRequest("the time is in the future; to skip all records, give the position end")
         store = self._runtime.store
-        read_one_batch = partial(store.read, kept.start, max_bytes=1, until_offset=kept.stop, since_ms=time_ms)
-        batches = await self._runtime.read(read_one_batch, call.principal.name)
-        offset = batches[0].first_offset if batches else kept.stop
+        find_batch = partial(store.find_batch, kept.start, until_offset=kept.stop, since_ms=time_ms)
+        batch = await self._runtime.read(find_batch, call.principal.name)
+        offset = batch.first_offset if batch else kept.stop
         if kept.start > 0 and offset == kept.start:
             text = f"records since that time may have been dropped: the log begins at offset {kept.start}"
             raise OffsetExpired(text, offset=kept.start)

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from replicad.errors import DamagedError
 from replicad.log.limits import MAX_INT64
 from replicad.log.position import CHANGE, POSITION_PREFIX, REMOVE, Position, parse_position, position_id
-from replicad.storage.store import Readable, batch_at
+from replicad.storage.store import Readable, head_at
 
 MAX_CONSUMERS = 100  # the master reads all of them each second, and each has metrics
 
@@ -98,7 +98,7 @@ class Positions:
     def _find_waiting(self, offset: int, size: int, *, now_ms: int) -> Waiting:
         begin = self._store.begin
         if offset < begin:
-            oldest = batch_at(self._store, begin)
+            oldest = head_at(self._store, begin)
             return Waiting(offset, min(oldest.time_ms, now_ms))
         for record in self._store.records(range(offset, size)):
             if not record.id.startswith(POSITION_PREFIX):

@@ -84,9 +84,9 @@ class Cosigner:
 
 def _root_at(store: Store, size: int) -> bytes:
     """Return the root at the end of a batch. Raises BadRequest, or DamagedError if the batch and the tiles differ."""
-    batches = store.read(size - 1, max_bytes=1) if size else []  # one batch: the store returns at least one
-    if not batches or batches[0].end != size:
+    batch = store.find_batch(size - 1) if size else None
+    if batch is None or batch.end != size:
         raise BadRequest(f"no batch ends at size {size}")
-    if store.root_at(size) != batches[0].root:
+    if store.root_at(size) != batch.root:
         raise TreeDamagedError(f"the stored tree does not have the signed root at size {size}")
-    return batches[0].root
+    return batch.root

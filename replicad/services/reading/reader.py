@@ -1,4 +1,4 @@
-"""Read batches for a caller: how far it may read, within its memory, and with the right error if that fails.
+"""Read records for a caller: how far it may read, within its memory, and with the right error if that fails.
 
 A read has one of three levels:
 
@@ -13,8 +13,9 @@ restart cannot take back what they have seen.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
+from typing import TypeVar
 
 from replicad.errors import (
     BadRequest,
@@ -25,9 +26,12 @@ from replicad.errors import (
 )
 from replicad.log.base import check_kept
 from replicad.log.batch import Batch
-from replicad.log.limits import LEVELS, MAX_INT64
+from replicad.log.block import EncodedBlock
+from replicad.log.limits import LEVELS
 from replicad.net.quota import Share
 from replicad.services.context import NodeContext
+
+T = TypeVar("T")
 
 POLL_S = 0.1  # between two checks whether a slow or full disk has stored the commit size
 TAIL_HEARTBEAT_S = 1.0  # between two empty responses on an idle tail, so that clients detect a dead node soon
@@ -97,38 +101,29 @@ class LogReader:
             text += f"; older records may have gone to the {noun} {', '.join(retention.consumers)}"
         return OffsetExpired(text, offset=error.offset)
 
-    def read(
-        self, share: Share, offset: int, stop: int, *, since_ms: int = 0, until_ms: int = MAX_INT64
-    ) -> asyncio.Task[list[Batch]]:
-        """Start to read about a megabyte of batches. The caller can send the former ones meanwhile.
+    async def read(self, share: Share, offset: int, read: Callable[..., T], size_of: Callable[[T], int]) -> T:
+        """Read about a megabyte from the store, in a thread.
 
         Args:
-            share: The call's memory. It holds the bodies of the batches until the caller gives them back.
-            offset: The first batch is the one with this record.
-            stop: No batch begins at or after this offset.
-            since_ms: Batches from before this time, in milliseconds since 1970, are skipped.
-            until_ms: So are batches from this time on.
+            share: The call's memory. It holds the size of the result until the caller gives that back.
+            offset: Where the read begins, for errors.
+            read: The function that reads. It gets the keyword argument ``max_bytes``.
+            size_of: Returns the size of its result in bytes.
         """
-        offset = min(offset, MAX_INT64)  # a request can have a larger number than the store takes
-        task = asyncio.create_task(self._read(share, offset, stop, since_ms=since_ms, until_ms=until_ms))
-        task.add_done_callback(_retrieve_exception)  # a reader may leave while the next part is on its way
-        return task
-
-    async def _read(self, share: Share, offset: int, stop: int, *, since_ms: int, until_ms: int) -> list[Batch]:
-        if offset >= stop:
-            return []
         max_bytes = self._node.tuning.read_bytes
-        store = self._runtime.store
-        read = partial(store.read, offset, max_bytes=max_bytes, until_offset=stop, since_ms=since_ms, until_ms=until_ms)
         await share.take(max_bytes)  # an estimate, which is corrected below
         try:
-            batches = await self._runtime.disk.read(read, share.principal)
+            result = await self._runtime.disk.read(partial(read, max_bytes=max_bytes), share.principal)
         except DamagedError as error:
-            raise await self._damage_error(offset, error) from error
+            raise await self.damage_error(offset, error) from error
         except OffsetExpired as error:
             raise self._with_consumers(error) from None
-        share.give(max_bytes - bodies_bytes(batches))
-        return batches
+        share.give(max_bytes - size_of(result))
+        return result
+
+    async def blocks(self, share: Share, offset: int, ranges: Iterable[range]) -> list[EncodedBlock]:
+        """:meth:`read` the first blocks of these ranges of offsets."""
+        return await self.read(share, offset, partial(self._runtime.store.blocks, ranges), contents_bytes)
 
     async def missing(self, share: Share, offset: int) -> Unavailable:
         """Return the error for an offset below the end of the log at which nothing was found.
@@ -137,13 +132,13 @@ class LogReader:
         client must never believe that the log ends there.
         """
         is_truncated = offset >= self._runtime.log.stored_size
-        if is_truncated or await self.read(share, offset, offset + 1):
+        if is_truncated or await self.blocks(share, offset, [range(offset, offset + 1)]):
             return Unavailable(
                 f"{self._node.config.node} has truncated uncommitted records during the read; read again"
             )
-        return await self._damage_error(offset, DamagedError(f"no batch holds offset {offset}", offset=offset))
+        return await self.damage_error(offset, DamagedError(f"the record at offset {offset} is missing", offset=offset))
 
-    async def _damage_error(self, offset: int, fault: DamagedError) -> Unavailable:
+    async def damage_error(self, offset: int, fault: DamagedError) -> Unavailable:
         """Report the damage at ``offset``, and return an error that tells the client where it can continue."""
         runtime = self._runtime
         error = runtime.damaged(fault)
@@ -161,7 +156,6 @@ def bodies_bytes(batches: Iterable[Batch]) -> int:
     return sum(len(batch.body) for batch in batches)
 
 
-def _retrieve_exception(task: asyncio.Task[list[Batch]]) -> None:
-    """Mark the task's exception as retrieved, so that asyncio does not log it."""
-    if not task.cancelled():
-        task.exception()
+def contents_bytes(blocks: Iterable[EncodedBlock]) -> int:
+    """Return how much of a call's share these blocks take."""
+    return sum(len(block.content) for block in blocks)

@@ -1,7 +1,6 @@
 """List, Tail and Batches for replicad's own clients.
 
-The *body* of a batch has its records in their stored encoding. Bodies are sent unchanged, so the node decodes nothing
-but the first and the last one, which it cuts to the range.
+List and Tail send the records in *parts* (:mod:`replicad.services.reading.parts`), without decoding them.
 
 A slow client can keep a response waiting for long. So the handlers delete what they no longer need before they yield.
 
@@ -13,16 +12,14 @@ the records, and ``linearizable`` also includes all that was acknowledged before
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Iterable
+from collections.abc import AsyncGenerator
 from functools import partial
-from typing import NamedTuple
 
-from replicad.log.batch import Batch
-from replicad.log.body import cut_body
 from replicad.log.limits import MAX_INT64
 from replicad.log.parsing import parse_request
 from replicad.log.tree import edge_of
 from replicad.services.context import NodeContext
+from replicad.services.reading.parts import ALL_TIMES, Part, next_part, part_bytes
 from replicad.services.reading.reader import TAIL_HEARTBEAT_S, LogReader, bodies_bytes
 from replicad.services.service import Service
 from replicad.transport.call import Call, Methods
@@ -32,13 +29,6 @@ from replicad.wire.records import encode_list_response
 from replicad.wire.v1 import log_pb2 as pb
 
 TAIL_LEVELS = ("local", "committed")  # a tail has no end that could be linearizable
-
-
-class _Cut(NamedTuple):
-    """The part of some batches that a client has asked for."""
-
-    bodies: list[bytes]
-    record_count: int
 
 
 class ReadingService(Service):
@@ -59,35 +49,34 @@ class ReadingService(Service):
         commit_size = await self._runtime.visible_size("committed")
         records_left = request.limit or MAX_INT64
 
-        # With a range of times, batches are skipped. Without one, the offsets that must be sent are known.
+        # With a range of times, records are skipped. Without one, the offsets that must be sent are known.
         has_times = request.HasField("since_ms") or request.HasField("until_ms")
         if not has_times:
             stop = min(stop, request.from_offset + records_left)
         since_ms = min(request.since_ms, MAX_INT64)
         until_ms = min(request.until_ms, MAX_INT64) if request.HasField("until_ms") else MAX_INT64
-        read_from = partial(self._reader.read, call.share, stop=stop, since_ms=since_ms, until_ms=until_ms)
+        read_from = partial(self._read, call, stop=stop, times=range(since_ms, until_ms), as_blocks=request.blocks)
 
         offset = request.from_offset
         has_sent = False
-        reading = read_from(offset)
-        while batches := await reading:
-            offset = batches[-1].end
-            reading = read_from(offset)  # read ahead while this part is sent
-            held_bytes = bodies_bytes(batches)
-            cut = _cut(batches, start=request.from_offset, stop=stop, limit=records_left)
-            records_left -= cut.record_count
-            response = self._response(request.level, commit_size, cut.bodies)
-            del batches, cut
+        part = await read_from(offset, limit=records_left)
+        while part is not None:
+            offset = part.end
+            records_left -= part.record_count
+            reading = asyncio.create_task(read_from(offset, limit=records_left))  # while this part is sent
+            reading.add_done_callback(_retrieve_exception)  # the client may leave meanwhile
+            held_bytes = part_bytes(part)
+            response = self._response(request.level, commit_size, part)
+            del part
             yield response
             del response
             has_sent = True
             call.share.give(held_bytes)
-            if records_left <= 0:
-                return  # do not wait for the part that was read ahead
+            part = await reading
         if not has_times and offset < stop:
             raise await self._reader.missing(call.share, offset)
         if not has_sent:
-            yield self._response(request.level, commit_size, [])  # an empty response still carries the commit size
+            yield self._response(request.level, commit_size)  # an empty response still carries the commit size
 
     async def _tail(self, call: Call) -> AsyncGenerator[bytes, None]:
         """Handle Tail: send records as they arrive, and empty responses while none do."""
@@ -105,15 +94,15 @@ class ReadingService(Service):
             commit_size = await runtime.visible_size("committed")
             if stop <= offset:  # committed, but the full disk cannot record that, so it is not visible yet
                 await asyncio.sleep(TAIL_HEARTBEAT_S)
-                yield self._response(level, commit_size, [])
+                yield self._response(level, commit_size)
             while offset < stop:
-                batches = await self._reader.read(call.share, offset, stop)
-                if not batches:
+                part = await self._read(call, offset, stop=stop, as_blocks=request.blocks)
+                if part is None:
                     raise await self._reader.missing(call.share, offset)
-                held_bytes = bodies_bytes(batches)
-                response = self._response(level, commit_size, _cut(batches, start=offset, stop=stop).bodies)
-                offset = min(stop, batches[-1].end)
-                del batches
+                held_bytes = part_bytes(part)
+                response = self._response(level, commit_size, part)
+                offset = part.end
+                del part
                 yield response
                 del response
                 call.share.give(held_bytes)
@@ -122,7 +111,8 @@ class ReadingService(Service):
         """Handle Batches: return whole committed batches with their signatures, as the archiver keeps them."""
         request = parse_request(pb.StoredRequest, call.request)
         size = await self._reader.readable_size("committed", request.from_offset + 1)
-        batches = await self._reader.read(call.share, request.from_offset, size)
+        read = partial(self._runtime.store.read, request.from_offset, until_offset=size)
+        batches = await self._reader.read(call.share, request.from_offset, read, bodies_bytes)
         if not batches:
             raise await self._reader.missing(call.share, request.from_offset)
         response = pb.StoredResponse(batches=map(encode_batch, batches))
@@ -133,22 +123,27 @@ class ReadingService(Service):
             response.edge.extend(await self._runtime.read(read_edge, call.principal.name))
         return response.SerializeToString()
 
+    async def _read(
+        self, call: Call, offset: int, *, stop: int, as_blocks: bool, times: range = ALL_TIMES, limit: int = MAX_INT64
+    ) -> Part | None:
+        """Return the next part from ``offset`` up to ``stop``; None if there is none."""
+        if offset >= stop or limit <= 0:
+            return None
+        store = self._runtime.store
+        read = partial(next_part, store, range(offset, stop), times=times, limit=limit, as_blocks=as_blocks)
+        return await self._reader.read(call.share, offset, read, part_bytes)
+
     async def _heartbeat(self, level: str) -> bytes:
-        return self._response(level, await self._runtime.visible_size("committed"), [])
+        return self._response(level, await self._runtime.visible_size("committed"))
 
-    def _response(self, level: str, commit_size: int, bodies: list[bytes]) -> bytes:
-        return encode_list_response(commit_size, bodies, stale=self._reader.is_stale(level))
+    def _response(self, level: str, commit_size: int, part: Part | None = None) -> bytes:
+        stale = self._reader.is_stale(level)
+        if part is None:
+            return encode_list_response(commit_size, stale=stale)
+        return encode_list_response(commit_size, part.bodies, blocks=part.blocks, stale=stale)
 
 
-def _cut(batches: Iterable[Batch], *, start: int, stop: int, limit: int = MAX_INT64) -> _Cut:
-    """Return at most ``limit`` records of the batches, from offset ``start`` up to ``stop``."""
-    bodies = []
-    record_count = 0
-    for batch in batches:
-        first = max(start, batch.first_offset)
-        end = min(stop, batch.end, first + limit - record_count)
-        if first >= end:
-            continue
-        bodies.append(cut_body(batch, first, end))
-        record_count += end - first
-    return _Cut(bodies, record_count)
+def _retrieve_exception(task: asyncio.Task[Part | None]) -> None:
+    """Mark the task's exception as retrieved, so that asyncio does not log it."""
+    if not task.cancelled():
+        task.exception()

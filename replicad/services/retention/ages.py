@@ -98,7 +98,7 @@ class MarkKeeper:
     async def _mark_of_last_write(self, now: Mark) -> Mark:
         """Return a mark with the time of the last write, or with that of the last batch if that is later."""
         time_ms, size = self._last_write
-        for batch in await self._read(partial(self._store.read, size - 1, max_bytes=1)):
+        if batch := await self._read(partial(self._store.find_batch, size - 1)):
             batch_ms = min(batch.time_ms, now.time_ms)  # the master's clock may have been ahead
             time_ms = max(time_ms, batch_ms)
         return Mark(time_ms, size)

@@ -29,7 +29,7 @@ from replicad.log.record import epoch_record_id
 from replicad.log.tree import edge_of
 from replicad.services.consumers.positions import Positions
 from replicad.services.retention.waits import Wait, WaitKind
-from replicad.storage.store import Readable, batch_at
+from replicad.storage.store import Readable, batch_at, head_at
 
 MARKS_NAME = "marks"
 RELEASE_VALID_MS = 25 * 3_600_000  # so that the releases of two archivers that run once a day overlap
@@ -100,8 +100,8 @@ def _expired_by_batches(store: Readable, *, begin: int, stop: int, cut_ms: int, 
 
     def first_batch(start: int, end: int, *, since_ms: int = 0, until_ms: int = MAX_INT64) -> int:
         """Return the offset of the first batch from ``since_ms`` and before ``until_ms``; ``end`` if there is none."""
-        batches = store.read(start, max_bytes=1, until_offset=end, since_ms=since_ms, until_ms=until_ms)
-        return batches[0].first_offset if batches else end
+        batch = store.find_batch(start, until_offset=end, since_ms=since_ms, until_ms=until_ms)
+        return batch.first_offset if batch else end
 
     first_young = first_batch(begin, stop, since_ms=cut_ms + 1, until_ms=latest_ms + 1)
     next_old = begin
@@ -202,7 +202,7 @@ def next_retain(store: Readable, allowed: int, *, size: int) -> Retain | None:
     first_kept = min(allowed, size - 1)  # the last committed batch always stays: its signed root proves the base
     if first_kept <= proposed_begin:
         return None
-    batch = batch_at(store, first_kept)  # only whole batches are dropped
+    batch = head_at(store, first_kept)  # only whole batches are dropped
     if batch.first_offset <= proposed_begin:
         return None
     # A retain record has a copy of the record that opened the epoch at its begin. The original may be dropped already.

@@ -3,25 +3,26 @@
 The index does not know single records. It knows *blocks* of consecutive records, each with its offsets, its times and
 its *terms*: the words of the payloads, and a hash of each author and each header. A block may hold a match if it has
 all terms of a search, even if they come from different records.
+
+These blocks end where those of the store end, so that a search reads one stored block for each. Nothing else depends on
+that: the files of release 0.4 have other borders, and stay in use.
 """
 
 from __future__ import annotations
 
 import zlib
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import cache
 from types import MappingProxyType
 from typing import NamedTuple
 
 from replicad.config.tuning import Tuning
-from replicad.log.batch import Batch
-from replicad.log.body import decode_body
+from replicad.log.block import BLOCK_BYTES, BLOCK_RECORDS, Block, EncodedBlock, join_blocks
 from replicad.log.limits import MAX_INT64
-from replicad.log.record import NO_HEADERS, decode_headers, is_marked_encrypted
-from replicad.log.words import words_of
-
-BLOCK_RECORDS = 64
-BLOCK_BYTES = 64 << 10  # of payloads and headers; a block ends at either limit, so that it is cheap to filter
+from replicad.log.record import decode_headers, is_marked_encrypted
+from replicad.log.words import is_plain, words_of
+from replicad.storage.store import parsing_block
 
 _OWN_PREFIX = "§".encode()  # begins the terms that are not words: the tokenizer keeps it, and no word has it
 _ANY_WORD = _OWN_PREFIX + b"any"  # stands for the words of a payload that is too large to index
@@ -33,10 +34,10 @@ class IndexLimits:
     """The sizes of the index's parts. They change the cost of a search, never its result."""
 
     file_records: int = Tuning().index_file_records
-    block_records: int = BLOCK_RECORDS
+    block_records: int = BLOCK_RECORDS  # a block ends at each multiple of this
     #: A larger payload is a candidate for every text, because FTS5 would hold all its words in memory.
     words_bytes: int = 2 << 20
-    #: Batches of this size in all are indexed at a time, but at least one.
+    #: Stored blocks of this size in all are indexed at a time, but at least one.
     step_bytes: int = 512 << 10
     #: One look-up returns at most so many blocks.
     look_up_blocks: int = 128
@@ -80,53 +81,63 @@ class IndexBlock(NamedTuple):
     terms: bytes  # separated by spaces
 
 
+def split_at_multiples(offsets: range, count: int) -> Iterator[range]:
+    """Yield ascending or descending offsets in pieces, none of which crosses a multiple of ``count``."""
+    while offsets:
+        position = offsets.start % count
+        length = count - position if offsets.step > 0 else position + 1
+        yield offsets[:length]
+        offsets = offsets[length:]
+
+
 def blocks_of(
-    batches: Sequence[Batch], offsets: range, limits: IndexLimits, *, with_words: bool, may_grow: bool
+    stored: Sequence[EncodedBlock], limits: IndexLimits, *, with_words: bool, may_grow: bool
 ) -> Iterator[IndexBlock]:
-    """Yield the blocks of the records at these offsets.
+    """Yield the index's blocks for consecutive blocks of the store. Raises DamagedError.
 
     ``may_grow`` says that future records can still fill the last block. It is then left out unless it is full.
     """
-    # These describe the block that is being filled.
-    start = offsets.start
+    header_terms = cache(_header_terms)  # many records have the same headers
+    # The store can return a block in pieces while it is not full.
+    pieces: list[Block] = []
     size_bytes = 0
-    authors = set[bytes]()
-    headers = set[bytes]()
-    times = set[int]()
-    words = list[bytes]()
-    for batch in batches:
-        records = decode_body(batch)
-        batch_authors = records.authors()
-        for offset in range(max(start, batch.first_offset), min(offsets.stop, batch.end)):
-            index = offset - batch.first_offset
-            payload = records.payloads[index]
-            record_headers = records.headers[index] if records.headers else NO_HEADERS
-            authors.add(batch_authors[index])
-            headers.add(record_headers)
-            times.add(batch.time_ms)
-            if with_words and not is_marked_encrypted(record_headers):
-                words.append(words_of(payload) if len(payload) <= limits.words_bytes else _ANY_WORD)
-            size_bytes += len(payload) + len(record_headers)
-
-            stop = offset + 1
-            is_full = stop - start == limits.block_records or size_bytes >= BLOCK_BYTES
-            if is_full or (stop == offsets.stop and not may_grow):
-                terms = b" ".join(_terms(authors, headers) + words)
-                yield IndexBlock(start, stop, min(times), max(times), terms)
-                start = stop
-                size_bytes = 0
-                for collected in (authors, headers, times, words):
-                    collected.clear()
+    for encoded in stored:
+        with parsing_block(encoded.first_offset):
+            piece = encoded.decode()
+            pieces.append(piece)
+            size_bytes += piece.size_bytes
+            is_full = piece.end % limits.block_records == 0 or size_bytes >= BLOCK_BYTES
+            if not is_full and (may_grow or encoded is not stored[-1]):
+                continue
+            block = join_blocks(pieces)
+            terms = list(map(header_terms, set(block.headers)))
+        stamps = set(block.stamps)
+        terms += {_term(_AUTHOR_KEY, stamp.author) for stamp in stamps}
+        if with_words:
+            terms += _words(block, limits)
+        times = [stamp.time_ms for stamp in stamps]
+        yield IndexBlock(block.first_offset, block.end, min(times), max(times), b" ".join(terms))
+        pieces = []
+        size_bytes = 0
 
 
-def _terms(authors: Iterable[bytes], encoded_headers: Iterable[bytes]) -> list[bytes]:
-    """Return a term for each author, and for each distinct header."""
-    headers = set[tuple[str, str]]()
-    for encoded in encoded_headers:
-        headers.update(decode_headers(encoded).items())
-    terms = [_term(_AUTHOR_KEY, author) for author in authors]
-    terms += [_term(key.encode(), value.encode()) for key, value in headers]
-    return terms
+def _words(block: Block, limits: IndexLimits) -> list[bytes]:
+    """Return the words of the payloads that are not encrypted, as strings with spaces between them."""
+    payloads = block.payloads
+    if encrypted := set(filter(is_marked_encrypted, set(block.headers))):
+        payloads = [
+            payload for payload, headers in zip(payloads, block.headers, strict=True) if headers not in encrypted
+        ]
+    if sum(map(len, payloads)) <= limits.words_bytes:
+        joined = b" ".join(payloads)
+        if is_plain(joined):  # then one call gives the same words as one for each payload
+            return [words_of(joined)]
+    return [words_of(payload) if len(payload) <= limits.words_bytes else _ANY_WORD for payload in payloads]
+
+
+def _header_terms(encoded: bytes) -> bytes:
+    """Return a term for each of a record's headers, with spaces between them. Raises ValueError."""
+    return b" ".join([_term(key.encode(), value.encode()) for key, value in decode_headers(encoded).items()])
 
 
 def _term(key: bytes, value: bytes) -> bytes:

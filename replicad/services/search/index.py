@@ -31,7 +31,7 @@ from typing import NamedTuple
 from replicad.errors import DamagedError
 from replicad.files import exists
 from replicad.log.limits import MAX_INT64
-from replicad.services.search.blocks import IndexBlock, IndexLimits, IndexQuery, blocks_of
+from replicad.services.search.blocks import IndexBlock, IndexLimits, IndexQuery, blocks_of, split_at_multiples
 from replicad.storage.store import Store
 
 DIRECTORY_NAME = "search"
@@ -43,7 +43,9 @@ PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; PRAGMA cache_size = -{CACHE
 CREATE TABLE IF NOT EXISTS about (format TEXT, size INTEGER, root BLOB, begun_s REAL, is_final INTEGER);
 CREATE TABLE IF NOT EXISTS blocks (number INTEGER PRIMARY KEY, start INT, stop INT, oldest_ms INT, newest_ms INT);
 CREATE VIRTUAL TABLE IF NOT EXISTS terms USING fts5(x, content='', detail=none, columnsize=0, tokenize='ascii');
-"""
+-- Each commit adds a part to the table. Merging 16 at a time, not 4, saves a fifth of FTS5's work.
+INSERT INTO terms (terms, rank) VALUES ('automerge', 16), ('crisismerge', 32);
+"""  # noqa: S608 - constants
 _ABOUT = """SELECT *, (SELECT min(oldest_ms) FROM blocks), (SELECT max(newest_ms) FROM blocks),
 (SELECT min(start) FROM blocks) FROM about"""
 _OVERLAPS = "stop > :start AND start < :stop AND newest_ms >= :since AND oldest_ms < :until"
@@ -249,14 +251,14 @@ class SearchIndex:
         stop = min(commit_size, file_end)
         if start >= stop:
             return False
-        batches = self._store.read(start, max_bytes=self._limits.step_bytes, until_offset=stop)
-        if not batches:
-            raise DamagedError(f"no batch holds offset {start}", offset=start)
-        offsets = range(start, min(stop, batches[-1].end))
+        pieces = split_at_multiples(range(start, stop), self._limits.block_records)
+        stored = self._store.blocks(pieces, max_bytes=self._limits.step_bytes)
+        if not stored:
+            raise DamagedError(f"the record at offset {start} is missing", offset=start)
         all_records_exist = commit_size >= file_end
         # At the end of the log, a block that is not full waits for more records: blocks never change once written.
-        may_grow = batches[-1].end >= commit_size and not all_records_exist
-        blocks = list(blocks_of(batches, offsets, self._limits, with_words=self._has_words, may_grow=may_grow))
+        may_grow = stored[-1].end >= commit_size and not all_records_exist
+        blocks = list(blocks_of(stored, self._limits, with_words=self._has_words, may_grow=may_grow))
         if not blocks:
             return False
         file = self._open_file(number, file, is_final=all_records_exist)

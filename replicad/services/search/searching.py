@@ -1,8 +1,9 @@
 """Fill the pages of the public List and Tail, and count records by time.
 
 A search goes through a range of offsets, with the step 1 (oldest first) or -1 (newest first). It asks an index for the
-*candidates*, which are the offsets that may match, and applies the filter to their records. Slicing with
-``[::offsets.step]`` converts between ascending order and the order of the search.
+*candidates*, which are the offsets that may match, and reads their *blocks* (:mod:`replicad.log.block`). The prefilter
+rules out most records by their bytes; the others are decoded, and the filter decides. Slicing with ``[::offsets.step]``
+converts between ascending order and the order of the search.
 
 No search may hold up the node. A call counts its *work*; at a limit it ends, and says where to continue. The disk is
 read in threads. The filter runs on the event loop, so after a short time it *pauses* until the next read has returned.
@@ -12,34 +13,36 @@ from __future__ import annotations
 
 import time
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 
-from replicad.errors import BadRequest, OffsetExpired, Unavailable
-from replicad.log.batch import Batch
+from replicad.errors import BadRequest, DamagedError, OffsetExpired, Unavailable
+from replicad.log.block import BLOCK_RECORDS, EncodedBlock
 from replicad.log.parsing import parse_request
 from replicad.log.source_ids import KEY_CHARS, is_cut
 from replicad.log.words import words_in
 from replicad.net.quota import Share
 from replicad.node.runtime import Runtime
-from replicad.services.reading.reader import LogReader
-from replicad.services.search.blocks import IndexQuery
+from replicad.services.reading.reader import LogReader, contents_bytes
+from replicad.services.search.blocks import IndexQuery, split_at_multiples
 from replicad.services.search.index import SearchIndex, part_within
+from replicad.services.search.prefilter import Prefilter
+from replicad.storage.store import parsing_block
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter, ms_rounded_up, timestamp_of
 from replicad.wire.public import DEFAULT_BUCKETS, MAX_BUCKETS, Page, Query, fill_page
-from replicad.wire.records import Record, stored_records
+from replicad.wire.records import Record, block_records
 
-# The unit of work is the cost of reading one byte of a batch.
+# The unit of work is the cost of reading one byte of a block.
 CALL_WORK = 48 << 20  # about 0.1 s
+BLOCK_WORK = 16 << 10  # of reading a block and prefiltering it, apart from its bytes
 RECORD_WORK = 3 << 10  # of decoding a record
 PAUSE_WORK = CALL_WORK // 8  # of a filter that has run until its pause
 
 ENOUGH_BYTES = 128 << 10  # a page of this size is sent, because the memory quota does not cover it while it is filled
-SLICE_RECORDS = 1024
-THREAD_BYTES = 128 << 10  # the words of one record of a larger batch can take long, so a thread filters it
+THREAD_BYTES = 128 << 10  # the words of one record of a larger block can take long, so a thread filters it
 LAST_MS = 253_402_300_799_999  # the end of the year 9999, and of protobuf's Timestamp
 
 
@@ -50,8 +53,6 @@ class SearchLimits:
     call_work: int = CALL_WORK  # a call ends after this work
     step_work: int = 256 << 10  # the work of handing a read or a look-up to a thread
     pause_s: float = 0.02  # the filter pauses after this time
-    slice_records: int = SLICE_RECORDS  # are decoded at a time
-    back_records: int = 256  # are read at a time, newest first; more if they are in the same batch
     key_records: int = 4096  # one call takes at most so many from the index of ids
     histogram_batches: int = 100_000  # are counted by one call
 
@@ -120,38 +121,54 @@ class Searching:
         return [range(offset, offset + step, step) for offset in candidates[::step] if offset in offsets]
 
     async def _read(self, search: _Search, share: Share, commit_size: int) -> None:
-        """Read the batches at the first candidate, and filter all candidates that they hold."""
-        first = search.candidates[0]
+        """Read the blocks of the first candidates, about a megabyte, and filter them."""
+        candidates = list(search.candidates)
+        first = candidates[0]
         if first.step > 0:
-            batches = await self._reader.read(share, first.start, first.stop)
+            blocks = await self._reader.blocks(share, first.start, candidates)
         else:
-            batches = await self._read_backwards(share, first)
-        if not batches:
+            blocks = await self._read_backwards(share, candidates)
+        if not blocks:
             raise await self._reader.missing(share, first.start)
+        search.work += contents_bytes(blocks) + BLOCK_WORK * len(blocks)
         search.pause_at = time.monotonic() + self._limits.pause_s
-        for batch in batches:
-            search.work += len(batch.body)
-            filter_batch = partial(search.filter_batch, batch, commit_size)
-            if search.has_texts and len(batch.body) > THREAD_BYTES:
-                await self._runtime.read(filter_batch, share.principal)
-            else:
-                filter_batch()
+        for block in blocks:
+            if not search.continues_in(block):
+                break
+            filter_block = partial(search.filter_block, block, commit_size)
+            try:
+                if search.has_texts and len(block.content) > THREAD_BYTES:
+                    await self._runtime.disk.read(filter_block, share.principal)
+                else:
+                    filter_block()
+            except DamagedError as error:
+                raise await self._reader.damage_error(block.first_offset, error) from error
             if search.is_paused:  # the next read lets other work run
                 search.work += PAUSE_WORK
                 break
         share.give(share.held_bytes)
 
-    async def _read_backwards(self, share: Share, offsets: range) -> list[Batch]:
-        """Return batches newest first, from the one with the first of these offsets."""
-        stop = offsets.start + 1
-        with suppress(Unavailable, OffsetExpired):  # older records that are damaged or dropped must not hide this one
-            oldest = offsets[: self._limits.back_records][-1]
-            batches = await self._reader.read(share, oldest, stop)
-            if batches and batches[-1].end >= stop:
-                return batches[::-1]
-            del batches  # the read has reached its limit of bytes before the newest record; free the memory
-        share.give(share.held_bytes)
-        return await self._reader.read(share, offsets.start, stop)
+    async def _read_backwards(self, share: Share, candidates: Sequence[range]) -> list[EncodedBlock]:
+        """Return blocks newest first, from the one with the first candidate. Later ones can have a gap before them.
+
+        The store reads each range forwards, so it gets short pieces of the candidates. It can still end within a
+        piece, before the newest record: at its limit of bytes, or at older records that are damaged or dropped. These
+        must not hide the newest one, so the read is then repeated with fewer records.
+        """
+        first = candidates[0]
+        newest = first.start
+        while candidates != [first[:1]]:
+            pieces = (piece[::-1] for offsets in candidates for piece in split_at_multiples(offsets, BLOCK_RECORDS))
+            blocks = []
+            with suppress(Unavailable, OffsetExpired):
+                blocks = await self._reader.blocks(share, newest, pieces)
+            if any(block.end > newest for block in blocks):
+                return sorted(blocks, key=lambda block: block.first_offset, reverse=True)
+            fewer_records = max(1, sum(block.count for block in blocks) // 2)
+            candidates = [first[:fewer_records]]
+            del blocks  # free the memory
+            share.give(share.held_bytes)
+        return await self._reader.blocks(share, newest, [range(newest, newest + 1)])
 
     async def histogram(self, request: bytes, author: str) -> bytes:
         """Handle Histogram: count records by time. If that is too much for one call, say where to continue."""
@@ -197,13 +214,14 @@ class _Search:
         self._query = query
         self._offsets = offsets
         self._limits = limits
+        self._prefilter = Prefilter(query.filter)
         self.has_texts = bool(query.filter.texts)
         self.candidates = deque[range]()  # must be filtered next
         self.rest = offsets  # follows the candidates; no index was asked about it yet
         self.work = 0
         self.pause_at = 0.0  # by the monotonic clock
         self._is_full = False  # a match did not fit into the page
-        self._filtered = 0  # how many records of the current slice the filter has seen
+        self._paused_at: int | None = None  # the offset before which the filter has paused within a block
 
     @property
     def left(self) -> range:
@@ -222,55 +240,53 @@ class _Search:
         """Whether the filter has used up its time since the last read."""
         return time.monotonic() >= self.pause_at
 
-    def filter_batch(self, batch: Batch, commit_size: int) -> None:
-        """Remove the first candidates as long as they are in this batch, and add their matches to the page.
+    def continues_in(self, block: EncodedBlock) -> bool:
+        """Return whether the page has room, and the next candidate is in this block."""
+        if self._is_full or not self.candidates:
+            return False
+        return block.first_offset <= self.candidates[0].start < block.end
 
-        A range of candidates can span many batches, and a batch can hold many ranges. So each round handles the
-        beginning of the first range, and puts back what remains of it. This ends early if the page is full, or at the
-        pause. At least one record is handled before a pause, so a search always advances.
+    def filter_block(self, block: EncodedBlock, commit_size: int) -> None:
+        """Remove the first candidates as far as they are in this block, and add their matches to the page.
+
+        This ends early if the page is full, or at the pause. At least one record is handled before a pause, so a search
+        always advances. Raises DamagedError.
         """
-        match = self._query.filter
-        decode = None
-        while self.candidates and not self._is_full:
-            first = self.candidates[0]
-            in_batch, remaining = part_within(first, batch.first_offset, batch.end)
-            if not in_batch:
-                return
-            # All records of a batch have its time. If that does not match, they are skipped without decoding.
-            if match.since_ms <= batch.time_ms < match.until_ms:
-                if decode is None:
-                    decode = stored_records(batch.body, commit_size)
-                refused_offset = self._filter_slice(in_batch[: self._limits.slice_records], batch.first_offset, decode)
-                if refused_offset is None:
-                    remaining = first[self._filtered :]
-                else:  # the next page begins with this match
-                    remaining = range(refused_offset, first.stop, first.step)
-                    self._is_full = True
-            if remaining:
-                self.candidates[0] = remaining
-            else:
-                self.candidates.popleft()
-            if self.is_paused:
-                return
+        first = self.candidates[0]
+        in_block, remaining = part_within(first, block.first_offset, block.end)
+        with parsing_block(block.first_offset):
+            offsets = [offset for offset in self._prefilter.offsets(block) if offset in in_block]
+            records = self._decode(block, offsets, commit_size)[:: first.step]
+        refused = fill_page(self._page, self._until_pause(records), self._query, first_offset=self._offsets.start)
+        if refused is not None:  # the next page begins with this match
+            remaining = range(refused, first.stop, first.step)
+            self._is_full = True
+        elif self._paused_at is not None:
+            remaining = range(self._paused_at, first.stop, first.step)
+            self._paused_at = None
+        if remaining:
+            self.candidates[0] = remaining
+        else:
+            self.candidates.popleft()
 
-    def _filter_slice(self, offsets: range, batch_start: int, decode: Callable[[slice], list[Record]]) -> int | None:
-        """Add the matches at these offsets, until the pause. Return the offset of a match that did not fit, if any.
-
-        ``decode`` returns records by their positions in the batch, which begins at the offset ``batch_start``.
-        """
-        ascending = offsets[:: offsets.step]
-        positions = slice(ascending.start - batch_start, ascending.stop - batch_start)
-        records = decode(positions)[:: offsets.step]
+    def _decode(self, block: EncodedBlock, offsets: Sequence[int], commit_size: int) -> list[Record]:
+        """Return the records at these ascending offsets. Raises ValueError."""
+        if not offsets:
+            return []
+        # Records are decoded by columns, so those in between cost less than a call for each.
+        span = range(offsets[0], offsets[-1] + 1)
+        records = block_records(block.decode(span), commit_size)
         self.work += RECORD_WORK * len(records)
-        return fill_page(self._page, self._until_pause(records), self._query, first_offset=self._offsets.start)
+        return [records[offset - span.start] for offset in offsets]
 
     def _until_pause(self, records: list[Record]) -> Iterator[Record]:
-        """Yield at least one record, and more until the pause. Count them in ``_filtered``."""
-        for count, record in enumerate(records, start=1):
-            self._filtered = count
-            yield record
+        """Yield the first record, and more until the pause. Set ``_paused_at`` if any is left then."""
+        yield from records[:1]
+        for record in records[1:]:
             if self.is_paused:
+                self._paused_at = record.offset
                 return
+            yield record
 
 
 def _check_whole_key(page: Page, key: str) -> None:

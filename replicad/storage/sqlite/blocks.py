@@ -22,14 +22,12 @@ from typing import NamedTuple
 import zstandard
 
 from replicad.errors import DamagedError
-from replicad.log.block import BLOCK_RECORDS, Block, EncodedBlock, join_blocks, next_border
+from replicad.log.block import BLOCK_BYTES, BLOCK_RECORDS, Block, EncodedBlock, join_blocks, next_border
 from replicad.log.limits import MAX_PAYLOAD_BYTES
 from replicad.log.record import SALT_BYTES
 from replicad.storage.sqlite.rows import store_rows
 from replicad.storage.store import damaged_block, parsing_block
 
-#: A block ends with the record at which its headers and payloads reach this size, so that one record is cheap to read.
-BLOCK_BYTES = 64 << 10
 # The last record may have the largest payload. Its headers and the other records need less than 1 MiB.
 _MAX_CONTENT_BYTES = MAX_PAYLOAD_BYTES + (1 << 20)
 _ZSTD_LEVEL = 1  # level 3 saves 1 %; level 9 saves 6 %, and takes five times as long

@@ -97,8 +97,9 @@ def _cut_to(block: EncodedBlock, offsets: range) -> EncodedBlock:
     """Return the block without its records outside of the range."""
     if offsets.start <= block.first_offset and block.end <= offsets.stop:
         return block
-    with parsing_block(max(offsets.start, block.first_offset)):
-        return block.decode().cut(offsets.start, offsets.stop).encode()
+    common = range(max(offsets.start, block.first_offset), min(offsets.stop, block.end))
+    with parsing_block(common.start):
+        return block.decode(common).encode()
 
 
 class LogReader:

@@ -7,31 +7,45 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
+class Block(_message.Message):
+    __slots__ = ["content", "count", "first_offset"]
+    CONTENT_FIELD_NUMBER: _ClassVar[int]
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    FIRST_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    content: bytes
+    count: int
+    first_offset: int
+    def __init__(self, first_offset: _Optional[int] = ..., count: _Optional[int] = ..., content: _Optional[bytes] = ...) -> None: ...
+
 class ListRequest(_message.Message):
-    __slots__ = ["from_offset", "level", "limit", "min_offset", "since_ms", "until_ms"]
+    __slots__ = ["blocks", "from_offset", "level", "limit", "min_offset", "since_ms", "until_ms"]
+    BLOCKS_FIELD_NUMBER: _ClassVar[int]
     FROM_OFFSET_FIELD_NUMBER: _ClassVar[int]
     LEVEL_FIELD_NUMBER: _ClassVar[int]
     LIMIT_FIELD_NUMBER: _ClassVar[int]
     MIN_OFFSET_FIELD_NUMBER: _ClassVar[int]
     SINCE_MS_FIELD_NUMBER: _ClassVar[int]
     UNTIL_MS_FIELD_NUMBER: _ClassVar[int]
+    blocks: bool
     from_offset: int
     level: str
     limit: int
     min_offset: int
     since_ms: int
     until_ms: int
-    def __init__(self, from_offset: _Optional[int] = ..., limit: _Optional[int] = ..., level: _Optional[str] = ..., min_offset: _Optional[int] = ..., since_ms: _Optional[int] = ..., until_ms: _Optional[int] = ...) -> None: ...
+    def __init__(self, from_offset: _Optional[int] = ..., limit: _Optional[int] = ..., level: _Optional[str] = ..., min_offset: _Optional[int] = ..., since_ms: _Optional[int] = ..., until_ms: _Optional[int] = ..., blocks: bool = ...) -> None: ...
 
 class ListResponse(_message.Message):
-    __slots__ = ["commit_size", "records", "stale"]
+    __slots__ = ["blocks", "commit_size", "records", "stale"]
+    BLOCKS_FIELD_NUMBER: _ClassVar[int]
     COMMIT_SIZE_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     STALE_FIELD_NUMBER: _ClassVar[int]
+    blocks: _containers.RepeatedCompositeFieldContainer[Block]
     commit_size: int
     records: _containers.RepeatedCompositeFieldContainer[_body_pb2.Records]
     stale: bool
-    def __init__(self, commit_size: _Optional[int] = ..., records: _Optional[_Iterable[_Union[_body_pb2.Records, _Mapping]]] = ..., stale: bool = ...) -> None: ...
+    def __init__(self, commit_size: _Optional[int] = ..., records: _Optional[_Iterable[_Union[_body_pb2.Records, _Mapping]]] = ..., stale: bool = ..., blocks: _Optional[_Iterable[_Union[Block, _Mapping]]] = ...) -> None: ...
 
 class NodeKey(_message.Message):
     __slots__ = ["key_id", "until"]
@@ -279,9 +293,11 @@ class StoredResponse(_message.Message):
     def __init__(self, batches: _Optional[_Iterable[bytes]] = ..., edge: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class TailRequest(_message.Message):
-    __slots__ = ["from_offset", "level"]
+    __slots__ = ["blocks", "from_offset", "level"]
+    BLOCKS_FIELD_NUMBER: _ClassVar[int]
     FROM_OFFSET_FIELD_NUMBER: _ClassVar[int]
     LEVEL_FIELD_NUMBER: _ClassVar[int]
+    blocks: bool
     from_offset: int
     level: str
-    def __init__(self, from_offset: _Optional[int] = ..., level: _Optional[str] = ...) -> None: ...
+    def __init__(self, from_offset: _Optional[int] = ..., level: _Optional[str] = ..., blocks: bool = ...) -> None: ...

@@ -28,6 +28,7 @@ from replicad.core.messages import (
 )
 from replicad.errors import BadRequest, NotFound, PeerError, RateLimited, ServiceError, TooLarge, WriteConcernTimeout
 from replicad.log.base import Base, Retain
+from replicad.log.block import block_of
 from replicad.log.body import decode_records, encode_records
 from replicad.log.limits import MAX_INT64
 from replicad.log.parsing import ParseError, parse, parse_request
@@ -176,6 +177,14 @@ def records(data: bytes) -> None:
     again = encode_records(decoded)
     assert len(again) == len(data)
     assert decode_records(again) == decoded
+
+
+def _list_responses() -> Iterable[bytes]:
+    yield encode_list_response(2, _bodies()[:2])
+    yield encode_list_response(99, _bodies())
+    blocks = [block_of(append).encode() for append in _log().appends]
+    yield encode_list_response(2, blocks=blocks[:2])
+    yield encode_list_response(99, blocks=blocks[::2])
 
 
 def list_response(data: bytes) -> None:
@@ -359,7 +368,7 @@ TARGETS = (
     _target(records, _bodies, "log.body.decode_records"),
     _target(
         list_response,
-        lambda: [encode_list_response(2, _bodies()[:2]), encode_list_response(99, _bodies())],
+        _list_responses,
         "wire.records.decode_list_response",
     ),
     _target(

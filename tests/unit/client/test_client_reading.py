@@ -81,8 +81,8 @@ async def test_a_list_request_carries_the_arguments_of_the_caller(a: ScriptedSer
     await offsets(client.list(7, limit=3, level="local", min_offset=9, since=at_ms(1), until=at_ms(2)))
     await offsets(client.list())
     assert a.requests == [
-        log_pb2.ListRequest(from_offset=7, limit=3, level="local", min_offset=9, since_ms=1, until_ms=2),
-        log_pb2.ListRequest(level="committed"),
+        log_pb2.ListRequest(from_offset=7, limit=3, level="local", min_offset=9, since_ms=1, until_ms=2, blocks=True),
+        log_pb2.ListRequest(level="committed", blocks=True),
     ]
 
 
@@ -94,8 +94,8 @@ async def test_last_counts_back_from_the_end_of_the_requested_level(
     a.scripts += [[listing(commit_size=5)], [listing(second, commit_size=5)]]
     assert await offsets(client.list(last=2, level=level, include_system=True)) == [3, 4]
     assert a.requests == [
-        log_pb2.ListRequest(from_offset=MAX_INT64 - 1, level=level),
-        log_pb2.ListRequest(from_offset=3, limit=2, level=level, min_offset=4),
+        log_pb2.ListRequest(from_offset=MAX_INT64 - 1, level=level, blocks=True),
+        log_pb2.ListRequest(from_offset=3, limit=2, level=level, min_offset=4, blocks=True),
     ]
     a.scripts += [[listing(commit_size=3)], [listing(first, commit_size=3)]]
     assert await offsets(client.list(last=9, limit=2, level=level, include_system=True)) == [0, 1]
@@ -137,7 +137,7 @@ async def test_an_interrupted_list_resumes_on_another_node(a: ScriptedServer, b:
     b.scripts.append([listing(second, third, commit_size=6)])
     async with AsyncClient([a.address, b.address], token="") as client:
         assert await offsets(client.list()) == list(range(6))
-    assert b.requests == [log_pb2.ListRequest(from_offset=3, level="committed", min_offset=5)]
+    assert b.requests == [log_pb2.ListRequest(from_offset=3, level="committed", min_offset=5, blocks=True)]
 
 
 async def test_an_interrupted_list_with_a_limit_requests_only_the_rest(a: ScriptedServer, b: ScriptedServer) -> None:
@@ -146,7 +146,7 @@ async def test_an_interrupted_list_with_a_limit_requests_only_the_rest(a: Script
     b.scripts.append([listing(second)])
     async with AsyncClient([a.address, b.address], token="") as client:
         assert await offsets(client.list(limit=5)) == list(range(5))
-    assert b.requests == [log_pb2.ListRequest(from_offset=3, limit=2, level="committed", min_offset=4)]
+    assert b.requests == [log_pb2.ListRequest(from_offset=3, limit=2, level="committed", min_offset=4, blocks=True)]
 
 
 async def test_a_read_moves_to_another_node_if_its_node_dies(a: ScriptedServer, b: ScriptedServer) -> None:

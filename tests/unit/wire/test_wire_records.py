@@ -5,10 +5,12 @@ from __future__ import annotations
 import copy
 import pickle
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 
 import pytest
 
 from replicad.errors import PeerError
+from replicad.log.block import Block, EncodedBlock, Stamp
 from replicad.log.body import decode_records, encode_records
 from replicad.log.record import LEAF_HEAD, NO_HEADERS_DIGEST, Records, encode_headers, payload_digest
 from replicad.log.v1 import body_pb2
@@ -144,6 +146,33 @@ def test_a_gap_inside_a_body_is_refused(count: int) -> None:
 def test_invalid_leaves_are_malformed(leaves: list[bytes]) -> None:
     with pytest.raises(PeerError) as caught:
         decode_list_response(encode_list_response(0, [body(leaves)]))
+    assert caught.value.reason == "malformed"
+
+
+def block(offset: int, *, record_id: bytes = b"a", headers: bytes = b"", author: bytes = b"shop") -> EncodedBlock:
+    return Block(offset, [record_id], [headers], [b"p"], [Stamp(2, 1, 5, author)], SALT).encode()
+
+
+def test_only_consecutive_blocks_are_joined() -> None:
+    """The cursor must see each gap and each repetition."""
+    _, lists = decode_list_response(encode_list_response(0, blocks=[block(offset) for offset in (3, 4, 6, 6)]))
+    assert [[record.offset for record in joined] for joined in lists] == [[3, 4], [6], [6]]
+
+
+@pytest.mark.parametrize(
+    "wrong",
+    [
+        block(0, record_id="é".encode()),
+        block(0, headers=b"\x05k"),
+        block(0, author=b"\xff"),
+        replace(block(0), count=0),
+        replace(block(0), count=(1 << 32) - 1),
+        replace(block(0), content=block(0).content + b"x"),
+    ],
+)
+def test_invalid_blocks_are_malformed(wrong: EncodedBlock) -> None:
+    with pytest.raises(PeerError) as caught:
+        decode_list_response(encode_list_response(0, blocks=[wrong]))
     assert caught.value.reason == "malformed"
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import math
 import os
 import random
 import shutil
@@ -12,16 +13,19 @@ import subprocess
 import time
 from collections.abc import Iterator
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
-from replicad.errors import BadRequest, OffsetExpired
+from replicad.errors import BadRequest, DamagedError, OffsetExpired, Unavailable
 from replicad.log.base import Retain
 from replicad.log.words import words_in
 from replicad.net.quota import Quota
 from replicad.services.retention.expiry import base_for
 from replicad.services.search.blocks import IndexLimits, IndexQuery
+from replicad.services.search.prefilter import Prefilter
 from replicad.services.search.searching import SearchLimits
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
@@ -209,11 +213,81 @@ def test_a_record_with_200000_different_words_is_found_by_each(tmp_path: Path) -
 
 
 def test_one_call_does_a_bounded_amount_of_work(tmp_path: Path) -> None:
+    def left_by_one_call(log: SearchedLog, match: Filter) -> int:
+        query, share = Query(0, "committed", 1000, 0, match), Quota(1 << 30).share("reader")
+        return len(asyncio.run(log.searching.fill(pb.ListResponse(), query, range(60_000), share)))
+
     with closing(SearchedLog(tmp_path)) as log:
         for _ in range(60):
-            log.add([(b"", {})] * 1000)
-        query, share = Query(0, "committed", 1000, 0, Filter.of(author="nobody")), Quota(1 << 30).share("reader")
-        assert 0 < len(asyncio.run(log.searching.fill(pb.ListResponse(), query, range(60_000), share))) < 60_000
+            log.add([(b"ab", {})] * 1000)
+        assert 0 < left_by_one_call(log, Filter.of(text="a")) < 60_000  # all records pass the prefilter
+        log.limits = SearchLimits(call_work=log.limits.call_work // 8)
+        assert 0 < left_by_one_call(log, Filter.of(author="nobody")) < 60_000  # none does
+
+
+@pytest.mark.parametrize(
+    ("match", "passed"),
+    [
+        (Filter.of(text="RARE"), [307]),
+        (Filter.of(text="event 299"), [299]),
+        (Filter.of(headers={"n": "256"}), [256]),
+        (Filter.of(id="id-319"), [319]),
+        (Filter.of(author="nobody"), []),
+        (Filter(since_ms=300), list(range(300, 320))),
+    ],
+)
+def test_the_prefilter_rules_out_records_by_each_condition(log: SearchedLog, match: Filter, passed: list[int]) -> None:
+    [block] = log.store.blocks([range(256, 320)], max_bytes=1)
+    assert Prefilter(match).offsets(block) == passed
+
+
+def test_a_header_that_no_record_can_have_matches_none(log: SearchedLog) -> None:
+    assert log.search(Filter.of(headers={"": "x", "n": "7" * 5000}), scan=True) == []
+
+
+@pytest.mark.parametrize("step", [1, -1])
+def test_the_candidates_of_a_look_up_are_read_together(log: SearchedLog, step: int) -> None:
+    log.limits = SearchLimits(pause_s=math.inf)
+    with patch.object(log.store, "blocks", wraps=log.store.blocks) as blocks:
+        assert log.search(RARE, range(384)[::step]) == [7, 307][::step]
+    assert blocks.call_count == 1
+
+
+def test_a_file_with_other_borders_stays_in_use_and_continues_with_those_of_the_store(tmp_path: Path) -> None:
+    """Release 0.4 wrote such files."""
+    with closing(SearchedLog(tmp_path, IndexLimits(block_records=50))) as log:
+        fill(log).index.close_open_file()
+        log.index_limits = IndexLimits()
+        assert (log.restart(), log.index.records) == ([], 1000)
+        log.add([(b"rare" if offset == 1050 else b"", {}) for offset in range(1000, 1100)])
+        log.build()
+        assert log.index.find(IndexQuery(words=[b"rare"]), range(900, 1100))[0] == [range(900, 950), range(1024, 1088)]
+        assert log.search(RARE) == log.search(RARE, range(1100)[::-1])[::-1] == [*RARE_OFFSETS, 1050]
+
+
+def test_large_records_are_indexed_by_their_stored_blocks_and_found_newest_first(tmp_path: Path) -> None:
+    with closing(SearchedLog(tmp_path)) as log:
+        log.add([(b"large n%d" % offset + b"." * (offset * 500), {}) for offset in range(128)])
+        log.build()
+        for block in log.store.blocks([range(128)], max_bytes=1 << 30):
+            found, _ = log.index.find(IndexQuery(words=[b"n%d" % block.first_offset]), range(128))
+            assert found == [range(block.first_offset, block.end)]
+        assert log.search(Filter.of(text="large"), range(128)[::-1]) == list(range(128)[::-1])
+
+
+@pytest.mark.parametrize(
+    ("old", "new"), [(b"rare", b""), (b"\x01n\x00\x017", b"\x09n\x00\x017")], ids=["cut", "header"]
+)
+def test_a_malformed_block_is_damage(log: SearchedLog, old: bytes, new: bytes) -> None:
+    [block] = log.store.blocks([range(64)], max_bytes=1)
+    with patch.object(log.store, "blocks", return_value=[replace(block, content=block.content.replace(old, new))]):
+        with pytest.raises(Unavailable):
+            log.search(Filter(), range(64))
+        assert [fault.offset for fault in log.damage] == [0]
+        files_of(log)[0].unlink()
+        log.index.begin_check()
+        with pytest.raises(DamagedError):
+            log.build()
 
 
 def test_a_histogram_counts_in_bounded_steps(log: SearchedLog) -> None:

@@ -1,0 +1,92 @@
+"""Read a *part* of a list or tail: the records of one response. This blocks.
+
+Clients ask for blocks, which a node only has to decompress. Those of release 0.4 know only the *bodies* of batches,
+with a leaf for each record. They get a body for each block, which costs the node several times as much.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import groupby
+from typing import NamedTuple
+
+from replicad.log.block import BLOCK_RECORDS, EncodedBlock
+from replicad.log.body import encode_records
+from replicad.log.limits import MAX_INT64
+from replicad.services.reading.reader import contents_bytes
+from replicad.storage.store import Readable, parsing_block
+
+ALL_TIMES = range(MAX_INT64)
+#: A part has at most so many records. A limit of bytes is not enough: leaves and a client's objects are many times as
+#: large as a small record in a block.
+PART_RECORDS = 64 * BLOCK_RECORDS
+
+
+class Part(NamedTuple):
+    """Records in order, either as blocks or as bodies."""
+
+    end: int  # the offset at which the next part begins
+    record_count: int
+    blocks: Sequence[EncodedBlock] = ()
+    bodies: Sequence[bytes] = ()
+
+
+def part_bytes(part: Part | None) -> int:
+    """Return how much of a call's share the part takes."""
+    if part is None:
+        return 0
+    return contents_bytes(part.blocks) + sum(map(len, part.bodies))
+
+
+def next_part(
+    log: Readable, offsets: range, *, times: range, limit: int, as_blocks: bool, max_bytes: int
+) -> Part | None:
+    """Return the first records at these offsets; None if the log has none.
+
+    Args:
+        log: The node's store.
+        offsets: A range that is not empty.
+        times: Records of other times, in ms since 1970, are skipped.
+        limit: The part has at most so many records; at least 1.
+        as_blocks: Whether the part has blocks, and not bodies.
+        max_bytes: The read ends once the blocks have so many bytes.
+
+    Raises:
+        DamagedError: A record is damaged.
+        OffsetExpired: The first record was dropped.
+    """
+    start = offsets.start
+    if times != ALL_TIMES:
+        batch = log.find_batch(start, until_offset=offsets.stop, since_ms=times.start, until_ms=times.stop)
+        if batch is None:
+            return None
+        start = max(start, batch.first_offset)
+    last_border = start - start % BLOCK_RECORDS + PART_RECORDS  # so that the store need not cut a block
+    stored = log.blocks([range(start, min(offsets.stop, start + limit, last_border))], max_bytes=max_bytes)
+    if not stored:
+        return None
+    blocks: list[EncodedBlock] = []
+    for block in stored:
+        with parsing_block(block.first_offset):
+            blocks += _within_times(block, times)
+    part = Part(stored[-1].end, sum(block.count for block in blocks))
+    if as_blocks:
+        return part._replace(blocks=blocks)
+    return part._replace(bodies=[encode_records(block.decode().records()) for block in blocks])
+
+
+def _within_times(block: EncodedBlock, times: range) -> Iterator[EncodedBlock]:
+    """Yield the pieces of the block that have these times. Raises ValueError if it is malformed.
+
+    There can be several pieces, because a master's clock may have been set back.
+    """
+    stamps = block.stamps(block.borders()[-1])  # also for all times, so that no malformed block is sent
+    if times == ALL_TIMES or all(stamp.time_ms in times for stamp in set(stamps)):
+        yield block
+        return
+    start = block.first_offset
+    for is_within, run in groupby(stamp.time_ms in times for stamp in stamps):
+        stop = start + len(list(run))
+        if is_within:
+            yield block.decode(range(start, stop)).encode()
+        start = stop
