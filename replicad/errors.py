@@ -229,8 +229,12 @@ class DamagedError(StorageError):
         self.offset = offset
 
 
-class TreeDamagedError(DamagedError):
-    """The stored Merkle tree does not match the signed roots. A scrub finds the place, and repairs it."""
+class DerivedDataDamagedError(DamagedError):
+    """Data that is computed from the records is damaged. A scrub finds the place, and repairs it."""
+
+
+class TreeDamagedError(DerivedDataDamagedError):
+    """The stored Merkle tree does not match the signed roots, or a part of it is lost."""
 
 
 class IdIndexDamagedError(DamagedError):

@@ -12,12 +12,13 @@ import asyncio
 from collections.abc import Callable
 from math import inf
 
-from replicad.errors import DamagedError, IdIndexDamagedError, TreeDamagedError
+from replicad.errors import DamagedError, DerivedDataDamagedError, IdIndexDamagedError, PromiseLostError
 from replicad.process.logger import Logger
 
 _NO_OFFSET = -1  # damage outside of any record
 _IN_IDS = -2  # damage in the index of ids
-_SCRUBS_FOR_TREE = 2  # one scrub repairs a damaged tree; the next one finds no fault, and clears the damage
+_IN_STATE = -3  # damage in the stored promise and sizes
+_SCRUBS_FOR_DERIVED = 2  # one scrub repairs the tree or an index; the next one finds no fault, and clears the damage
 
 
 class Damage:
@@ -42,9 +43,14 @@ class Damage:
         return _IN_IDS in self._faults
 
     @property
+    def in_state(self) -> bool:
+        """Return whether the stored promise and sizes are damaged."""
+        return _IN_STATE in self._faults
+
+    @property
     def is_repairable(self) -> bool:
         """Return whether there is damage whose repair needs no scrub."""
-        return self.in_ids or bool(self.offsets)
+        return self.in_state or self.in_ids or bool(self.offsets)
 
     @property
     def text(self) -> str:
@@ -65,20 +71,29 @@ class Damage:
         offset = _NO_OFFSET if fault.offset is None else fault.offset
         if isinstance(fault, IdIndexDamagedError):
             offset = _IN_IDS
+        if isinstance(fault, PromiseLostError):  # its remedy is for a node that cannot start
+            offset = _IN_STATE
+            fault = DamagedError("the stored promise of this node is damaged")
         if offset in self._faults:
             return
         self._faults[offset] = str(fault)
         remedy = "the node replaces it with another node's copy if there is one"
-        if isinstance(fault, TreeDamagedError):
-            self.scrubs_needed = _SCRUBS_FOR_TREE
+        if isinstance(fault, DerivedDataDamagedError):
+            self.scrubs_needed = _SCRUBS_FOR_DERIVED
         if fault.offset is None:
             remedy = "if the scrub cannot repair it, stop the node and run `replicad-cli rebuild`"
         text = f"{fault}; the node does not serve these records; {remedy}"
         if offset == _IN_IDS:
             text = f"{fault}; posts and look-ups of its ids fail until the node has rebuilt it from its records"
+        if offset == _IN_STATE:
+            text = f"{fault}; reads fail until the node has written it again from its memory"
         self._log.error("damaged", text, offset=fault.offset)
         self.noticed.set()
         self._changed()
+
+    def clear_state(self) -> None:
+        """Clear the damage in the stored promise and sizes, after their repair."""
+        self.clear(_IN_STATE, _IN_STATE + 1)
 
     def clear_ids(self) -> None:
         """Clear the damage in the index of ids, after its repair."""

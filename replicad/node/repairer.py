@@ -76,6 +76,15 @@ class Repairer:
                 return None
             size = next_size
 
+    async def repair_state(self) -> None:
+        """Write the node's promise and the log's sizes again. The store has them in memory."""
+        fault = await self._write(self._store.repair_state)
+        if fault is not None:
+            self._log.warning("not_repaired", f"the stored promise is damaged and not repaired yet: {fault}")
+            return
+        self._damage.clear_state()
+        self._log.warning("repaired", "the stored promise is repaired from the node's memory")
+
     async def repair_ids(self) -> bool:
         """Check all buckets of the index of ids, and rebuild the damaged ones. Return whether all are intact then.
 

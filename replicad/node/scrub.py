@@ -86,6 +86,8 @@ class Scrubber:
         """Try to repair all known damage."""
         self._damage.noticed.clear()
         began = time.monotonic()
+        if self._damage.in_state:  # first, because the other repairs read it
+            await self._repairer.repair_state()
         for offset in self._damage.offsets:
             await self._run_and_record_damage(self._repairer.repair(offset))
         if self._damage.in_ids:  # after the records, from which it is rebuilt

@@ -127,7 +127,7 @@ class Readable(Protocol):
             buckets: The time at which each bucket begins, in ms since 1970.
             from_ms: The time at which this call begins to count.
             size: Only the records below this offset count.
-            max_batches: The call ends after about so many batches.
+            max_batches: After it has read about so many batches, the call ends with the current bucket.
 
         Returns:
             The counts by the bucket's index, and the ``from_ms`` of the next call; ``buckets.stop`` at the end.
@@ -271,6 +271,12 @@ class RepairableStore(Store, Protocol):
         """Check the batches that follow ``tree``. Stop at offset ``until``, after ``max_bytes``, or at damage.
 
         Raises IdIndexDamagedError if a bucket must be repaired first.
+        """
+
+    def repair_state(self) -> None:
+        """Write the promise and the sizes again from memory, after a read has raised PromiseLostError.
+
+        This is a writing call. Raises DamagedError if the structure of the file is damaged.
         """
 
     def id_repair(self) -> IdRepair:

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
-from replicad.errors import DamagedError
+from replicad.errors import TreeDamagedError
 from replicad.log.base import Base
 from replicad.log.tree import (
     HASH_BYTES,
@@ -76,7 +76,7 @@ def restore_tree(size: int, *, tile: StoredTile, leaf_hashes: LeafHashes) -> Tre
             continue
         hashes = tile(level, index) or b""
         if len(hashes) != length * HASH_BYTES:
-            raise DamagedError(f"tile ({level}, {index}) has {len(hashes)} bytes, expected {length * HASH_BYTES}")
+            raise TreeDamagedError(f"tile ({level}, {index}) is damaged or missing")
         edge.append(single_hashes(hashes))
     return Tree.restore(size, edge)
 
@@ -102,6 +102,6 @@ def stored_hashes(log_size: int, *, tile: StoredTile, leaf_hashes: LeafHashes) -
         try:
             return tile_node(tiles[place], level, index)
         except LookupError as exc:
-            raise DamagedError(f"tile {place} lacks node ({level}, {index}) of a log of {log_size} records") from exc
+            raise TreeDamagedError(f"tile {place} of the stored tree is damaged or missing") from exc
 
     return hashes

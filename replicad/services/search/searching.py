@@ -54,7 +54,7 @@ class SearchLimits:
     step_work: int = 256 << 10  # the work of handing a read or a look-up to a thread
     pause_s: float = 0.02  # the filter pauses after this time
     key_records: int = 4096  # one call takes at most so many from the index of ids
-    histogram_batches: int = 100_000  # are counted by one call
+    histogram_batches: int = 20_000  # are read by one call
 
 
 class Searching:

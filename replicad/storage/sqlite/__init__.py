@@ -10,6 +10,8 @@ state       One row: the highest epoch that this node has promised, the node tha
 id_buckets  Hashes of all ids with their offsets, to find duplicates.
 id_journal  The hashes that are not in their buckets yet.
 ids         The ids of replicad's own records, in their order.
+ids_copy    The same again. Readers compare the two, to notice a changed or missing row.
+times       The oldest and the newest time of each span of offsets, to find and count records by time.
 tiles       Hashes of the Merkle tree, 256 in a row, so that a root can be computed without reading all records.
 meta        The schema version, the names of the cluster and the node, the secret with which ids are hashed, and the
             base (:mod:`replicad.log.base`).
@@ -33,9 +35,9 @@ In this package, a *checkpoint* is SQLite's, not the signed note of :mod:`replic
 The modules:
 
 - ``database`` has the file and its connections, ``schema`` its tables, and ``wal`` the format of its WAL.
-- ``blocks``, ``batches``, ``state`` and ``tree`` each read and change one table, on the caller's connection. The
-  package ``ids`` has the three tables of ids. ``rows``, ``insert``, ``derived``, ``scrub`` and ``sweep`` work on
-  several.
+- ``blocks``, ``batches``, ``state``, ``times`` and ``tree`` each read and change one table, on the caller's
+  connection. The package ``ids`` has the tables of ids. ``rows``, ``insert``, ``derived``, ``scrub`` and ``sweep``
+  work on several.
 - ``reader`` and ``store`` implement :mod:`replicad.storage.store` with these functions. ``writer`` is the store's
   connection.
 - ``inspection``, ``offline``, ``salvage`` and ``signers`` serve commands such as verify, restore and rebuild.

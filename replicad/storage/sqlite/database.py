@@ -22,7 +22,7 @@ from pathlib import Path
 from replicad.errors import DataDirectoryError, DiskFullError, PromiseLostError
 from replicad.files import exists, is_file, sync_directory
 from replicad.storage.errors import from_sqlite, is_damage, opening, translated
-from replicad.storage.sqlite.schema import ID_SECRET_KEY, SCHEMA, SCHEMA_VERSION, check_meta
+from replicad.storage.sqlite.schema import BASE_KEY, ID_SECRET_KEY, NO_BASE, SCHEMA, SCHEMA_VERSION, check_meta
 from replicad.storage.sqlite.state import NEW_STATE, write_state
 from replicad.storage.sqlite.wal import WalIndex, ignored_commits
 
@@ -308,6 +308,7 @@ def _create_file(path: Path, *, cluster: str, node: str) -> None:
                 "INSERT INTO meta VALUES ('schema_version', ?), ('cluster', ?), ('node', ?), (?, ?)",
                 (str(SCHEMA_VERSION), cluster, node, ID_SECRET_KEY, secrets.token_urlsafe(_ID_SECRET_BYTES)),
             )
+            connection.execute("INSERT INTO meta VALUES (?, ?)", (BASE_KEY, NO_BASE))
             connection.execute("COMMIT")
         sync_file(draft)
         draft.rename(path)

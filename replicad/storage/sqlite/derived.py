@@ -1,29 +1,30 @@
 """Compare the indexes and the tree's tiles, which are derived from the log, with verified batches.
 
 A *tile* has up to 256 neighboring hashes of the log's Merkle tree. An *Append* is a batch with the ids and tree hashes
-that a store writes with it. The regular check for damage (scrub.py) and ``verify`` need this, because no signature or
-checksum covers these rows.
+that a store writes with it. The regular check for damage (scrub.py) and ``verify`` need this, because no signature
+covers these rows.
 """
 
 from __future__ import annotations
 
 import sqlite3
-from contextlib import suppress
+from dataclasses import replace
 
-from replicad.errors import DamagedError
-from replicad.log.batch import Append, Batch, Tile
+from replicad.log.batch import Append, Tile
 from replicad.log.tree import HASH_BYTES, TILE_HEIGHT, TILE_WIDTH
-from replicad.storage.sqlite.ids.reserved import reserved_in
-from replicad.storage.sqlite.tree import stored_tile, tiles_to_store
+from replicad.storage.sqlite.ids import reserved
+from replicad.storage.sqlite.times import find_time_damage
+from replicad.storage.sqlite.tree import TileRow, stored_row, tile_row, tiles_to_store
 from replicad.storage.store import Corruption
 
 _TILE_BYTES = TILE_WIDTH * HASH_BYTES
+_OFFSET_OF_ID = 'SELECT "offset" FROM {table} WHERE id = ?'
 
-_IN_TIME = "SELECT 1 FROM batches INDEXED BY batches_by_time WHERE time_ms = ? AND first_offset = ?"
 
-
-def find_entry_damage(connection: sqlite3.Connection, append: Append, *, ids_from: int) -> Corruption | None:
-    """Check the batch's rows in the tables ``ids`` and ``tiles``. Return the first one that is missing or wrong.
+def find_entry_damage(
+    connection: sqlite3.Connection, append: Append, *, begin: int, ids_from: int
+) -> Corruption | None:
+    """Check the batch's rows in the tables of reserved ids, tiles and times. Return the first missing or wrong one.
 
     ``ids_from`` is from :func:`replicad.storage.sqlite.ids.reserved.complete_from`; ids below it are not checked.
     """
@@ -32,15 +33,16 @@ def find_entry_damage(connection: sqlite3.Connection, append: Append, *, ids_fro
     for tile in _expected_tiles(connection, append):
         if damage := find_tile_damage(connection, tile, may_grow=True):
             return damage
-    return None
+    return find_time_damage(connection, append.batch, begin=begin)
 
 
 def _find_id_damage(connection: sqlite3.Connection, append: Append) -> Corruption | None:
-    for record_id, offset in reserved_in([append]).items():
-        row = connection.execute('SELECT "offset" FROM ids WHERE id = ?', (record_id,)).fetchone()
-        if row != (offset,):
-            where = "is missing in the index of ids" if row is None else f"is indexed at offset {row[0]}"
-            return Corruption(offset, f"id {record_id!r} {where}")
+    for record_id, offset in reserved.reserved_in([append]).items():
+        for table in reserved.TABLES:
+            row = connection.execute(_OFFSET_OF_ID.format(table=table), (record_id,)).fetchone()
+            if row != (offset,):
+                where = "is missing in the index of ids" if row is None else f"is indexed at offset {row[0]}"
+                return Corruption(offset, f"id {record_id!r} {where}")
     return None
 
 
@@ -55,35 +57,30 @@ def _expected_tiles(connection: sqlite3.Connection, append: Append) -> list[Tile
     ]
 
 
-def find_time_index_damage(connection: sqlite3.Connection, batch: Batch) -> Corruption | None:
-    """Check that the index by time has the batch."""
-    if connection.execute(_IN_TIME, (batch.time_ms, batch.first_offset)).fetchone():
-        return None
-    return Corruption(batch.first_offset, "the batch is missing in the index by time")
-
-
-def repaired_tiles(connection: sqlite3.Connection, append: Append) -> list[Tile]:
+def repaired_tiles(connection: sqlite3.Connection, append: Append) -> list[TileRow]:
     """Return the batch's tiles, each followed by the stored hashes that later batches have added.
 
     A repair writes an old batch again. If a tile had 10 hashes after that batch and has 40 now, writing only the
-    batch's version would lose 30.
+    batch's version would lose 30. Those may be damaged too, so such a tile keeps its checksum, which is right again
+    once all its hashes are.
     """
-    tiles = []
+    rows = []
     for tile in _expected_tiles(connection, append):
-        stored = None
-        with suppress(DamagedError):
-            stored = stored_tile(connection, tile.level, tile.index)
-        later_hashes = (stored or b"")[len(tile.hashes) : _TILE_BYTES]
-        tiles.append(Tile(tile.level, tile.index, tile.hashes + later_hashes))
-    return tiles
+        stored = stored_row(connection, tile.level, tile.index)
+        if stored and (later_hashes := stored.hashes[len(tile.hashes) : _TILE_BYTES]):
+            rows.append(replace(stored, hashes=tile.hashes + later_hashes))
+        else:
+            rows.append(tile_row(tile))
+    return rows
 
 
 def find_tile_damage(connection: sqlite3.Connection, tile: Tile, *, may_grow: bool = False) -> Corruption | None:
     """Compare a tile with the stored one. ``may_grow`` accepts hashes that later batches have added to it."""
-    stored = stored_tile(connection, tile.level, tile.index)
-    if stored == tile.hashes:
+    row = stored_row(connection, tile.level, tile.index)
+    if row == tile_row(tile):
         return None
-    if may_grow and stored and len(stored) <= _TILE_BYTES and stored.startswith(tile.hashes):
+    stored = row.hashes if row else None
+    if may_grow and stored and len(tile.hashes) < len(stored) <= _TILE_BYTES and stored.startswith(tile.hashes):
         return None
     what = "is missing" if stored is None else "does not match the log"
     # Report the first record under the first hash that differs.

@@ -15,14 +15,15 @@ import sqlite3
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from replicad.log.batch import Append, Batch, Tile
+from replicad.log.batch import Append, Batch
 from replicad.storage.sqlite.batches import checksum_of
 from replicad.storage.sqlite.blocks import BlockChange
 from replicad.storage.sqlite.ids.reserved import reserved_in
 from replicad.storage.sqlite.ids.waiting import IndexChange
 from replicad.storage.sqlite.rows import pack_rows, store_sql
 from replicad.storage.sqlite.state import StoredState, state_checksum
-from replicad.storage.sqlite.tree import tiles_to_store
+from replicad.storage.sqlite.times import TimesChange
+from replicad.storage.sqlite.tree import TileRow, tile_row, tiles_to_store
 
 # The view has one row for each batch.
 _HEAD_COLUMNS = ("first_offset", "count", "epoch", "time_ms", "root", "signer", "signature", "checksum")
@@ -35,7 +36,7 @@ class Changes(NamedTuple):
     """
 
     reserved_ids: str | None = None  # a JSON object of offsets
-    tile_places: str | None = None  # a JSON list of [level, index, start in tile_hashes from 1, length]
+    tile_places: str | None = None  # a JSON list of [level, index, start in tile_hashes from 1, length, checksum]
     tile_hashes: bytes | None = None
     delete_blocks_from: int | None = None
     block_places: str | None = None
@@ -44,6 +45,8 @@ class Changes(NamedTuple):
     bucket_data: bytes | None = None
     journal_places: str | None = None
     journal_data: bytes | None = None
+    time_places: str | None = None
+    time_data: bytes | None = None
     expired_turn: int | None = None
     size: int | None = None
     commit_size: int | None = None
@@ -59,11 +62,13 @@ _TRIGGERS = {
     "true": """INSERT INTO batches VALUES (NEW.first_offset, NEW.count, NEW.epoch, NEW.time_ms,
         NEW.root, NEW.signer, NEW.signature, NEW.checksum)""",
     # An id is there already if retention has allowed it again.
-    "NEW.reserved_ids NOT NULL": """INSERT INTO ids SELECT key, value FROM json_each(NEW.reserved_ids) WHERE true
-        ON CONFLICT DO UPDATE SET "offset" = excluded."offset" """,
+    "NEW.reserved_ids NOT NULL": """INSERT OR REPLACE INTO ids SELECT key, value FROM json_each(NEW.reserved_ids);
+        INSERT OR REPLACE INTO ids_copy SELECT key, value FROM json_each(NEW.reserved_ids)""",
     "NEW.tile_places NOT NULL": """INSERT INTO tiles
-        SELECT value ->> 0, value ->> 1, substr(NEW.tile_hashes, value ->> 2, value ->> 3)
-        FROM json_each(NEW.tile_places) WHERE true ON CONFLICT DO UPDATE SET hashes = excluded.hashes""",
+        SELECT value ->> 0, value ->> 1, substr(NEW.tile_hashes, value ->> 2, value ->> 3), value ->> 4
+        FROM json_each(NEW.tile_places) WHERE true
+        ON CONFLICT DO UPDATE SET hashes = excluded.hashes, checksum = excluded.checksum""",
+    "NEW.time_places NOT NULL": store_sql("times", places="NEW.time_places", data="NEW.time_data"),
     "NEW.size NOT NULL": f"""DELETE FROM blocks
         WHERE first_offset >= NEW.delete_blocks_from AND first_offset < NEW.size;
         {store_sql("blocks", places="NEW.block_places", data="NEW.block_data")};
@@ -95,17 +100,18 @@ def prepare_inserts(connection: sqlite3.Connection) -> None:
 
 
 def changes_of_append(
-    appends: Sequence[Append], blocks: BlockChange, index: IndexChange, state: StoredState
+    appends: Sequence[Append], blocks: BlockChange, index: IndexChange, times: TimesChange, state: StoredState
 ) -> Changes:
     """Return the changes that append these batches, and leave the log in this state."""
     reserved_ids = reserved_in(appends)
     return Changes(
         json.dumps(reserved_ids) if reserved_ids else None,
-        *_pack_tiles([tile for append in appends for tile in tiles_to_store(append)]),
+        *_pack_tiles([tile_row(tile) for append in appends for tile in tiles_to_store(append)]),
         blocks.delete_from,
         *pack_rows(blocks.rows),
         *pack_rows(index.bucket_rows),
         *pack_rows(index.journal_rows),
+        *pack_rows(times.rows),
         index.expired_turn,
         state.size,
         state.commit_size,
@@ -114,7 +120,7 @@ def changes_of_append(
     )
 
 
-def changes_of_repair(reserved_ids: dict[str, int], tiles: Sequence[Tile]) -> Changes:
+def changes_of_repair(reserved_ids: dict[str, int], tiles: Sequence[TileRow]) -> Changes:
     """Return the changes that write only these ids and tiles."""
     return Changes(json.dumps(reserved_ids), *_pack_tiles(tiles))
 
@@ -137,7 +143,7 @@ def _head_values(batch: Batch) -> tuple[object, ...]:
     return (*numbers, batch.root, batch.signer, batch.signature, checksum_of(batch))
 
 
-def _pack_tiles(versions: Sequence[Tile]) -> tuple[str | None, bytes | None]:
+def _pack_tiles(versions: Sequence[TileRow]) -> tuple[str | None, bytes | None]:
     """Return the positions (JSON) and the joined hashes of the last version of each tile."""
     tiles = {(tile.level, tile.index): tile for tile in versions}
     if not tiles:
@@ -145,6 +151,6 @@ def _pack_tiles(versions: Sequence[Tile]) -> tuple[str | None, bytes | None]:
     places = []
     start = 1  # SQL's substr() counts from 1
     for tile in tiles.values():
-        places.append((tile.level, tile.index, start, len(tile.hashes)))
+        places.append((tile.level, tile.index, start, len(tile.hashes), tile.checksum))
         start += len(tile.hashes)
     return json.dumps(places), b"".join(tile.hashes for tile in tiles.values())

@@ -35,7 +35,7 @@ from replicad.storage.sqlite.tree import LeafHashCache, tiles_to_store, tree_has
 from replicad.storage.tiles import partial_tiles
 
 # The ids up to offset :last, without those that need not be complete. A negative offset is included: it is surplus.
-_INDEXED_OFFSETS = """SELECT "offset" FROM ids WHERE "offset" <= :last AND "offset" NOT BETWEEN 0 AND :first - 1
+_INDEXED_OFFSETS = """SELECT "offset" FROM {table} WHERE "offset" <= :last AND "offset" NOT BETWEEN 0 AND :first - 1
 ORDER BY "offset" """
 _SURPLUS_BLOCK = "SELECT first_offset FROM blocks WHERE first_offset < 0 OR first_offset > ?"
 _LOOKUP_BYTES = 256 << 10  # the ids of so many bytes of batches are looked up together
@@ -107,8 +107,8 @@ class Inspection:
             raise InvalidLogError(exc.offset, str(exc)) from exc
 
     def check_entries(self, append: Append) -> None:
-        """Check that the index of ids and the tiles have the next verified batch."""
-        if damage := find_entry_damage(self._connection, append, ids_from=self._ids_from):
+        """Check that the indexes and the tiles have the next verified batch."""
+        if damage := find_entry_damage(self._connection, append, begin=self.begin, ids_from=self._ids_from):
             raise InvalidLogError(damage.offset, damage.reason)
         for tile in tiles_to_store(append):
             if tile.level == 0:
@@ -190,12 +190,13 @@ class Inspection:
             raise InvalidLogError(size, f"there are {tiles} tiles, but the log has {expected}")
 
     def check_surplus_ids(self, *, last_offset: int = MAX_INT64) -> None:
-        """Check that up to ``last_offset``, the table ``ids`` has only the reserved ids of the verified records."""
-        rows = self._connection.execute(_INDEXED_OFFSETS, {"last": last_offset, "first": self._ids_from})
-        expected = iter(self._reserved_offsets)
-        for (offset,) in rows:
-            if offset != next(expected, None):
-                raise InvalidLogError(offset, f"the index of ids has an id at offset {offset} that no record has")
+        """Check that up to ``last_offset``, the tables of reserved ids have only those of the verified records."""
+        bounds = {"last": last_offset, "first": self._ids_from}
+        for table in reserved.TABLES:
+            expected = iter(self._reserved_offsets)
+            for (offset,) in self._connection.execute(_INDEXED_OFFSETS.format(table=table), bounds):
+                if offset != next(expected, None):
+                    raise InvalidLogError(offset, f"the index of ids has an id at offset {offset} that no record has")
 
     def check_surplus_batches(self, verified: int) -> None:
         """Check that the table has only as many batches as were verified."""
@@ -204,7 +205,7 @@ class Inspection:
             raise InvalidLogError(None, f"there are {rows} batches, but the log consists of {verified}")
 
     def check_structure(self) -> None:
-        """Let SQLite check its pages, and the index by time."""
+        """Let SQLite check its pages."""
         (damage,) = self._connection.execute("PRAGMA integrity_check(1)").fetchone()
         if damage != "ok":
             raise InvalidLogError(None, f"the database file is damaged: {damage}")

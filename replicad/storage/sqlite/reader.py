@@ -41,30 +41,12 @@ from replicad.storage.sqlite.state import (
     stored_begin,
     stored_state,
 )
+from replicad.storage.sqlite.times import count_by_time, first_within, time_range
 from replicad.storage.sqlite.tree import LeafHashCache, tree_hashes
 from replicad.storage.store import MAX_KEY_OFFSETS, parsing_block, records_from_blocks
 
 T = TypeVar("T")
 L = TypeVar("L", bound=Lookup)
-
-
-# The next batch within a range of times. The clock may have been set back, so that is not always the one with the
-# lowest time: the query searches the whole range. It reads only the index.
-_NEXT_IN_TIME = """SELECT min(first_offset) FROM batches INDEXED BY batches_by_time
-WHERE time_ms >= :since AND time_ms < :before AND first_offset >= :start AND first_offset < :until"""
-
-
-_TIME_RANGE = """SELECT (SELECT min(time_ms) FROM batches INDEXED BY batches_by_time WHERE first_offset >= :begin),
-(SELECT max(time_ms) FROM batches INDEXED BY batches_by_time WHERE first_offset >= :begin)"""
-
-# The time that is so many batches after :start.
-_TIME_AFTER = """SELECT time_ms FROM batches INDEXED BY batches_by_time WHERE time_ms >= :start AND time_ms < :stop
-ORDER BY time_ms LIMIT 1 OFFSET :batches"""
-
-# The index of each bucket and its number of records. Of a batch across :size, only the records below it count.
-_COUNTS = """SELECT (time_ms - :origin) / :width, sum(min(count, :size - first_offset))
-FROM batches INDEXED BY batches_by_time WHERE time_ms >= :start AND time_ms < :stop
-AND first_offset >= :begin AND first_offset < :size GROUP BY 1"""
 
 
 @contextmanager
@@ -82,15 +64,21 @@ def _up_to_damage(results: Sized) -> Iterator[None]:
 
 def _find_batch(connection: sqlite3.Connection, start: int, until: int, times: range) -> Batch | None:
     """Return the head of the first batch within these times, from the one that contains ``start`` up to ``until``."""
-    offset = start
-    while offset is not None:
-        with closing(heads_from(connection, offset, until=until)) as heads:
-            head = next(heads, None)
-        if head is None or head.time_ms in times:
-            return head
-        bounds = {"since": times.start, "before": times.stop, "start": head.end, "until": until}
-        (offset,) = connection.execute(_NEXT_IN_TIME, bounds).fetchone()
-    return None
+    head = _head_at(connection, start, until)
+    if head is None or head.time_ms in times:
+        return head
+    offset = first_within(connection, range(head.end, min(until, intact_state(connection).size)), times)
+    return None if offset is None else _head_at(connection, offset, until)
+
+
+def _head_at(connection: sqlite3.Connection, offset: int, until: int) -> Batch | None:
+    with closing(heads_from(connection, offset, until=until)) as heads:
+        return next(heads, None)
+
+
+def _kept_offsets(connection: sqlite3.Connection, size: int = MAX_INT64) -> range:
+    """Return the offsets below ``size`` that the log has."""
+    return range(stored_begin(connection), min(size, intact_state(connection).size))
 
 
 def _cut_to(block: EncodedBlock, offsets: range) -> EncodedBlock:
@@ -109,9 +97,6 @@ class LogReader:
         self._path = path
         self._idle: list[sqlite3.Connection] = []  # list.append and list.pop are atomic
         self._closed = False
-        # Queries of the indexes ignore the rows below this offset. Only the writing subclass raises it: another process
-        # cannot know it without a read, and so may find ids and times of dropped records until they are swept.
-        self._begin = 0
         self._leaf_hashes = LeafHashCache()
         # A look-up of ids reads the waiting entries, and then the database. A truncation must not come between the two.
         self._lookup_lock = threading.Lock()
@@ -261,31 +246,17 @@ class LogReader:
             return sorted(set(lookup.offsets(0, OF_KEY)))[:limit]
 
     def last_id(self, start: str, stop: str, *, size: int) -> tuple[str, int] | None:
-        with self._connection() as connection:
-            return reserved.last(connection, start, stop, begin=self._begin, size=size)
+        with self.snapshot() as connection:
+            return reserved.last(connection, start, stop, begin=stored_begin(connection), size=size)
 
     def time_range(self) -> range:
-        with self._connection() as connection:
-            oldest, newest = connection.execute(_TIME_RANGE, {"begin": self._begin}).fetchone()
-            return range(0) if oldest is None else range(oldest, newest + 1)
+        with self.snapshot() as connection:
+            return time_range(connection, _kept_offsets(connection))
 
     def count_by_time(self, buckets: range, *, from_ms: int, size: int, max_batches: int) -> tuple[dict[int, int], int]:
-        stop_ms = buckets.stop
         with self.snapshot() as connection:
-            row = connection.execute(
-                _TIME_AFTER, {"start": from_ms, "stop": stop_ms, "batches": max_batches}
-            ).fetchone()
-            if row is not None:  # too many batches: stop at this time, but count at least one millisecond
-                stop_ms = max(row[0], from_ms + 1)
-            parameters = {
-                "origin": buckets.start,
-                "width": buckets.step,
-                "start": from_ms,
-                "stop": stop_ms,
-                "begin": self._begin,
-                "size": size,
-            }
-            return dict(connection.execute(_COUNTS, parameters)), stop_ms
+            offsets = _kept_offsets(connection, size)
+            return count_by_time(connection, offsets, buckets, from_ms=from_ms, max_batches=max_batches)
 
     def root_at(self, size: int) -> bytes:
         return self.with_tree(size, lambda hashes: root_at(hashes, size))

@@ -18,7 +18,8 @@ from replicad.storage.errors import opening
 
 META_KEYS = frozenset({"schema_version", "cluster", "node"})  # the rows of meta in every database
 CHECKPOINT_KEY = "checkpoint"  # one more row, only in a backup: the signed note that proves it
-BASE_KEY = "base"  # another one, in a log that begins after offset 0
+BASE_KEY = "base"  # the row with the base
+NO_BASE = "none"  # its value in a log that begins at offset 0, so that a lost row does not look like such a log
 ID_SECRET_KEY = "id_secret"  # noqa: S105 - the row with the random text with which ids are hashed
 SCHEMA_VERSION = 5
 
@@ -51,18 +52,17 @@ SCHEMA = (
   signature BLOB NOT NULL,
   checksum INTEGER NOT NULL
 ) STRICT""",
-    "CREATE INDEX batches_by_time ON batches (time_ms)",
+    "CREATE TABLE times (number INTEGER PRIMARY KEY, data BLOB NOT NULL) STRICT",
     "CREATE TABLE blocks (first_offset INTEGER PRIMARY KEY, data BLOB NOT NULL) STRICT",
     "CREATE TABLE id_buckets (number INTEGER PRIMARY KEY, data BLOB NOT NULL) STRICT",
     "CREATE TABLE id_journal (turn INTEGER PRIMARY KEY, data BLOB NOT NULL) STRICT",
-    """CREATE TABLE ids (
-  id TEXT PRIMARY KEY,
-  "offset" INTEGER NOT NULL
-) STRICT, WITHOUT ROWID""",
+    'CREATE TABLE ids (id TEXT PRIMARY KEY, "offset" INTEGER NOT NULL) STRICT, WITHOUT ROWID',
+    'CREATE TABLE ids_copy (id TEXT PRIMARY KEY, "offset" INTEGER NOT NULL) STRICT, WITHOUT ROWID',
     """CREATE TABLE tiles (
   level INTEGER NOT NULL,
   "index" INTEGER NOT NULL,
   hashes BLOB NOT NULL,
+  checksum INTEGER NOT NULL,
   PRIMARY KEY (level, "index")
 ) STRICT, WITHOUT ROWID""",
 )

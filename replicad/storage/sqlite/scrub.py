@@ -26,7 +26,7 @@ from replicad.storage.sqlite.batches import (
     records_by_batch,
     with_body,
 )
-from replicad.storage.sqlite.derived import find_entry_damage, find_time_index_damage
+from replicad.storage.sqlite.derived import find_entry_damage
 from replicad.storage.sqlite.ids import reserved
 from replicad.storage.sqlite.ids.lookup import IndexCheck
 from replicad.storage.sqlite.state import base_unless_expired, stored_begin
@@ -51,8 +51,7 @@ def check_batches(
             for head, block in batches:
                 append, after = _checked(tree, head, block)
                 checked_bytes += len(append.batch.body)
-                fault = find_entry_damage(connection, append, ids_from=ids_from)
-                fault = fault or find_time_index_damage(connection, head)
+                fault = find_entry_damage(connection, append, begin=begin, ids_from=ids_from)
                 if fault:
                     # The batch is intact, so the repair needs no other node. A damaged hash in a tile may be that of a
                     # dropped record, so report a kept offset.

@@ -21,7 +21,7 @@ from typing import NamedTuple
 from replicad.errors import DamagedError, PromiseLostError
 from replicad.log.base import Base, begin_of, check_kept, parse_retain
 from replicad.log.state import NEW_MEMBER, Membership
-from replicad.storage.sqlite.schema import BASE_KEY, check_types
+from replicad.storage.sqlite.schema import BASE_KEY, NO_BASE, check_types
 
 _COLUMN_TYPES = (int, str, int, int, int, int, int, str)  # of the columns between `one` and `checksum`
 
@@ -124,6 +124,8 @@ def stored_base(connection: sqlite3.Connection) -> Base | None:
     # As a blob, because a damaged text may not be UTF-8.
     row = connection.execute("SELECT CAST(value AS BLOB) FROM meta WHERE key = ?", (BASE_KEY,)).fetchone()
     if row is None:
+        raise DamagedError("the base, which says where the log begins, is missing")
+    if row[0] == NO_BASE.encode():
         return None
     return parse_base(row[0] or b"")
 

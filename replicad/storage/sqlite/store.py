@@ -52,6 +52,7 @@ from replicad.storage.sqlite.insert import (
 from replicad.storage.sqlite.reader import LogReader
 from replicad.storage.sqlite.rows import store_rows
 from replicad.storage.sqlite.state import StoredState, intact_state, stored_begin, write_base, write_state
+from replicad.storage.sqlite.times import OpenSpans, plan_times, repair_times, stored_open_spans
 from replicad.storage.sqlite.tree import LeafHashCache, cut_tiles, read_tree
 from replicad.storage.sqlite.writer import Writer
 from replicad.storage.store import (
@@ -120,6 +121,7 @@ class SqliteStore(LogReader):
         if self._begin and self._begin >= commit_size:  # the first kept batch is always committed
             raise DamagedError(f"{self._path} begins at {self._begin}, but the commit size is {commit_size}")
         self._loose: Loose | None = None  # None if the next append must read them from the disk
+        self._open_spans: OpenSpans | None = None  # likewise
         self._waiting: WaitingEntries | None = None  # None while records that they need are damaged
         self._has_failed_entries = False  # an append has added waiting entries, and has then failed
         with suppress(DamagedError):  # load() raises it again, and its caller can repair the records
@@ -203,15 +205,18 @@ class SqliteStore(LogReader):
             self._reserve.check(sum(len(append.batch.body) for append in appends))
             if self._loose is None:
                 self._loose = stored_loose(connection, begin=self._begin, size=self._size)
+            open_spans = self._open_spans or stored_open_spans(connection, begin=self._begin, size=self._size)
+            times = plan_times(open_spans, [append.batch for append in appends])
             new = join_blocks([block_of(append) for append in appends])
             blocks = plan_append(self._loose, new)
             waiting = self._writable_entries(connection)
             self._has_failed_entries = True  # until the commit has succeeded
             index = waiting.add(connection, new, begin=self._begin)
-            insert_batches(connection, appends, changes_of_append(appends, blocks, index, state))
+            insert_batches(connection, appends, changes_of_append(appends, blocks, index, times, state))
         self._has_failed_entries = False
         waiting.committed(index)
         self._loose = blocks.loose
+        self._open_spans = times.open_spans
         self._state = state
         self._writer.checkpoint_if_due()
 
@@ -263,10 +268,12 @@ class SqliteStore(LogReader):
             write_base(connection, base)  # all former rows are below its begin, so they now count as dropped
             waiting = WaitingEntries(connection, begin=base.begin, size=base.begin)
             index = waiting.add(connection, new, begin=base.begin)
-            insert_batches(connection, appends, changes_of_append(appends, blocks, index, state))
+            times = plan_times(stored_open_spans(connection, begin=base.begin, size=base.begin), [first.batch])
+            insert_batches(connection, appends, changes_of_append(appends, blocks, index, times, state))
         waiting.committed(index)
         self._waiting = waiting
         self._loose = blocks.loose
+        self._open_spans = times.open_spans
         self._begin = base.begin
         self._state = state
         self._writer.checkpoint_if_due()
@@ -302,6 +309,7 @@ class SqliteStore(LogReader):
                 waiting = WaitingEntries(connection, begin=self._begin, size=size)
             self._waiting = waiting
         self._loose = None
+        self._open_spans = None
         self._state = state
         self._writer.checkpoint_if_due()
         return tree
@@ -313,6 +321,7 @@ class SqliteStore(LogReader):
         for block in decoded_blocks(connection, size, self._size):
             reserved.delete(connection, [record_id.decode("ascii", "replace") for record_id in block.ids])
         connection.execute("DELETE FROM batches WHERE first_offset >= ?", (size,))
+        connection.execute("DELETE FROM times WHERE number >= ?", (size,))
         splice(connection, size, self._size)
         forget_journal(connection, size, self._size)
         cut_tiles(connection, size)
@@ -335,9 +344,18 @@ class SqliteStore(LogReader):
         with self._looking_up(lambda waiting: IndexCheck(waiting, appends)) as (connection, check):
             return scrub.check_ids(connection, check, appends, tree=tree, step=step)
 
+    def repair_state(self) -> None:
+        with self._writer.transaction("repair the state") as connection:
+            connection.execute("DELETE FROM state")  # the damaged row may have another key
+            write_state(connection, self._state)
+            intact_state(connection)  # raises if the page is damaged
+        self._writer.checkpoint_if_due()
+
     def id_repair(self) -> IdRepair:
         with self.snapshot() as connection:
-            return _IdRepair(self, self._writer, BucketRepair(Buckets(connection)))
+            # Look-ups go on with the secret in memory, also if the stored one was damaged since the start.
+            waiting = self._waiting
+            return _IdRepair(self, self._writer, BucketRepair(waiting.buckets if waiting else Buckets(connection)))
 
     def gap_at(self, offset: int) -> Gap:
         with self.snapshot() as connection:
@@ -363,12 +381,7 @@ class SqliteStore(LogReader):
                 "different ones",
                 offset=first,
             )
-        try:
-            self._replace(gap, appends)
-        except DamagedError:  # SQLite does not find the index entry of a row whose time is damaged
-            with self._writer.writing("rebuild the index") as connection:
-                connection.execute("REINDEX batches_by_time")
-            self._replace(gap, appends)
+        self._replace(gap, appends)
 
     def _matches_stored_row(self, batch: Batch) -> bool:
         """Return whether the damaged row was this batch: it has the same root or the same signature."""
@@ -391,9 +404,11 @@ class SqliteStore(LogReader):
             for append in appends:
                 ids = reserved.reserved_in([append]) if append.batch.first_offset >= ids_from else {}
                 insert_batches(connection, [append], changes_of_repair(ids, repaired_tiles(connection, append)))
+                repair_times(connection, append.batch, begin=self._begin)
             waiting = self._repair_entries(connection, appends)
         self._waiting = waiting
         self._loose = None
+        self._open_spans = None
         self._leaf_hashes = LeafHashCache()
         self._writer.checkpoint_if_due()
 

@@ -14,7 +14,7 @@ import sqlite3
 
 from replicad.log.block import next_border
 from replicad.storage.sqlite.blocks import block_at, splice
-from replicad.storage.sqlite.ids import schedule
+from replicad.storage.sqlite.ids import reserved, schedule
 from replicad.storage.tiles import partial_tiles
 
 # A step ends at the first of its limits.
@@ -34,7 +34,7 @@ _DELETE_TILES = """DELETE FROM tiles WHERE level = :level
 AND "index" < min(:kept, :count + (SELECT min("index") FROM tiles WHERE level = :level))"""
 _LATER_ID = "SELECT id FROM ids WHERE id > ? ORDER BY id LIMIT 1 OFFSET ?"
 _DROPPED_ID = 'SELECT id FROM ids WHERE id > ? AND id <= ? AND "offset" < ? ORDER BY id LIMIT 1 OFFSET ?'
-_DELETE_IDS = 'DELETE FROM ids WHERE id > ? AND id <= ? AND "offset" < ?'
+_DELETE_IDS = 'DELETE FROM {table} WHERE id > ? AND id <= ? AND "offset" < ?'
 _AFTER_ALL = "\x7f"  # ids are printable ASCII
 
 
@@ -42,7 +42,12 @@ def delete_records(connection: sqlite3.Connection, begin: int) -> bool:
     """Delete the oldest rows that only records below ``begin`` need. Return whether there were any."""
     if _delete_blocks(connection, begin):
         return True
-    first_kept_rows = {"batches": begin, "id_journal": begin, "id_buckets": schedule.SCHEDULE.first_kept_row(begin)}
+    first_kept_rows = {
+        "batches": begin,
+        "times": begin,
+        "id_journal": begin,
+        "id_buckets": schedule.SCHEDULE.first_kept_row(begin),
+    }
     for table, first_kept in first_kept_rows.items():
         if connection.execute(_DELETE_OLDEST.format(table=table), (first_kept, STEP_ROWS)).rowcount:
             return True
@@ -75,5 +80,6 @@ def delete_ids(connection: sqlite3.Connection, begin: int, after: str) -> str | 
         (last,) = row
     if row := connection.execute(_DROPPED_ID, (after, last, begin, STEP_DELETED_IDS)).fetchone():
         (last,) = row
-    connection.execute(_DELETE_IDS, (after, last, begin))
+    for table in reserved.TABLES:
+        connection.execute(_DELETE_IDS.format(table=table), (after, last, begin))
     return None if last == _AFTER_ALL else last

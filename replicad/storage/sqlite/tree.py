@@ -7,13 +7,17 @@ If retention has dropped the records below an offset, the *begin*, the log keeps
 Tiles above level 0 are stored. Those of level 0 would take 32 bytes a record, so they are computed from the records. If
 the begin is 520, the hashes of 512 to 519 come from the base. The exception are full tiles of large records, which are
 stored: hashing them would make each proof slow, and their hashes add less than 1 %.
+
+Readers treat a tile with a wrong checksum like a missing one.
 """
 
 from __future__ import annotations
 
 import sqlite3
 import threading
+import zlib
 from collections import OrderedDict
+from dataclasses import dataclass
 from functools import partial
 
 from replicad.errors import DamagedError
@@ -21,12 +25,15 @@ from replicad.log.batch import Append, Tile
 from replicad.log.tree import HASH_BYTES, TILE_WIDTH, Hashes, Tree, edge_length, edge_start, leaf_hashes, tile_levels
 from replicad.storage.sqlite.batches import heads_from, log_end
 from replicad.storage.sqlite.blocks import decoded_blocks
-from replicad.storage.sqlite.schema import check_types
 from replicad.storage.sqlite.state import StoredState, base_unless_expired, stored_begin
 from replicad.storage.tiles import dropped_hashes, hash_in, partial_tiles, restore_tree, stored_hashes
 
 _LARGE_RECORD_BYTES = 4096
 _CACHED_TILES = 64  # about 1 MB
+
+# The casts are for damaged types.
+_TILE = """SELECT CAST(ifnull(hashes, '') AS BLOB), CAST(ifnull(checksum, 0) AS INTEGER) FROM tiles
+WHERE level = ? AND "index" = ?"""
 
 
 def tiles_to_store(append: Append) -> list[Tile]:
@@ -35,10 +42,36 @@ def tiles_to_store(append: Append) -> list[Tile]:
     return [tile for tile in append.tiles if tile.level > 0 or has_large_records]
 
 
+@dataclass(frozen=True, slots=True)
+class TileRow:
+    """A row of the table."""
+
+    level: int
+    index: int
+    hashes: bytes
+    checksum: int
+
+    @property
+    def is_intact(self) -> bool:
+        return self == tile_row(Tile(self.level, self.index, self.hashes))
+
+
+def tile_row(tile: Tile) -> TileRow:
+    """Return the row of a tile, with a CRC-32 of its place and its hashes."""
+    checksum = zlib.crc32(tile.hashes, zlib.crc32(b"%d %d" % (tile.level, tile.index)))
+    return TileRow(tile.level, tile.index, tile.hashes, checksum)
+
+
+def stored_row(connection: sqlite3.Connection, level: int, index: int) -> TileRow | None:
+    """Return the row of a tile, which may be damaged; None if there is none."""
+    row = connection.execute(_TILE, (level, index)).fetchone()
+    return TileRow(level, index, *row) if row else None
+
+
 def stored_tile(connection: sqlite3.Connection, level: int, index: int) -> bytes | None:
-    """Return the joined hashes of a tile; None if it is not stored. Raises DamagedError."""
-    row = connection.execute('SELECT hashes FROM tiles WHERE level = ? AND "index" = ?', (level, index)).fetchone()
-    return check_types(row, (bytes,), "tiles")[0] if row else None
+    """Return the joined hashes of a tile; None if it is not stored, or damaged."""
+    row = stored_row(connection, level, index)
+    return row.hashes if row and row.is_intact else None
 
 
 def _computed_leaf_hashes(connection: sqlite3.Connection, start: int, stop: int) -> list[bytes]:
@@ -113,7 +146,7 @@ def read_tree(connection: sqlite3.Connection, size: int) -> Tree:
 
 def _check_last_batches(connection: sqlite3.Connection, size: int) -> None:
     """Raise DamagedError, with its offset, for a damaged batch in the last tile of the first ``size`` records."""
-    start = max(edge_start(size, 0), stored_begin(connection))
+    start = max(edge_start(size - 1, 0), stored_begin(connection))
     for _ in heads_from(connection, start, until=size):
         pass
 
@@ -131,10 +164,13 @@ def cut_tiles(connection: sqlite3.Connection, size: int) -> None:
     """
     for level, index, length in partial_tiles(size):
         kept_hashes = length if level > 0 else 0
-        connection.execute(
-            'UPDATE tiles SET hashes = substr(hashes, 1, ?) WHERE level = ? AND "index" = ?',
-            (kept_hashes * HASH_BYTES, level, index),
-        )
+        if kept_hashes:
+            hashes = stored_tile(connection, level, index) or b""
+            row = tile_row(Tile(level, index, hashes[: kept_hashes * HASH_BYTES]))
+            connection.execute(
+                'UPDATE tiles SET hashes = ?, checksum = ? WHERE level = ? AND "index" = ?',
+                (row.hashes, row.checksum, level, index),
+            )
         first_deleted = index + 1 if kept_hashes else index
         connection.execute('DELETE FROM tiles WHERE level = ? AND "index" >= ?', (level, first_deleted))
     connection.execute("DELETE FROM tiles WHERE level >= ?", (tile_levels(size),))

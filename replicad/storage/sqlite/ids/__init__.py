@@ -21,5 +21,5 @@ The modules:
 - ``buckets`` has the table ``id_buckets``.
 - ``waiting`` has the entries in memory, and the table ``id_journal``, from which a start restores them.
 - ``lookup`` answers from both, and ``repair`` rebuilds damaged buckets.
-- ``reserved`` has the table ``ids``: an ordered index of only the ids of replicad's own records.
+- ``reserved`` has the table ``ids`` and its copy: an ordered index of only the ids of replicad's own records.
 """

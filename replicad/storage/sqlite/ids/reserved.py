@@ -3,6 +3,9 @@
 The buckets have these ids too, but cannot tell which is the greatest: the newest position of a consumer, or the newest
 retain record. The ids of dropped records stay in the table until a sweep deletes them. So each query takes ``begin``,
 the oldest kept offset, and ignores the rows below it.
+
+A checksum in each row would not show that the newest one is missing. These ids are few, so the table ``ids_copy`` has
+them again, on other pages, and an answer counts only if both tables give it. The scrub compares both with the records.
 """
 
 from __future__ import annotations
@@ -10,7 +13,9 @@ from __future__ import annotations
 import json
 import sqlite3
 from collections.abc import Sequence
+from contextlib import suppress
 
+from replicad.errors import DamagedError, DerivedDataDamagedError
 from replicad.log.base import RETAIN_PREFIX, retain_id
 from replicad.log.batch import Append
 from replicad.log.limits import MAX_INT64
@@ -18,11 +23,13 @@ from replicad.log.record import RESERVED_ID_PREFIX
 from replicad.storage.sqlite.schema import check_types
 from replicad.storage.sqlite.state import stored_begin
 
-_LAST_ID = """SELECT id, "offset" FROM ids WHERE id >= ? AND id < ? AND "offset" >= ? AND "offset" < ?
+TABLES = ("ids", "ids_copy")
+
+_LAST_ID = """SELECT CAST(id AS BLOB), "offset" FROM {table} WHERE id >= ? AND id < ? AND "offset" >= ? AND "offset" < ?
 ORDER BY id DESC LIMIT 1"""
 
-_DELETE_IDS = "DELETE FROM ids WHERE id IN (SELECT value FROM json_each(?))"
-_DELETE_IDS_AT = 'DELETE FROM ids WHERE "offset" >= ? AND "offset" < ?'
+_DELETE_IDS = "DELETE FROM {table} WHERE id IN (SELECT value FROM json_each(?))"
+_DELETE_IDS_AT = 'DELETE FROM {table} WHERE "offset" >= ? AND "offset" < ?'
 
 
 def reserved_in(appends: Sequence[Append]) -> dict[str, int]:
@@ -47,9 +54,24 @@ def greatest_posted(appends: Sequence[Append]) -> str:
 
 
 def last(connection: sqlite3.Connection, start: str, stop: str, *, begin: int, size: int) -> tuple[str, int] | None:
-    """Return the greatest id from ``start`` up to ``stop`` among the first ``size`` records, and its offset."""
-    row = connection.execute(_LAST_ID, (start, stop, begin, size)).fetchone()
-    return None if row is None else check_types(row, (str, int), "ids")
+    """Return the greatest id from ``start`` up to ``stop`` among the first ``size`` records, and its offset.
+
+    The connection must be in a transaction. Raises DamagedError.
+    """
+    row, copy = (_last_in(connection, table, start, stop, range(begin, size)) for table in TABLES)
+    if row != copy:
+        raise DerivedDataDamagedError(f"the index of reserved ids is damaged: it has {row}, but its copy has {copy}")
+    return row
+
+
+def _last_in(
+    connection: sqlite3.Connection, table: str, start: str, stop: str, offsets: range
+) -> tuple[str, int] | None:
+    row = connection.execute(_LAST_ID.format(table=table), (start, stop, offsets.start, offsets.stop)).fetchone()
+    if row is None:
+        return None
+    record_id, offset = check_types(row, (bytes, int), table)  # as a blob, because a damaged text may not be UTF-8
+    return record_id.decode("ascii", "replace"), offset
 
 
 def complete_from(connection: sqlite3.Connection) -> int:
@@ -58,22 +80,33 @@ def complete_from(connection: sqlite3.Connection) -> int:
     A retain record allows nodes to drop the records below its begin, and a master that has dropped them accepts their
     ids again. This node may still keep those records. Then an id can be in its log twice, and the index has the newer.
     """
-    newest_retain = last(connection, RETAIN_PREFIX, retain_id(MAX_INT64), begin=0, size=MAX_INT64)
     begin = stored_begin(connection)
+    # The repair of a damaged table needs this too. If the two differ, the higher offset is the safe one.
+    for table in TABLES:
+        with suppress(DamagedError):
+            begin = max(begin, _newest_begin(connection, table))
+    return begin
+
+
+def _newest_begin(connection: sqlite3.Connection, table: str) -> int:
+    """Return the begin that the newest retain record allows; 0 if there is none."""
+    newest_retain = _last_in(connection, table, RETAIN_PREFIX, retain_id(MAX_INT64), range(MAX_INT64))
     if newest_retain is None:
-        return begin
+        return 0
     record_id, offset = newest_retain
     digits = record_id.removeprefix(RETAIN_PREFIX)  # the id of a retain record ends with its begin
-    if digits.isascii() and digits.isdigit() and int(digits) < offset:
-        return max(begin, int(digits))
-    return begin  # the row is damaged
+    if digits.isdigit() and int(digits) < offset:
+        return int(digits)
+    return 0  # the row is damaged
 
 
-def delete(connection: sqlite3.Connection, ids: Sequence[str]) -> int:
-    """Delete these ids. Return how many of them the index had."""
-    return connection.execute(_DELETE_IDS, (json.dumps(ids),)).rowcount
+def delete(connection: sqlite3.Connection, ids: Sequence[str]) -> None:
+    """Delete these ids."""
+    for table in TABLES:
+        connection.execute(_DELETE_IDS.format(table=table), (json.dumps(ids),))
 
 
 def delete_offsets(connection: sqlite3.Connection, start: int, stop: int) -> None:
-    """Delete all ids that are indexed from offset ``start`` up to ``stop``. This reads the whole table."""
-    connection.execute(_DELETE_IDS_AT, (start, stop))
+    """Delete all ids that are indexed from offset ``start`` up to ``stop``. This reads the whole tables."""
+    for table in TABLES:
+        connection.execute(_DELETE_IDS_AT.format(table=table), (start, stop))
