@@ -185,10 +185,12 @@ def intact_after(connection: sqlite3.Connection, offset: int) -> Iterator[Batch]
 
 def _intact_batches(connection: sqlite3.Connection, neighbor_query: str, offset: int) -> Iterator[Batch]:
     """Walk from row to row with a query for each, so that an unreadable row does not end the walk."""
+    visited = set()  # in a damaged table, whose keys are out of order, the walk can go in a circle
     while True:
         (offset,) = connection.execute(neighbor_query, (offset,)).fetchone()
-        if offset is None:
+        if offset is None or offset in visited:
             return
+        visited.add(offset)
         batch = intact_batch(connection, offset)
         if batch is not None:
             yield batch

@@ -70,7 +70,7 @@ def salvaging(path: Path, *, cluster: str, node: str) -> Iterator[Salvaged]:
             state = intact_state(connection)
         except PromiseLostError:  # a DamagedError that has the right text already
             raise
-        except (sqlite3.DatabaseError, DamagedError) as exc:
+        except (sqlite3.DatabaseError, UnicodeDecodeError, DamagedError) as exc:
             raise PromiseLostError(f"the stored promise of this node cannot be read ({exc})") from exc
         yield Salvaged(
             connection, node, state.promised_epoch, state.promised_to, state.commit_size, state.membership, state.size

@@ -23,6 +23,7 @@ from replicad.config.live import LiveConfig
 from replicad.errors import DamagedError, DataDirectoryError, OffsetExpired, PromiseLostError, StorageError
 from replicad.log.base import RETAIN_PREFIX, Base, Retain, retain_id
 from replicad.log.batch import Append, Batch
+from replicad.log.body import decode_records
 from replicad.log.limits import MAX_INT64
 from replicad.log.record import epoch_record_id
 from replicad.log.tree import edge_of, inclusion_proof
@@ -51,14 +52,14 @@ VITAL = {"file", "schema", "meta", "state"}
 def make_appends() -> list[Append]:
     log = LogMaker()
     rng = random.Random(1)
-    appends = [log.append(ids=[epoch_record_id(1)]), log.append(BEGIN - 1)]
+    appends = [log.append(ids=[epoch_record_id(1)], payload_bytes=0), log.append(BEGIN - 1)]
     appends.append(log.append(ids=["the-greatest-id", retain_id(BEGIN)]))
     appends.append(log.append(23))
     appends.append(log.append(payload_bytes=4200))  # it fills a tile of level 0, which is stored for large records
     for number in range(36):
         if number == 12:
             log.epoch = 2
-            appends.append(log.append(ids=[epoch_record_id(2)]))
+            appends.append(log.append(ids=[epoch_record_id(2)], payload_bytes=0))
         if number == 20:
             log.time_ms -= 15  # the clock is set back
         ids = [f"{CONSUMERS[number % 3]}{number:020}", f"key-{number % 2}~{rng.randbytes(12).hex()}"]
@@ -83,7 +84,7 @@ class Original:
     def __init__(self, data_dir: Path) -> None:
         self.appends = make_appends()
         *self.committed, self.uncommitted, self.later = self.appends
-        self.model = MemoryStore()
+        self.model = MemoryStore(decode_records)
         self._fill(self.model)
         self.answers = {}
         for appends in ([], [self.uncommitted], [self.later]):
