@@ -37,6 +37,8 @@ _CANNOT_OPEN = {
 }
 
 _NOT_UTF8 = "Could not decode to UTF-8"  # the message of Python's module for stored text, which has no error code
+# SQLite reports these with the same code as a mistake in a statement.
+_DAMAGED_SCHEMA = ("no such table", "no such column", "unsupported file format")
 
 _PRIMARY = 0xFF  # the low byte of an extended result code, https://www.sqlite.org/rescode.html
 
@@ -54,8 +56,9 @@ def from_sqlite(exc: sqlite3.Error, action: str) -> ReplicadError:
         return DiskFullError(text)
     if is_damage(exc):
         return DamagedError(text)
-    if primary == sqlite3.SQLITE_CONSTRAINT:
-        return InvariantError(text)
+    # The store checks what it writes. So a constraint fails only for a stored row with a damaged key or type.
+    if primary == sqlite3.SQLITE_CONSTRAINT or str(exc).startswith(_DAMAGED_SCHEMA):
+        return DamagedError(text)
     if primary in {sqlite3.SQLITE_MISUSE, sqlite3.SQLITE_ERROR, sqlite3.SQLITE_RANGE, sqlite3.SQLITE_MISMATCH}:
         return InvariantError(text)
     if primary in {sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED}:

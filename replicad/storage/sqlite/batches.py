@@ -175,22 +175,27 @@ def intact_batch(connection: sqlite3.Connection, first_offset: int) -> Batch | N
 
 def intact_before(connection: sqlite3.Connection, offset: int) -> Iterator[Batch]:
     """Yield the intact batches that begin below ``offset``, the nearest first."""
-    return _intact_batches(connection, _PREVIOUS_BATCH, offset)
+    return _intact_batches(connection, offset, ascending=False)
 
 
 def intact_after(connection: sqlite3.Connection, offset: int) -> Iterator[Batch]:
     """Yield the intact batches that begin above ``offset``, the nearest first."""
-    return _intact_batches(connection, _NEXT_BATCH, offset)
+    return _intact_batches(connection, offset, ascending=True)
 
 
-def _intact_batches(connection: sqlite3.Connection, neighbor_query: str, offset: int) -> Iterator[Batch]:
-    """Walk from row to row with a query for each, so that an unreadable row does not end the walk."""
-    visited = set()  # in a damaged table, whose keys are out of order, the walk can go in a circle
+def _intact_batches(connection: sqlite3.Connection, offset: int, *, ascending: bool) -> Iterator[Batch]:
+    """Walk from row to row with a query for each, so that an unreadable row does not end the walk.
+
+    Raises DamagedError if the keys are out of order, because the walk could then go in a circle.
+    """
     while True:
-        (offset,) = connection.execute(neighbor_query, (offset,)).fetchone()
-        if offset is None or offset in visited:
+        (neighbor,) = connection.execute(_NEXT_BATCH if ascending else _PREVIOUS_BATCH, (offset,)).fetchone()
+        if neighbor is None:
             return
-        visited.add(offset)
+        is_further = neighbor > offset if ascending else neighbor < offset
+        if not is_further:
+            raise DamagedError(f"the batches around offset {offset} are out of order: the file is damaged")
+        offset = neighbor
         batch = intact_batch(connection, offset)
         if batch is not None:
             yield batch
@@ -259,7 +264,7 @@ def _start_of_epoch(connection: sqlite3.Connection, epoch: int, *, low: int, hig
         if batch_epoch < epoch:
             low = middle + 1
         else:
-            high = first_offset
+            high = min(first_offset, middle)  # a damaged table can return a later row
     return high
 
 

@@ -51,7 +51,7 @@ class Salvaged:
 
     def next_after(self, offset: int) -> int:
         """Return the offset of the next intact batch; MAX_INT64 if there is none."""
-        with suppress(sqlite3.DatabaseError):
+        with suppress(sqlite3.DatabaseError, DamagedError):
             return next_intact(self.connection, offset)
         return MAX_INT64
 

@@ -34,7 +34,7 @@ from replicad.storage.errors import creating_files, translated
 from replicad.storage.lock import DirectoryLock, prepare_directory
 from replicad.storage.reserve import Reserve
 from replicad.storage.sqlite import database, schema, scrub, sweep
-from replicad.storage.sqlite.batches import epoch_record, log_end, next_intact
+from replicad.storage.sqlite.batches import epoch_record, heads_from, log_end, next_intact
 from replicad.storage.sqlite.blocks import Loose, decoded_blocks, plan_append, splice, stored_loose
 from replicad.storage.sqlite.derived import repaired_tiles
 from replicad.storage.sqlite.ids import buckets, reserved
@@ -317,7 +317,10 @@ class SqliteStore(LogReader):
     def _delete_from(self, connection: sqlite3.Connection, size: int) -> None:
         """Delete the rows of all records from offset ``size`` on."""
         row = connection.execute("SELECT 1 FROM batches WHERE first_offset = ?", (size,)).fetchone()
-        invariant(row is not None or size == self._size, f"truncate to {size}: no batch begins there")
+        if row is None and size < self._size:
+            is_inside = any(head.first_offset < size for head in heads_from(connection, size, until=size + 1))
+            invariant(not is_inside, f"truncate to {size}: no batch begins there")
+            raise DamagedError(f"the batch with offset {size} is missing", offset=size)
         for block in decoded_blocks(connection, size, self._size):
             reserved.delete(connection, [record_id.decode("ascii", "replace") for record_id in block.ids])
         connection.execute("DELETE FROM batches WHERE first_offset >= ?", (size,))

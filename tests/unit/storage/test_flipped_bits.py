@@ -49,24 +49,27 @@ ERRORS = (StorageError, DataDirectoryError)
 VITAL = {"file", "schema", "meta", "state"}
 
 
-def make_appends() -> list[Append]:
-    log = LogMaker()
-    rng = random.Random(1)
+def mixed_appends(log: LogMaker, numbers: range) -> list[Append]:
+    """Return batches that each have a consumer's position, a source's event and some records with random ids."""
+    rng = random.Random(numbers.start)
+    appends = []
+    for number in numbers:
+        ids = [f"{CONSUMERS[number % 3]}{number:020}", f"key-{number % 2}~{rng.randbytes(12).hex()}"]
+        ids += [rng.randbytes(4).hex() for _ in range(rng.randrange(13))]
+        appends.append(log.append(ids=ids, payload_bytes=2))
+    return appends
+
+
+def committed_appends(log: LogMaker) -> list[Append]:
     appends = [log.append(ids=[epoch_record_id(1)], payload_bytes=0), log.append(BEGIN - 1)]
     appends.append(log.append(ids=["the-greatest-id", retain_id(BEGIN)]))
     appends.append(log.append(23))
     appends.append(log.append(payload_bytes=4200))  # it fills a tile of level 0, which is stored for large records
-    for number in range(36):
-        if number == 12:
-            log.epoch = 2
-            appends.append(log.append(ids=[epoch_record_id(2)], payload_bytes=0))
-        if number == 20:
-            log.time_ms -= 15  # the clock is set back
-        ids = [f"{CONSUMERS[number % 3]}{number:020}", f"key-{number % 2}~{rng.randbytes(12).hex()}"]
-        ids += [rng.randbytes(4).hex() for _ in range(rng.randrange(13))]
-        appends.append(log.append(ids=ids, payload_bytes=2))
-    appends.append(log.append(ids=[f"{CONSUMERS[0]}{99:020}", *map(str, range(130))], payload_bytes=2))
-    return appends
+    appends += mixed_appends(log, range(14))
+    log.epoch = 2
+    log.time_ms -= 10  # the clock is set back
+    appends.append(log.append(ids=[epoch_record_id(2)], payload_bytes=0))
+    return appends + mixed_appends(log, range(14, 24))
 
 
 class Flip(NamedTuple):
@@ -79,29 +82,39 @@ class Flip(NamedTuple):
 
 
 class Original:
-    """The intact file, which ends with the ``uncommitted`` batch, and the right answers for each size of the log."""
+    """The intact file. A truncation removes its ``uncommitted`` batches, and the ``later`` ones take their place.
+
+    ``models`` and ``answers`` are by the log's size, which differs in each of these three stages.
+    """
 
     def __init__(self, data_dir: Path) -> None:
-        self.appends = make_appends()
-        *self.committed, self.uncommitted, self.later = self.appends
-        self.model = MemoryStore(decode_records)
-        self._fill(self.model)
+        log = LogMaker()
+        self.committed = committed_appends(log)
+        committed_tree = log.tree.copy()
+        self.uncommitted = mixed_appends(log, range(24, 34))
+        log.rewind(committed_tree)
+        self.later = [*mixed_appends(log, range(34, 38)), log.append(100, payload_bytes=2)]
+        self.appends = [*self.committed, *self.uncommitted, *self.later]
+        self.models = {}
         self.answers = {}
-        for appends in ([], [self.uncommitted], [self.later]):
-            self.model.append(appends, commit_size=0)
-            size = self.model.load().size
-            self.answers[size] = {name: ask() for name, ask in self.questions(self.model, size)}
+        for appends in (self.uncommitted, [], self.later):
+            model = MemoryStore(decode_records)
+            self._fill(model, appends)
+            size = model.load().size
+            self.models[size] = model
+            self.answers[size] = {name: ask() for name, ask in self.questions(model, size)}
         with closing(SqliteStore(data_dir, cluster=CLUSTER, node=NODE)) as store:
-            self._fill(store)
-            store.append([self.uncommitted], commit_size=0)
+            self._fill(store, self.uncommitted)
             store.sweep()  # frees some pages, and leaves other dropped rows
         self.data = (data_dir / "log.db").read_bytes()
         self.parts = FileMap(data_dir / "log.db").parts
 
-    def _fill(self, store: Store) -> None:
+    def _fill(self, store: Store, uncommitted: list[Append]) -> None:
         store.set_promise(2, NODE)
         for append in self.committed:
             store.append([append], commit_size=append.batch.end)
+        for append in uncommitted:
+            store.append([append], commit_size=0)
         edge = store.with_tree(BEGIN, lambda hashes: edge_of(hashes, BEGIN))
         store.drop(Base(Retain(BEGIN, 1, 0, b""), tuple(edge)))
 
@@ -128,7 +141,7 @@ class Original:
             yield f"read since {since_ms}", partial(read_all, store, BEGIN, since_ms=since_ms, until_ms=since_ms + 2)
             count = partial(store.count_by_time, buckets, from_ms=since_ms, size=size, max_batches=1000)
             yield f"count_by_time {since_ms}", count
-        for below in (BEGIN + 10, 300, 450, size):
+        for below in (BEGIN + 10, 300, 400, size):
             yield f"root_at {below}", partial(store.root_at, below)
             for prefix in (*CONSUMERS, RETAIN_PREFIX):
                 yield f"last_id {prefix} {below}", partial(store.last_id, prefix, prefix + "~", size=below)
@@ -183,7 +196,7 @@ class Trial:
         self._original = original
         self._data_dir = data_dir
         self._flip = flip
-        self._size = original.uncommitted.batch.end
+        self._size = original.uncommitted[-1].batch.end
         self._damage = Damage(log=LOGGER, changed=lambda: None)
         self._config: Any = SimpleNamespace(
             cluster=CLUSTER,
@@ -192,6 +205,10 @@ class Trial:
             nodes=[SimpleNamespace(name="node-2")],
             limits=SimpleNamespace(scrub_rate=float("inf")),
         )
+
+    @property
+    def _model(self) -> MemoryStore:
+        return self._original.models[self._size]
 
     async def run(self) -> str:
         """Check all answers before and after the repair, and return which repair it took."""
@@ -206,7 +223,8 @@ class Trial:
         try:
             await rebuild(self._config, keyring=KEYRING, fetch=self._fetch, end=cast(Any, None), base_of=self._base_of)
         except (PromiseLostError, DataDirectoryError):
-            assert self._flip.table in VITAL
+            may_overwrite_any_page = self._flip.part in ("child pointer", "overflow pointer")
+            assert self._flip.table in VITAL or may_overwrite_any_page
             return "empty directory"
         with closing(self._open()) as store:
             assert self._answers_all(store)
@@ -216,8 +234,9 @@ class Trial:
         """Return the repair after which the running node answers all; "" if it has none."""
         if self._flip.while_open:
             self._flip_the_bit()
-            for connection in (store._writer.connection, *store._idle):
-                connection.execute("PRAGMA shrink_memory")  # forgets the cached pages
+            # Cached pages would hide the damage.
+            store._writer.connection.execute("PRAGMA shrink_memory")
+            store._close_idle()
         is_well = self._answers_all(store)
         if not self._flip.while_open:
             load = partial(at_once, store.load)
@@ -253,9 +272,10 @@ class Trial:
 
     def _write(self, store: SqliteStore) -> None:
         """Truncate, append so much that each bucket has a turn, and sweep."""
-        self._size = store.truncate(self._original.uncommitted.batch.first_offset).size
-        store.append([self._original.uncommitted, self._original.later], commit_size=0)
-        self._size = self._original.later.batch.end
+        self._size = store.truncate(self._original.committed[-1].batch.end).size
+        self._answers_all(store)
+        store.append(self._original.later, commit_size=0)
+        self._size = self._original.later[-1].batch.end
         with suppress(DamagedError):
             assert not all(store.sweep() for _ in range(20)), "the sweep does not end"
             store.sweep_ids("")
@@ -264,7 +284,7 @@ class Trial:
         runtime: Any = SimpleNamespace(
             disk=SimpleNamespace(read=at_once, written=at_once),
             visible_size=lambda _: at_once(lambda: self._size),
-            machine=SimpleNamespace(log=SimpleNamespace(known_root=self._original.model.root_at)),
+            machine=SimpleNamespace(log=SimpleNamespace(known_root=self._model.root_at)),
         )
         scrubber = Scrubber(LiveConfig(self._config), runtime, store, self._damage, fetch=self._fetch, log=LOGGER)
         await scrubber._repair_all()
@@ -272,11 +292,10 @@ class Trial:
         await scrubber._repair_all()
 
     async def _fetch(self, _node: str, start: int, end: int, _log_id: int = 0) -> list[Batch]:
-        return self._original.model.read(start, max_bytes=MAX_INT64, until_offset=min(end, self._size))
+        return self._model.read(start, max_bytes=MAX_INT64, until_offset=end)
 
     async def _base_of(self, _node: str, _log_id: int) -> Any:
-        model = self._original.model
-        return SimpleNamespace(base=model.base(), batch=model.read(BEGIN, max_bytes=1)[0])
+        return SimpleNamespace(base=self._model.base(), batch=self._model.read(BEGIN, max_bytes=1)[0])
 
 
 def make_small(patch: pytest.MonkeyPatch) -> None:
