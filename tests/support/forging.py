@@ -3,19 +3,25 @@
 from __future__ import annotations
 
 import os
+import shutil
 import sqlite3
 from contextlib import closing
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 from replicad.dev import DevNode
 from replicad.dev.layout import CLUSTER
+from replicad.log.batch import Append
 from replicad.log.body import decode_records
 from replicad.log.record import Messages, parse_leaf
 from replicad.log.seal import Part, Sealer
 from replicad.log.tree import Tree, leaf_hashes
 from replicad.security.signing_key import load_signer
-from replicad.storage.sqlite.batches import batches_from, checksum_of
-from replicad.storage.sqlite.state import stored_state, write_state
+from replicad.storage.sqlite import SqliteStore
+from replicad.storage.sqlite.batches import batches_from
+from replicad.storage.sqlite.database import database_path
+from replicad.storage.sqlite.schema import CHECKPOINT_KEY, read_meta
+from replicad.storage.sqlite.state import stored_state
 
 
 def rewrite(file: Path, *, drop: int = 0, forger: DevNode | None = None, start: int = 0, without: str = "") -> None:
@@ -24,32 +30,33 @@ def rewrite(file: Path, *, drop: int = 0, forger: DevNode | None = None, start: 
     With the key of ``forger``, also sign all batches from offset ``start`` on again: with "900" for "100" in payloads,
     and without the record whose id is ``without``.
     """
-    signer = load_signer(forger.config_file.with_name("key"), forger.name) if forger else None
-    with closing(sqlite3.connect(file)) as database, database:
-        state, batches, tree = stored_state(database), list(batches_from(database, 0)), Tree()
-        database.executescript("DELETE FROM batches; DELETE FROM ids; DELETE FROM tiles")
-        for original in batches[: len(batches) - drop]:
-            batch, records = original, decode_records(original.body)
-            leaves = list(map(parse_leaf, records.leaves))
-            if signer is None or batch.first_offset < start:
-                tiles = tree.append(leaf_hashes(records.leaves))
-            elif leaves[0].id == without:
-                continue
-            else:
-                payloads = [each.replace(b" 100 ", b" 900 ") for each in records.payloads]
-                parts = [Part(Messages([leaf.id for leaf in leaves], payloads, [], 0), leaves[0].author)]
-                sealer = Sealer(CLUSTER, signer.name, signer.sign, os.urandom)
-                sealed = sealer.seal(parts, tree=tree, epoch=batch.epoch, time_ms=batch.time_ms)
-                batch, tiles = sealed.batch, list(sealed.tiles)
-            head = (batch.first_offset, batch.count, batch.epoch, batch.time_ms, batch.root, batch.signer)
-            row = (*head, batch.signature, batch.body, checksum_of(batch))
-            database.execute("INSERT INTO batches VALUES (?,?,?,?,?,?,?,?,?)", row)
-            ids = [(leaf.id, offset) for offset, leaf in enumerate(leaves, batch.first_offset)]
-            database.executemany("INSERT INTO ids VALUES (?,?)", ids)
-            rows = [(tile.level, tile.index, tile.hashes) for tile in tiles]
-            database.executemany("INSERT OR REPLACE INTO tiles VALUES (?,?,?)", rows)
-        commit_size = min(state.commit_size, tree.size)
-        write_state(database, state._replace(commit_size=commit_size))
+    with closing(sqlite3.connect(file)) as database:
+        state = stored_state(database)
+        batches = list(batches_from(database, 0))
+        meta = read_meta(database, file)
+    tree = Tree()
+    appends = []
+    for batch in batches[: len(batches) - drop]:
+        records = decode_records(batch.body)
+        leaves = list(map(parse_leaf, records.leaves))
+        ids = [leaf.id for leaf in leaves]
+        if forger is None or batch.first_offset < start:
+            appends.append(Append(batch, ids, tree.append(leaf_hashes(records.leaves)), records))
+        elif ids[0] != without:
+            payloads = [each.replace(b" 100 ", b" 900 ") for each in records.payloads]
+            parts = [Part(Messages(ids, payloads, [], 0), leaves[0].author)]
+            appends.append(_sealer_of(forger).seal(parts, tree=tree, epoch=batch.epoch, time_ms=batch.time_ms))
+    with TemporaryDirectory() as directory:
+        with closing(SqliteStore(Path(directory), cluster=meta["cluster"], node=meta["node"])) as store:
+            store.set_promise(state.promised_epoch, state.promised_to, state.membership)
+            store.append(appends, commit_size=min(state.commit_size, tree.size))
+        shutil.copyfile(database_path(Path(directory)), file)
+    set_checkpoint(file, meta.get(CHECKPOINT_KEY))
+
+
+def _sealer_of(node: DevNode) -> Sealer:
+    signer = load_signer(node.config_file.with_name("key"), node.name)
+    return Sealer(CLUSTER, signer.name, signer.sign, os.urandom)
 
 
 def set_checkpoint(file: Path, note: str | None) -> None:
