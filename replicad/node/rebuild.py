@@ -1,8 +1,8 @@
 """Rebuild a node's log from the intact parts of a damaged file and from other nodes.
 
 The node is stopped. A new log is written batch by batch, and each batch is verified, wherever it comes from. The new
-log must reach the size of the old one, because this node may have acknowledged all those records. Only then does it
-replace the old file.
+log must reach the size of the old one, because this node may have acknowledged all those records, unless a later master
+has continued without them. Only then does it replace the old file.
 
 If retention has dropped the oldest records, a log begins at a *base*: the state of the Merkle tree at its first
 remaining record. A base is accepted only together with the batch that follows it, whose signed root proves it.
@@ -65,7 +65,7 @@ async def rebuild(
         work = _Rebuild(config, keyring, old, store, fetch=fetch, base_of=base_of)
         size = await _master_size(config, end, old) if old.size is None else old.size
         await work.begin()
-        while work.tree.size < size:
+        while work.tree.size < size and not old.is_superseded(size=work.tree.size, last_epoch=work.copy.last_epoch):
             await work.step(size, drop_older=drop_older)
         work.take_rest()
         work.copy.flush()
@@ -185,6 +185,8 @@ class _Rebuild:
             if self._take_local():
                 return
         why = "; ".join(reasons) or "no node has them committed"
+        if not is_committed:
+            why += "; start the other nodes, and promote one of them if this was the master"
         raise DamagedError(
             f"offsets {start} to {size - 1} are damaged here, and no other node can supply them now: {why}"
         )

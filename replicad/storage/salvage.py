@@ -107,7 +107,7 @@ def _finish(old: Salvaged, store: SqliteStore) -> None:
     # The node may have acknowledged every record that it had. The old size is None if both the last batch and the index
     # of ids are unreadable. The caller then asks the master for the size, and only the commit size can be checked here.
     min_size = old.commit_size if old.size is None else old.size
-    if state.size < min_size:
+    if state.size < min_size and not old.is_superseded(size=state.size, last_epoch=state.last_epoch):
         raise DamagedError(f"only {state.size} of {min_size} records could be recovered")
     if state.last_epoch > old.promised_epoch:
         # Other nodes supplied records of a later epoch, and a promise must not be lower than the epoch of a record. If

@@ -39,6 +39,14 @@ class Salvaged:
     size: int | None  # of the old log, whose records may all have been acknowledged; None if it cannot be read
     why: str = ""  # the reason, if ``size`` is None
 
+    def is_superseded(self, *, size: int, last_epoch: int) -> bool:
+        """Return whether a log of committed records can replace the old one, even if it is shorter.
+
+        The node has acknowledged nothing in an epoch above its promise. Once a record of such an epoch is committed,
+        all records of earlier epochs that can ever be committed precede it (the Raft paper, section 5.4).
+        """
+        return last_epoch > self.promised_epoch and size >= self.commit_size
+
     def base(self) -> Base | None:
         """Return the base, if there is one and it is intact."""
         with suppress(sqlite3.DatabaseError, DamagedError):

@@ -131,8 +131,8 @@ async def test_a_damaged_unreplicated_tail_fails_the_rebuild(old: Old) -> None:
 
 
 def damage_log_end(old: Old) -> None:
-    """Simulate a truncated file: neither the last batch nor the number of ids can be read."""
-    for table in ("batches", "ids"):
+    """Simulate a truncated file: neither the batches nor their records can be read."""
+    for table in ("batches", "blocks"):
         with closing(sqlite3.connect(old.data_dir / "log.db")) as database:
             (root_page,) = database.execute("SELECT rootpage FROM sqlite_schema WHERE name = ?", (table,)).fetchone()
         with (old.data_dir / "log.db").open("r+b") as file:
@@ -140,19 +140,23 @@ def damage_log_end(old: Old) -> None:
             file.write(bytes(100))
 
 
-async def test_the_master_is_asked_if_the_end_of_the_log_is_unknown(old: Old) -> None:
+async def test_a_lost_tail_is_given_up_only_for_the_log_of_a_later_master(old: Old) -> None:
     damage_log_end(old)
+    with pytest.raises(DamagedError, match=r"offsets 120 to 159 are damaged here, .* promote one of them"):
+        await old.rebuilt(Others([*old.common, old.tail[0]]))
     theirs = diverged_log(old, 30)
-    with pytest.raises(DamagedError, match=r"the end of the log cannot be read here .* promote one of them"):
-        await old.rebuilt(Others(theirs, leads=False))
     made = await old.rebuilt(Others(theirs))
     assert (made.size, made.kept, made.fetched) == (COMMON + 30, 0, COMMON + 30)
 
 
 async def test_a_rebuild_fails_if_the_others_have_less_than_the_local_commit_size(old: Old) -> None:
     damage_log_end(old)
-    with pytest.raises(DamagedError, match=f"offsets {COMMON // 2} to {COMMON - 1} are damaged here"):
+    with pytest.raises(DamagedError, match=f"offsets {COMMON // 2} to {COMMON + TAIL - 1} are damaged here"):
         await old.rebuilt(Others(old.common[:1]))
+    fork = LogMaker(signer=OTHER)
+    fork.epoch = 2
+    with pytest.raises(DamagedError, match=f"offsets {COMMON - 1} to {COMMON + TAIL - 1} are damaged here"):
+        await old.rebuilt(Others(fork.appends(COMMON - 1)))
 
 
 async def test_a_rebuilt_log_keeps_its_membership(old: Old) -> None:
