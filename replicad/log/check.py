@@ -9,12 +9,11 @@ with it.
 
 from __future__ import annotations
 
-from dataclasses import replace
 from hashlib import sha256
 
-from replicad.errors import DamagedError, PeerError
+from replicad.errors import PeerError
 from replicad.log.batch import Append, Batch, signed_bytes
-from replicad.log.body import decode_body, decode_records
+from replicad.log.body import decode_records
 from replicad.log.keyring import Keyring
 from replicad.log.record import (
     LEAF_HEAD,
@@ -130,23 +129,3 @@ def check_records(batch: Batch, records: Records) -> list[str]:
         offset += 1
         salt_at += SALT_BYTES
     return ids
-
-
-def first_invalid_offset(batch: Batch) -> int:
-    """Return the offset of the first invalid record of a refused batch; the batch's own if no single one is invalid.
-
-    ``verify`` uses it to name the damaged record, because a batch can have thousands.
-    """
-    try:
-        records = decode_body(batch)
-    except DamagedError:
-        return batch.first_offset
-    for index in range(batch.count):
-        offset = batch.first_offset + index
-        if records.leaves[index][:1] != records.leaves[0][:1]:  # the versions differ, though each may be valid alone
-            return offset
-        try:
-            check_records(replace(batch, first_offset=offset, count=1), records.cut(index, index + 1))
-        except PeerError:
-            return offset
-    return batch.first_offset

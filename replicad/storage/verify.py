@@ -30,8 +30,7 @@ from replicad.errors import (
 )
 from replicad.log.base import parse_retain, retain_id, tree_of
 from replicad.log.batch import Append, Batch
-from replicad.log.body import decode_body
-from replicad.log.check import check_batch, first_invalid_offset
+from replicad.log.check import check_batch
 from replicad.log.keyring import Keyring
 from replicad.log.tree import Tree, root_at
 from replicad.storage.errors import translated
@@ -45,7 +44,7 @@ from replicad.storage.sqlite.inspection import Inspection, InvalidLogError, insp
 class Violation:
     """Why a log is not valid."""
 
-    offset: int | None  # of the first invalid record; None if the error concerns no record
+    offset: int | None  # of the first invalid batch, block or entry; None if the error concerns no record
     reason: str
     unknown_key: bool = False  # the signature matches none of the given keys: it is forged, or a key is missing
     check: str = ""  # the failed check of a checkpoint; "" if the log is damaged
@@ -159,7 +158,7 @@ class _Verification:
         return self._tree.size
 
     def check_undamaged(self) -> None:
-        """Verify the log. Raises InvalidLogError for the first invalid record."""
+        """Verify the log. Raises InvalidLogError for the first fault."""
         stored = self._stored
         stored.start()
         self._tree = tree_of(stored.base)
@@ -216,9 +215,8 @@ class _Verification:
                 batch, tree=self._tree, last_epoch=self._last_epoch, cluster=self._cluster, keyring=self._keyring
             )
         except PeerError as exc:
-            offset = first_invalid_offset(batch) if batch.first_offset == self.size else self.size
             unknown_key = exc.reason in ("signer", "signature")
-            raise InvalidLogError(offset, f"{exc.reason}: {exc}", unknown_key=unknown_key) from exc
+            raise InvalidLogError(self.size, f"{exc.reason}: {exc}", unknown_key=unknown_key) from exc
         self._stored.check_entries(append)
         self._look_for_retain_record(append)
         self._tree = tree
@@ -234,7 +232,7 @@ class _Verification:
             return
         index = append.ids.index(retain_id(base.begin))
         with suppress(ValueError):  # an invalid retain record allows nothing
-            if parse_retain(decode_body(append.batch).payloads[index]) == base.retain:
+            if parse_retain(append.records.payloads[index]) == base.retain:
                 self._retain_offset = append.batch.first_offset + index
 
     def _check_state(self) -> None:

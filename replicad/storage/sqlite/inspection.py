@@ -17,14 +17,15 @@ from contextlib import contextmanager
 from functools import cached_property
 from pathlib import Path
 
-from replicad.errors import DamagedError, IdIndexDamagedError
+from replicad.errors import DamagedError, IdIndexDamagedError, PromiseLostError
 from replicad.log.base import Base
 from replicad.log.batch import Append, Batch, Tile
+from replicad.log.block import BLOCK_RECORDS, next_border
 from replicad.log.limits import MAX_INT64
 from replicad.log.tree import Hashes
 from replicad.storage.sqlite import database, schema
 from replicad.storage.sqlite.batches import batches_from
-from replicad.storage.sqlite.blocks import block_at
+from replicad.storage.sqlite.blocks import blocks_from
 from replicad.storage.sqlite.derived import find_entry_damage, find_tile_damage
 from replicad.storage.sqlite.ids import reserved
 from replicad.storage.sqlite.ids.lookup import IndexCheck
@@ -49,7 +50,7 @@ class InvalidLogError(Exception):
 
     def __init__(self, offset: int | None, reason: str, *, unknown_key: bool = False) -> None:
         super().__init__(reason)
-        self.offset = offset  # of the first invalid record; None if the error concerns no record
+        self.offset = offset  # of the first invalid batch, block or entry; None if the error concerns no record
         self.unknown_key = unknown_key  # a signature matches none of the keys
 
 
@@ -103,6 +104,8 @@ class Inspection:
         """Yield the kept batches, for the caller to verify."""
         try:
             yield from batches_from(self._connection, self.begin)
+        except PromiseLostError:
+            return  # raised after the last batch; the caller checks the state, and says what is wrong with it
         except DamagedError as exc:
             raise InvalidLogError(exc.offset, str(exc)) from exc
 
@@ -163,10 +166,12 @@ class Inspection:
                 raise InvalidLogError(None, str(IdIndexDamagedError(row)))
 
     def check_surplus_blocks(self, size: int) -> None:
-        """Check that the blocks end with the ``size`` verified records. Reading those has found any overlap."""
+        """Check that the blocks end with the ``size`` verified records. Reading those has found earlier overlaps."""
         last_offset = -1  # at which the last block of these records begins
         if size:
-            last = block_at(self._connection, size - 1)
+            # Go there as the verification did. A look-up of the last offset could find a forged block inside that one.
+            last_border = next_border(size - 1) - BLOCK_RECORDS
+            *_, last = blocks_from(self._connection, max(self.begin, last_border), size)
             if last.end != size:
                 raise InvalidLogError(size, "the last block has records that belong to no batch")
             last_offset = last.first_offset

@@ -8,36 +8,50 @@ import shutil
 import sqlite3
 import subprocess
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 import pytest
+import zstandard
 
 from replicad.errors import DamagedError, DataDirectoryError, ReplicadError
-from replicad.log.batch import Append, signed_bytes
-from replicad.log.body import decode_records, encode_records
-from replicad.log.record import Records, payload_digest
+from replicad.log.block import join_blocks
+from replicad.log.limits import MAX_PAYLOAD_BYTES
+from replicad.log.record import payload_digest
 from replicad.storage.evidence import Proof
 from replicad.storage.sqlite import SqliteStore
+from replicad.storage.sqlite.state import stored_state, write_state
 from replicad.storage.verify import SignerRun, VerificationReport, Violation, verify_directory
 from tests.storage_log import CLUSTER, NODE, KeyPair, LogMaker
+from tests.support.stored_blocks import (
+    edit_record,
+    execute,
+    stored_block,
+    stored_row,
+    with_checksum,
+    write_block,
+)
 
 ROOT = Path(__file__).parents[3]
 COUNTS = (1, 3, 250, 10, 300, 1, 5)  # 570 records
 BEGINS = (0, 1, 4, 254, 264, 564, 565)
 
 
-def make_log(data_dir: Path, change: Callable[[list[Append]], list[Append]] = lambda appends: appends) -> LogMaker:
-    """Create a log over epochs 1 and 2. ``change`` modifies it before it is stored, as a malicious master would."""
+def make_log(data_dir: Path) -> LogMaker:
+    """Create a log over epochs 1 and 2 that has rows in all tables."""
     log = LogMaker()
     store = SqliteStore(data_dir, cluster=CLUSTER, node=NODE)
     appends = []
     for number, count in enumerate(COUNTS):
         log.epoch = 1 if number < 3 else 2
-        appends.append(log.append(count, with_headers=number == 1))
+        log.prefix = "replicad:test" if number in (1, 4, 6) else "id"  # the table ids has only reserved ids
+        payload_bytes = 4096 if number == 3 else 20  # tile (0, 0) is stored, because large records fill it
+        appends.append(log.append(count, payload_bytes=payload_bytes, with_headers=number == 1))
     store.set_promise(2, NODE)
-    store.append(change(appends), commit_size=log.size - 5)
+    store.append(appends, commit_size=log.size - 5)
     store.close()
     return log
 
@@ -59,10 +73,7 @@ def verify(data_dir: Path, *, cluster: str = CLUSTER, key: KeyPair | None = None
 
 
 def change(data_dir: Path, statement: str, *values: object) -> None:
-    connection = sqlite3.connect(data_dir / "log.db")
-    with connection:
-        assert connection.execute(statement, values).rowcount > 0
-    connection.close()
+    execute(data_dir / "log.db", statement, *values)
 
 
 def test_a_valid_log_verifies_and_is_counted(directory: Path) -> None:
@@ -127,26 +138,34 @@ def test_a_log_with_three_tile_levels_verifies(tmp_path: Path) -> None:
         ("UPDATE batches SET signer = 'node-2' WHERE first_offset = 254", 254),
         ("UPDATE batches SET signature = zeroblob(64) WHERE first_offset = 254", 254),
         ("UPDATE batches SET signature = x'' WHERE first_offset = 254", 254),
-        ("UPDATE batches SET body = substr(body, 2) WHERE first_offset = 254", 254),
         ("DELETE FROM batches WHERE first_offset = 254", 254),
         ("DELETE FROM batches WHERE first_offset = 0", 0),
         ("DELETE FROM batches WHERE first_offset = 565", 565),
+        ("UPDATE blocks SET data = substr(data, 2) WHERE first_offset = 256", 256),
+        ("UPDATE blocks SET first_offset = 257 WHERE first_offset = 256", 256),
+        ("UPDATE blocks SET data = (SELECT data FROM blocks WHERE first_offset = 0) WHERE first_offset = 64", 64),
+        ("DELETE FROM blocks WHERE first_offset = 0", 0),
+        ("DELETE FROM blocks WHERE first_offset = 256", 256),
+        ("DELETE FROM blocks WHERE first_offset = 512", 512),
+        ("INSERT INTO blocks VALUES (-64, x'00')", None),
+        ("INSERT INTO blocks VALUES (570, x'00')", None),
+        ("DELETE FROM id_buckets WHERE number = 7", None),
         ("UPDATE ids SET id = id || 'x' WHERE \"offset\" = 300", 300),
         ('UPDATE ids SET "offset" = 301 WHERE "offset" = 300', 300),
         ('DELETE FROM ids WHERE "offset" = 569', 569),
         ("INSERT INTO ids VALUES ('nobody', 7)", 7),
         ("INSERT INTO ids VALUES ('nobody', -7)", -7),
         ("INSERT INTO ids VALUES ('nobody', 570)", 570),
-        ('UPDATE tiles SET hashes = zeroblob(8192) WHERE level = 0 AND "index" = 1', 256),
-        ('DELETE FROM tiles WHERE level = 0 AND "index" = 1', 256),
+        ('UPDATE tiles SET hashes = zeroblob(8192) WHERE level = 0 AND "index" = 0', 0),
+        ('DELETE FROM tiles WHERE level = 0 AND "index" = 0', 0),
         ("UPDATE tiles SET hashes = CAST(substr(hashes, 1, 32) || zeroblob(32) AS BLOB) WHERE level = 1", 256),
         ("UPDATE tiles SET hashes = substr(hashes, 1, 32) WHERE level = 1", 0),
         ("DELETE FROM tiles WHERE level = 1", 0),
         ('UPDATE tiles SET "index" = 7 WHERE level = 1', 0),
-        ("INSERT INTO tiles VALUES (0, 2, zeroblob(32))", 570),
-        ("INSERT INTO tiles VALUES (2, 0, zeroblob(32))", 570),
-        ("INSERT INTO tiles VALUES (-1, 0, zeroblob(32))", 570),
-        ("INSERT INTO tiles VALUES (0, -1, zeroblob(32))", 570),
+        ("INSERT INTO tiles VALUES (0, 2, zeroblob(32), 0)", 570),
+        ("INSERT INTO tiles VALUES (2, 0, zeroblob(32), 0)", 570),
+        ("INSERT INTO tiles VALUES (-1, 0, zeroblob(32), 0)", 570),
+        ("INSERT INTO tiles VALUES (0, -1, zeroblob(32), 0)", 570),
         ("UPDATE state SET commit_size = 571", 570),
         ("UPDATE state SET commit_size = -1", 570),
         ("UPDATE state SET promised_epoch = 1", None),
@@ -165,7 +184,7 @@ def test_a_changed_row_is_found_and_the_offset_named(directory: Path, statement:
 def test_an_extra_batch_before_the_log_is_found(directory: Path) -> None:
     change(
         directory,
-        "INSERT INTO batches SELECT -5, 1, epoch, time_ms, root, signer, signature, body, NULL FROM batches LIMIT 1",
+        "INSERT INTO batches SELECT -5, 1, epoch, time_ms, root, signer, signature, checksum FROM batches LIMIT 1",
     )
     fault = verify(directory).fault
     assert fault is not None
@@ -196,11 +215,12 @@ def test_any_flipped_bit_in_any_value_is_found(directory: Path, seed: int) -> No
     rng = random.Random(seed)
     connection = sqlite3.connect(directory / "log.db", isolation_level=None)
     tables = [name for (name,) in connection.execute("SELECT name FROM sqlite_schema WHERE type = 'table'")]
+    tables.remove("id_journal")  # only a cache: a start reads the records instead of a damaged row
     flips = [
         (table, row[1])
         for table in tables
         for row in connection.execute(f"PRAGMA table_info({table})")
-        for _ in range(60 if row[1] == "body" else 4)
+        for _ in range(60 if (table, row[1]) == ("blocks", "data") else 4)
     ]
     for table, column in flips:
         rows = connection.execute(f'SELECT * FROM "{table}"').fetchall()  # noqa: S608
@@ -254,62 +274,95 @@ def test_any_damaged_page_of_the_file_is_found(directory: Path, tmp_path: Path) 
         assert not _verifies(directory), page
 
 
-# --- a malicious master: invalid data with valid signatures ----------------------------------------------------
+# --- a forger without a key: changed rows with valid checksums -------------------------------------------------
 
 
-def resign(append: Append, **changed: object) -> Append:
-    """Return the append with another batch, signed with the master's key."""
-    batch = replace(append.batch, **changed)  # type: ignore[arg-type]
-    statement = signed_bytes(batch, cluster=CLUSTER)
-    return replace(append, batch=replace(batch, signature=KeyPair().sign(statement)))
-
-
-def with_records(change_records: Callable[[Records], Records], at: int) -> Callable[[list[Append]], list[Append]]:
-    def change_appends(appends: list[Append]) -> list[Append]:
-        records = decode_records(appends[at].batch.body)
-        appends[at] = resign(appends[at], body=encode_records(change_records(records)))
-        return appends
-
-    return change_appends
-
-
-def replaced(items: Sequence[bytes], index: int, item: bytes) -> list[bytes]:
-    return [*items[:index], item, *items[index + 1 :]]
+def fault_of(data_dir: Path) -> Violation:
+    fault = verify(data_dir).fault
+    assert fault is not None
+    return fault
 
 
 @pytest.mark.parametrize(
-    ("spoil", "reason"),
+    ("values", "reason"),
     [
-        (lambda r: replace(r, payloads=replaced(r.payloads, 7, b"another")), "payload"),
-        (lambda r: replace(r, payloads=replaced(r.payloads, 7, r.payloads[7][::-1])), "payload"),
-        (lambda r: replace(r, salts=r.salts[: 7 * 16] + bytes(16) + r.salts[8 * 16 :]), "payload"),
-        (lambda r: replace(r, headers=replaced([b""] * len(r), 7, b"\x01k\x00\x01v")), "headers"),
-        (lambda r: replace(r, leaves=replaced(r.leaves, 7, b"\x01" + r.leaves[7][1:])), "leaf"),
-        (lambda r: replace(r, leaves=replaced(r.leaves, 7, r.leaves[7] + b"x")), "leaf"),
-        (lambda r: replace(r, leaves=replaced(r.leaves, 7, r.leaves[8])), "leaf"),
-        (lambda r: replace(r, leaves=replaced(r.leaves, 7, b"")), "leaf"),
+        ({"payloads": b"another"}, "root"),
+        ({"headers": b"\x01k\x00\x01v"}, "root"),
+        ({"ids": b"another"}, "root"),
+        ({"ids": b""}, "leaf"),
+        ({"ids": b"\xff"}, "leaf"),
     ],
 )
-def test_a_signed_record_that_does_not_match_its_leaf_is_named(
-    tmp_path: Path, spoil: Callable[[Records], Records], reason: str
-) -> None:
-    make_log(tmp_path / "data", with_records(spoil, 3))
-    fault = verify(tmp_path / "data").fault
-    assert fault is not None
-    assert fault.offset == 254 + 7
-    assert fault.reason.startswith(reason)
+def test_the_batch_of_an_edited_record_is_named(directory: Path, values: dict[str, bytes], reason: str) -> None:
+    edit_record(directory / "log.db", 261, **values)
+    fault = fault_of(directory)
+    assert (fault.offset, fault.reason.split(":")[0]) == (254, reason)
 
 
-def test_a_leaf_that_matches_its_record_but_not_the_signed_root_is_found(tmp_path: Path) -> None:
-    def swap_author(records: Records) -> Records:
-        leaf = records.leaves[7]
-        return replace(records, leaves=replaced(records.leaves, 7, leaf[: -len("anonymous")] + b"Anonymous"))
+@pytest.mark.parametrize(
+    ("values", "reason"),
+    [({"author": b"Anonymous"}, "root"), ({"version": 1}, "leaf"), ({"epoch": 1}, "leaf"), ({"time_ms": 1}, "leaf")],
+)
+def test_the_batch_of_an_edited_stamp_is_named(directory: Path, values: dict[str, Any], reason: str) -> None:
+    stamp = stored_block(directory / "log.db", 256).stamps[0]
+    edit_record(directory / "log.db", 261, stamps=stamp._replace(**values))
+    fault = fault_of(directory)
+    assert (fault.offset, fault.reason.split(":")[0]) == (254, reason)
 
-    make_log(tmp_path / "data", with_records(swap_author, 3))
-    fault = verify(tmp_path / "data").fault
-    assert fault is not None
-    assert fault.offset == 254
-    assert fault.reason.startswith("root")
+
+@pytest.mark.parametrize("values", [{"salts": bytes(64 * 16)}, {"first_offset": 128}], ids=["salts", "moved"])
+def test_a_block_with_other_salts_or_from_another_place_is_found(directory: Path, values: dict[str, Any]) -> None:
+    file = directory / "log.db"
+    write_block(file, replace(stored_block(file, 64), **values))
+    fault = fault_of(directory)
+    assert (fault.offset, fault.reason.split(":")[0]) == (4, "root")
+
+
+@pytest.mark.parametrize("offset", [1, 100, 127, 254, 513, 565, 569, 570, 576])
+def test_an_overlapping_or_surplus_block_is_found(directory: Path, offset: int) -> None:
+    """A read that begins at this offset would get the forged record, though a read of the whole log would not."""
+    file = directory / "log.db"
+    write_block(file, replace(stored_block(file, 0).cut(0, 1), first_offset=offset))
+    assert "block" in fault_of(directory).reason
+
+
+def test_a_surplus_record_in_the_last_block_is_found(directory: Path) -> None:
+    file = directory / "log.db"
+    last = stored_block(file, 569)
+    write_block(file, join_blocks([last, last.cut(569, 570)]))
+    assert fault_of(directory) == Violation(570, "the last block has records that belong to no batch")
+
+
+@pytest.mark.parametrize("states_size", [True, False])
+def test_a_block_that_would_fill_the_memory_is_not_decompressed(directory: Path, states_size: bool) -> None:
+    bomb = zstandard.ZstdCompressor(write_content_size=states_size).compress(bytes(2 * MAX_PAYLOAD_BYTES))
+    _, data = stored_row(directory / "log.db", 64)
+    before_content = data[4 : data.index(zstandard.FRAME_HEADER)]
+    change(directory, "UPDATE blocks SET data = ? WHERE first_offset = 64", with_checksum(64, before_content + bomb))
+    fault = fault_of(directory)
+    assert fault == Violation(64, "the block with offset 64 is damaged: its content has an impossible size")
+
+
+@pytest.mark.parametrize(
+    ("values", "reason"),
+    [({"size": 565}, "the stored size is 565"), ({"size": 571}, "is missing"), ({"greatest_id": "a"}, "a greater id")],
+)
+def test_a_state_that_does_not_fit_the_log_is_found(directory: Path, values: dict[str, Any], reason: str) -> None:
+    with closing(sqlite3.connect(directory / "log.db")) as database, database:
+        write_state(database, stored_state(database)._replace(**values))
+    assert reason in fault_of(directory).reason
+
+
+# --- a malicious master: invalid data with valid signatures ----------------------------------------------------
+
+
+@pytest.mark.parametrize("batches", [(["a", "b", "a"],), (["a"], ["b", "a"])])
+def test_a_duplicate_id_is_found_even_if_signed(tmp_path: Path, batches: tuple[list[str], ...]) -> None:
+    log = LogMaker()
+    with closing(SqliteStore(tmp_path / "data", cluster=CLUSTER, node=NODE)) as store:
+        store.set_promise(1, NODE)
+        store.append([log.append(ids=ids) for ids in batches], commit_size=0)
+    assert fault_of(tmp_path / "data") == Violation(2, "id 'a' is in the log twice, at offsets 0 and 2")
 
 
 def test_a_decreasing_epoch_is_found_even_if_signed(tmp_path: Path) -> None:
@@ -377,13 +430,13 @@ def test_another_schema_version_is_refused_and_an_altered_schema_fails(directory
     change(directory, "UPDATE meta SET value = value || '.1' WHERE key = 'node'")
     assert verify(directory).node == f"{NODE}.1"
     connection = sqlite3.connect(directory / "log.db")
-    connection.execute("DROP INDEX batches_by_time")
+    connection.execute("DROP TABLE times")
     connection.close()
     fault = verify(directory).fault
     assert fault is not None
-    assert "batches_by_time" in fault.reason
-    change(directory, "UPDATE meta SET value = '5' WHERE key = 'schema_version'")
-    with pytest.raises(DataDirectoryError, match="schema version 5"):
+    assert "TABLE times" in fault.reason
+    change(directory, "UPDATE meta SET value = '6' WHERE key = 'schema_version'")
+    with pytest.raises(DataDirectoryError, match="schema version 6"):
         verify(directory)
 
 
