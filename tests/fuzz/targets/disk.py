@@ -12,14 +12,18 @@ from pathlib import Path
 
 from replicad.errors import DamagedError, OperatorError, StorageError
 from replicad.log.batch import Batch
+from replicad.log.block import block_of
+from replicad.log.body import decode_body
 from replicad.storage.quarantine import DIRECTORY_NAME, Manifest, read_manifest, read_quarantine, write_quarantine
 from replicad.storage.sqlite import SqliteStore
+from replicad.storage.sqlite.blocks import decode_row, encode_row
 from replicad.storage.sqlite.database import database_path
 from replicad.storage.verify import verify_directory
 from replicad.wire.frames import decode_batch, encode_batch
 from tests.fuzz.registry import Target
 from tests.fuzz.scratch import scratch
 from tests.storage_log import CLUSTER, NODE, KeyPair, LogMaker
+from tests.support.stored_blocks import with_checksum
 
 COUNTS = (1, 3, 250, 10, 300)  # two full tiles, an edge, and headers: every table has rows on several pages
 
@@ -116,9 +120,12 @@ def database(data: bytes) -> None:
         roots = {batch.end: batch.root for batch in batches}
         assert not state.size or state.tree.root() == roots[state.size]
         for offset in (0, 2, 255, state.size - 1):
-            store.read(max(offset, 0), max_bytes=1 << 20)
+            for batch in store.read(max(offset, 0), max_bytes=1 << 20):
+                assert batch in batches
+                assert len(decode_body(batch)) == batch.count
         store.read(0, since_ms=0, until_ms=1 << 62, max_bytes=1 << 20, until_offset=state.size)
-        store.find_ids(["id-000000000", "id-000000300", "nobody's"])
+        offsets = store.find_ids(["id-000000000", "id-000000300", "nobody's"])
+        assert offsets == {"id-000000000": 0, "id-000000300": 300}
         for size in (0, 1, 256, state.size):
             if size <= state.size:
                 store.root_at(size)
@@ -136,6 +143,22 @@ def _damages() -> Iterable[bytes]:
             yield (page * 4096 + within).to_bytes(3, "big") + b"\x01"
 
 
+def block_row(data: bytes) -> None:
+    """Fuzz what follows a valid checksum. An accepted block gives its leaves, and is the same when stored again."""
+    encoded = decode_row(0, with_checksum(0, data))
+    block = encoded.decode()
+    assert block.ids == encoded.ids()
+    assert len(block.records()) == encoded.count
+    assert decode_row(0, encode_row(block)).decode() == block
+
+
+def _block_seeds() -> Iterable[bytes]:
+    for count in (1, 3, 64):
+        block = block_of(LogMaker().append(count, payload_bytes=5, with_headers=count == 3))
+        for compress in (False, True):
+            yield encode_row(block, compress=compress)[4:]  # without the checksum
+
+
 def _manifest_seeds() -> Iterable[bytes]:
     manifest = asdict(_quarantine()[2])
     yield json.dumps(manifest | {"file": "9-9-9-0.batches"}).encode()
@@ -145,6 +168,7 @@ def _manifest_seeds() -> Iterable[bytes]:
 
 
 TARGETS = (
+    Target("disk.block_row", block_row, (ValueError,), ("storage.sqlite.blocks.decode_row",), _block_seeds),
     Target("disk.manifests", manifests, (DamagedError,), ("storage.quarantine.read_manifest",), _manifest_seeds),
     Target(
         "disk.quarantined",

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sqlite3
 from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path
@@ -19,23 +18,23 @@ from replicad.node.repair import repair_and_load
 from replicad.process.logger import get_logger
 from replicad.storage.sqlite import SqliteStore
 from tests.storage_log import CLUSTER, NODE, LogMaker
+from tests.support.stored_blocks import execute
 
 CONFIG = cast(Config, SimpleNamespace(cluster=CLUSTER, node=NODE, nodes=[SimpleNamespace(name=n) for n in (NODE, "b")]))
 
 
-async def repaired(data_dir: Path, statement: str) -> StoreState:
-    """Return the start state of a node after this change to the last of its three batches, at offset 6."""
+async def repaired(data_dir: Path, statement: str, *, other_size: int = 15) -> StoreState:
+    """Return the start state of a node with three batches after this change. The other node has ``other_size``."""
     log = LogMaker()
     appends = log.appends(3, 3, 3)
     with closing(SqliteStore(data_dir, cluster=CLUSTER, node=NODE)) as store:
         store.set_promise(1, "b")
         store.append(appends, commit_size=9)
     batches = [append.batch for append in [*appends, *log.appends(3, 3)]]
-    with closing(sqlite3.connect(data_dir / "log.db")) as database, database:
-        assert database.execute(f"UPDATE batches SET {statement} WHERE first_offset = 6").rowcount == 1  # noqa: S608
+    execute(data_dir / "log.db", statement)
 
     async def fetch(_: str, start: int, end: int) -> Sequence[Batch]:
-        return [batch for batch in batches if start <= batch.first_offset and batch.end <= end]
+        return [batch for batch in batches if start <= batch.first_offset and batch.end <= min(end, other_size)]
 
     with closing(SqliteStore(data_dir, cluster=CLUSTER, node=NODE)) as store:
 
@@ -47,12 +46,23 @@ async def repaired(data_dir: Path, statement: str) -> StoreState:
         )
 
 
-async def test_a_last_batch_with_a_wrong_epoch_is_repaired_from_another_node(tmp_path: Path) -> None:
-    state = await repaired(tmp_path / "data", "epoch = 7")
+DAMAGES = [
+    "UPDATE batches SET epoch = 7 WHERE first_offset = 6",
+    "UPDATE batches SET count = 9 WHERE first_offset = 6",
+    "UPDATE batches SET count = 10 WHERE first_offset = 6",
+    "DELETE FROM batches WHERE first_offset = 6",
+    "UPDATE blocks SET data = substr(data, 2)",
+    "DELETE FROM blocks",
+]
+
+
+@pytest.mark.parametrize("statement", DAMAGES)
+async def test_a_damaged_end_is_repaired_from_another_node(tmp_path: Path, statement: str) -> None:
+    state = await repaired(tmp_path / "data", statement)
     assert (state.size, state.last_epoch) == (9, 1)
 
 
-@pytest.mark.parametrize("count", [9, 10])
-async def test_a_rebuild_is_the_remedy_if_no_copy_fits(tmp_path: Path, count: int) -> None:
+@pytest.mark.parametrize("statement", DAMAGES)
+async def test_a_rebuild_is_the_remedy_if_no_copy_fits(tmp_path: Path, statement: str) -> None:
     with pytest.raises(DamagedError, match=r"can supply a copy now: .*; run `replicad-cli rebuild`"):
-        await repaired(tmp_path / "data", f"count = {count}")
+        await repaired(tmp_path / "data", statement, other_size=6)

@@ -32,6 +32,9 @@ class Store:
     def base(self) -> None:
         return None
 
+    def id_repair(self) -> SimpleNamespace:
+        return SimpleNamespace(rows=[], step=lambda: False)
+
     def gap_at(self, offset: int) -> Gap:
         if offset == STRUCTURE:
             raise DamagedError("database disk image is malformed")

@@ -25,6 +25,7 @@ from replicad.storage.sqlite.offline import OfflineLog
 from replicad.storage.sqlite.reader import LogReader
 from replicad.storage.verify import VerificationReport, verify_directory
 from tests.support.builders import CLUSTER, LogBuilder, keyring
+from tests.support.stored_blocks import damage_block, edit_record
 
 COMMITTED = 40
 
@@ -317,7 +318,7 @@ def test_a_directory_that_a_daemon_holds_is_refused(node: Node, outside: Path, t
         restored(outside / "one", node.data_dir)
 
 
-@pytest.mark.parametrize("spoil", ["garbage", "cut", "flipped", "directory", "missing"])
+@pytest.mark.parametrize("spoil", ["garbage", "cut", "flipped", "edited", "directory", "missing"])
 def test_an_invalid_backup_restores_nothing(node: Node, outside: Path, tmp_path: Path, spoil: str) -> None:
     file = outside / "one"
     backup_of(node, file)
@@ -328,8 +329,9 @@ def test_an_invalid_backup_restores_nothing(node: Node, outside: Path, tmp_path:
         case "cut":
             file.write_bytes(whole[: len(whole) // 2])
         case "flipped":
-            at = whole.index(b"payload of m-000100")
-            file.write_bytes(whole[:at] + b"q" + whole[at + 1 :])
+            damage_block(file, 100)
+        case "edited":
+            edit_record(file, 100, payloads=b"forged")
         case "directory":
             file = node.data_dir
         case "missing":

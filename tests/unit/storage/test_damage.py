@@ -4,24 +4,27 @@ from __future__ import annotations
 
 import os
 import shutil
-import sqlite3
 from collections.abc import Iterator
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from replicad.errors import DamagedError, DataDirectoryError, InvariantError, PromiseLostError
-from replicad.log.batch import Append, Batch
+from replicad.log.batch import Append, Batch, Tile
 from replicad.log.check import check_batch
 from replicad.log.keyring import Keyring, TrustedKey
 from replicad.log.limits import MAX_INT64
 from replicad.log.tree import Tree
 from replicad.storage.salvage import emptying, rebuilding
 from replicad.storage.sqlite import SqliteStore
+from replicad.storage.sqlite.batches import checksum_of
+from replicad.storage.sqlite.tree import tile_row
 from replicad.storage.store import Gap, ScrubStep
 from replicad.storage.verify import verify_directory
 from tests.storage_log import CLUSTER, NODE, LogMaker
+from tests.support.stored_blocks import edit_record, execute, stored_row
 
 BATCHES, RECORDS = 6, 50
 BAD = 2 * RECORDS  # where the third batch begins
@@ -46,15 +49,7 @@ def filled(data_dir: Path, *, commit_size: int = BATCHES * RECORDS) -> LogMaker:
 
 
 def damage(data_dir: Path, statement: str, *values: object) -> None:
-    with closing(sqlite3.connect(data_dir / "log.db")) as database, database:
-        assert database.execute(statement, values).rowcount > 0
-
-
-def without_checksums(data_dir: Path) -> None:
-    """Convert the file to one with batches from release 0.1, which had no checksum column."""
-    with closing(sqlite3.connect(data_dir / "log.db")) as database, database:
-        database.execute("ALTER TABLE batches DROP COLUMN checksum")
-        database.execute("ALTER TABLE batches ADD COLUMN checksum INTEGER")
+    execute(data_dir / "log.db", statement, *values)
 
 
 @pytest.mark.parametrize(
@@ -66,6 +61,8 @@ def without_checksums(data_dir: Path) -> None:
         "UPDATE state SET log_id = 1",
         "UPDATE state SET partial = 0",
         "UPDATE state SET bootstrap = 1",
+        "UPDATE state SET size = size - 1",
+        "UPDATE state SET greatest_id = ''",
         "UPDATE state SET checksum = checksum + 1",
     ],
 )
@@ -93,7 +90,6 @@ def test_a_corrupt_promise_is_not_used(data_dir: Path, statement: str) -> None:
 
 @pytest.fixture(
     params=[
-        "UPDATE batches SET body = CAST(hex(body) AS BLOB) WHERE first_offset = ?",
         "UPDATE batches SET time_ms = time_ms + 256 WHERE first_offset = ?",
         "UPDATE batches SET epoch = epoch + 1 WHERE first_offset = ?",
         "UPDATE batches SET count = count + 1 WHERE first_offset = ?",
@@ -107,7 +103,6 @@ def test_a_corrupt_promise_is_not_used(data_dir: Path, statement: str) -> None:
         "DELETE FROM batches WHERE first_offset = ?",
     ],
     ids=[
-        "body",
         "time",
         "epoch",
         "count",
@@ -161,10 +156,10 @@ def test_verify_names_the_damaged_batch(damaged: SqliteStore, data_dir: Path) ->
 def test_any_flipped_payload_bit_is_detected(data_dir: Path, at: int) -> None:
     """The bit is flipped directly in the file, not through SQLite."""
     log = filled(data_dir)
-    (body,) = [batch.body for batch in log_batches(data_dir) if batch.first_offset == BAD]
     path = data_dir / "log.db"
+    _, data = stored_row(path, BAD)
     content = bytearray(path.read_bytes())
-    place = content.index(body[at % (len(body) - 64) :][:64])
+    place = content.index(data[at % (len(data) - 64) :][:64])
     content[place] ^= 1 << (at // 256 % 8)
     path.write_bytes(content)
     with closing(opened(data_dir)) as store:
@@ -178,32 +173,7 @@ def log_batches(data_dir: Path) -> list[Batch]:
         return store.read(0, max_bytes=EVERYTHING)
 
 
-# --- a log that began on release 0.1 ------------------------------------------------------------------------------
-
-
-def test_rows_without_a_checksum_are_read_and_new_ones_have_one(data_dir: Path) -> None:
-    log = filled(data_dir)
-    without_checksums(data_dir)
-    with closing(opened(data_dir)) as store:
-        assert store.load().tree.root() == log.tree.root()
-        store.append([log.append(RECORDS)], commit_size=0)
-    damage(data_dir, "UPDATE batches SET time_ms = time_ms + 1 WHERE first_offset = ?", BATCHES * RECORDS)
-    with closing(opened(data_dir)) as store:
-        assert len(store.read(0, max_bytes=EVERYTHING)) == BATCHES
-        with pytest.raises(DamagedError):
-            store.read(BATCHES * RECORDS, max_bytes=1)
-
-
-def test_a_log_without_checksums_is_verified_by_its_signatures(data_dir: Path) -> None:
-    log = filled(data_dir)
-    without_checksums(data_dir)
-    before = (data_dir / "log.db").read_bytes()
-    report = verify_directory(data_dir, cluster=CLUSTER, keyring=log.key.keyring)
-    assert (report.fault, report.records, report.root) == (None, BATCHES * RECORDS, log.tree.root())
-    assert (data_dir / "log.db").read_bytes() == before
-
-
-@pytest.mark.parametrize("version", ["1", "2", "3", "5"])
+@pytest.mark.parametrize("version", ["1", "2", "3", "6"])
 def test_another_schema_version_is_refused_with_the_remedy(data_dir: Path, version: str) -> None:
     log = filled(data_dir)
     damage(data_dir, "UPDATE meta SET value = ? WHERE key = 'schema_version'", version)
@@ -271,11 +241,17 @@ def test_a_scrub_finds_damage_and_a_copy_from_another_node_repairs_it(damaged: S
         'DELETE FROM ids WHERE "offset" = ?',
         "UPDATE ids SET id = 'odd-' || id WHERE \"offset\" = ?",
         "UPDATE tiles SET hashes = zeroblob(8192) WHERE level = 0 AND ? > 0",
+        "UPDATE tiles SET hashes = zeroblob(32) WHERE level = 1 AND ? > 0",
+        "DELETE FROM times WHERE ? > 0",
     ],
-    ids=["place", "gone", "name", "tile"],
+    ids=["place", "gone", "name", "tile", "upper tile", "times"],
 )
 def test_derived_data_is_rebuilt_from_the_log(data_dir: Path, statement: str) -> None:
-    log = filled(data_dir)
+    log = LogMaker(prefix="replicad:test")  # the table ids has only reserved ids
+    with closing(opened(data_dir)) as store:
+        store.set_promise(1, NODE)
+        appends = [log.append(RECORDS, payload_bytes=4096) for _ in range(BATCHES)]  # large, for a tile of level 0
+        store.append(appends, commit_size=log.size)
     damage(data_dir, statement, BAD + 5)
     with closing(opened(data_dir)) as store:
         fault = scrub_all(store).fault
@@ -288,42 +264,56 @@ def test_derived_data_is_rebuilt_from_the_log(data_dir: Path, statement: str) ->
     assert report.fault is None
 
 
-def drop_from_time_index(data_dir: Path, offset: int) -> None:
-    """Remove the batch from the time index only."""
-    sql = "UPDATE sqlite_schema SET sql = {} WHERE name = 'batches_by_time'"
-    with closing(sqlite3.connect(data_dir / "log.db", isolation_level=None)) as database:
-        row = database.execute("SELECT * FROM batches WHERE first_offset = ?", (offset,)).fetchone()
-        database.execute("DELETE FROM batches WHERE first_offset = ?", (offset,))
-        database.execute("PRAGMA writable_schema = ON")
-        database.execute(sql.format("sql || ' WHERE first_offset < 0'"))
-        database.execute("PRAGMA writable_schema = RESET")
-        database.execute(f"INSERT INTO batches VALUES ({', '.join('?' * len(row))})", row)  # noqa: S608
-        database.execute("PRAGMA writable_schema = ON")
-        database.execute(sql.format("replace(sql, ' WHERE first_offset < 0', '')"))
-
-
-def test_a_batch_missing_from_the_time_index_is_found_and_reindexed(data_dir: Path) -> None:
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "UPDATE blocks SET data = CAST(hex(data) AS BLOB) WHERE first_offset = 64",
+        "UPDATE blocks SET data = x'' WHERE first_offset = 64",
+        "UPDATE blocks SET data = (SELECT data FROM blocks WHERE first_offset = 0) WHERE first_offset = 64",
+        "UPDATE blocks SET first_offset = 65 WHERE first_offset = 64",
+        "DELETE FROM blocks WHERE first_offset = 64",
+    ],
+    ids=["data", "empty", "another", "place", "gone"],
+)
+def test_a_damaged_block_costs_only_its_batches_and_is_repaired(data_dir: Path, statement: str) -> None:
+    """The block has the offsets 64 to 127, which belong to the batches at 50 and 100."""
     log = filled(data_dir)
-    drop_from_time_index(data_dir, BAD)
+    batches = log_batches(data_dir)
+    damage(data_dir, statement)
+    with closing(opened(data_dir)) as store:
+        for offset in (64, 127):
+            with pytest.raises(DamagedError):
+                store.read(offset, max_bytes=1)
+        assert store.read(0, max_bytes=EVERYTHING) == batches[:1]
+        assert store.read(store.next_intact(64), max_bytes=EVERYTHING) == batches[3:]
+        fault = scrub_all(store).fault
+        assert fault is not None
+        gap = store.gap_at(fault.offset)
+        assert (gap.start, gap.end, fault.append) == (50, 150, None)
+        store.replace(gap, verified_batches(log, store, gap))
+        assert store.read(0, max_bytes=EVERYTHING) == batches
+    assert verify_directory(data_dir, cluster=CLUSTER, keyring=log.key.keyring).fault is None
+
+
+def test_a_scrub_finds_an_edit_with_a_valid_checksum_and_a_copy_repairs_it(data_dir: Path) -> None:
+    log = filled(data_dir)
+    edit_record(data_dir / "log.db", BAD + 7, payloads=b"forged")
     with closing(opened(data_dir)) as store:
         fault = scrub_all(store).fault
         assert fault is not None
-        assert (fault.offset, fault.reason) == (BAD, "the batch is missing in the index by time")
-        assert fault.append is not None
-        store.replace(Gap(BAD, BAD + RECORDS, 1, None), [fault.append])
-        assert scrub_all(store).fault is None
-        batch = fault.append.batch
-        read = store.read(
-            0, since_ms=batch.time_ms, until_ms=batch.time_ms + 1, max_bytes=1, until_offset=log.tree.size
-        )
-        assert [each.first_offset for each in read] == [BAD]
+        assert (fault.offset, fault.append) == (BAD, None)
+        gap = store.gap_at(BAD)
+        store.replace(gap, verified_batches(log, store, gap))
+    assert verify_directory(data_dir, cluster=CLUSTER, keyring=log.key.keyring).fault is None
 
 
 @pytest.mark.parametrize("column", ["time_ms", "epoch"])
-def test_impossible_numbers_without_a_checksum_count_as_damage(data_dir: Path, column: str) -> None:
+def test_impossible_numbers_with_a_valid_checksum_count_as_damage(data_dir: Path, column: str) -> None:
     filled(data_dir)
-    without_checksums(data_dir)
-    damage(data_dir, f"UPDATE batches SET {column} = -1 WHERE first_offset = ?", BAD)  # noqa: S608
+    batch = log_batches(data_dir)[BAD // RECORDS]
+    batch = replace(batch, epoch=-1) if column == "epoch" else replace(batch, time_ms=-1)
+    statement = "UPDATE batches SET epoch = ?, time_ms = ?, checksum = ? WHERE first_offset = ?"
+    damage(data_dir, statement, batch.epoch, batch.time_ms, checksum_of(batch), BAD)
     with closing(opened(data_dir)) as store:
         fault = scrub_all(store).fault
         assert fault is not None
@@ -368,8 +358,12 @@ def test_a_damaged_count_does_not_mislead_the_search_for_an_epoch_start(data_dir
     assert record is not None
     assert record.offset == 80
     damage(data_dir, "UPDATE batches SET count = ? WHERE first_offset = 70", count)  # beside it
-    with closing(opened(data_dir)) as store, pytest.raises(DamagedError):
-        store.load()
+    with closing(opened(data_dir)) as store:
+        if count > 0:  # the head still covers offset 79, whose record confirms its epoch
+            assert store.load().epoch_record == record
+        else:
+            with pytest.raises(DamagedError):
+                store.load()
 
 
 @pytest.mark.parametrize("epoch", [1, 7])
@@ -441,9 +435,10 @@ def test_the_tree_after_a_missing_batch_is_restored_from_tiles(data_dir: Path) -
 
 def test_damaged_tiles_yield_no_tree(data_dir: Path) -> None:
     filled(data_dir)
-    damage(data_dir, "UPDATE tiles SET hashes = zeroblob(8192) WHERE level = 0 AND ? > 0", BAD)
+    wrong = tile_row(Tile(1, 0, bytes(32)))
+    damage(data_dir, "UPDATE tiles SET hashes = ?, checksum = ?", wrong.hashes, wrong.checksum)
     with closing(opened(data_dir)) as store, pytest.raises(DamagedError, match="do not match the root"):
-        store.tree_at(BAD)
+        store.tree_at(BATCHES * RECORDS)
 
 
 def test_a_repair_accepts_only_matching_batches(data_dir: Path) -> None:
@@ -605,11 +600,11 @@ def salvaged_size(data_dir: Path) -> int | None:
     [
         "DELETE FROM batches WHERE first_offset >= ?",  # as when a part of the tree can't be reached
         "UPDATE batches SET count = 7 WHERE first_offset > ?",
-        'DELETE FROM ids WHERE "offset" > ?',
+        "DELETE FROM blocks WHERE first_offset > ?",
     ],
-    ids=["batches", "count", "ids"],
+    ids=["batches", "count", "blocks"],
 )
-def test_a_rebuild_requires_the_largest_size_found_in_the_old_file(data_dir: Path, statement: str) -> None:
+def test_a_rebuild_requires_the_size_of_the_old_log(data_dir: Path, statement: str) -> None:
     filled(data_dir)
     damage(data_dir, statement, BAD)
     before = (data_dir / "log.db").read_bytes()

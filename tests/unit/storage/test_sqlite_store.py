@@ -21,10 +21,10 @@ import pytest
 
 from replicad.errors import DamagedError, DataDirectoryError, DiskFullError
 from replicad.files import our_user
-from replicad.log.body import decode_records
-from replicad.log.record import Records
+from replicad.log.block import EncodedBlock
 from replicad.storage.lock import DirectoryLock
 from replicad.storage.sqlite import SqliteStore, database
+from replicad.storage.sqlite.blocks import decode_row
 from replicad.storage.store import READ_THREADS
 from replicad.storage.verify import verify_directory
 from tests.storage_log import CLUSTER, NODE, LogMaker, other_program_reading
@@ -151,11 +151,11 @@ def change(data_dir: Path, statement: str, *values: object) -> None:
     connection.close()
 
 
-@pytest.mark.parametrize("version", ["3", "5", "0", "x"])
+@pytest.mark.parametrize("version", ["3", "6", "0", "x"])
 def test_a_schema_of_another_version_is_refused_naming_both(data_dir: Path, version: str) -> None:
     open_store(data_dir).close()
     change(data_dir, "UPDATE meta SET value = ? WHERE key = 'schema_version'", version)
-    with pytest.raises(DataDirectoryError, match=f"schema version {version}, but this release supports only 4"):
+    with pytest.raises(DataDirectoryError, match=f"schema version {version}, but this release supports only 5"):
         open_store(data_dir)
 
 
@@ -209,7 +209,7 @@ def test_an_interrupted_creation_is_completed(data_dir: Path) -> None:
 # --- the start --------------------------------------------------------------------------------------------------
 
 
-def test_a_start_reads_the_last_batches_only(data_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_start_reads_the_last_blocks_only(data_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     log = LogMaker()
     store = open_store(data_dir)
     for _ in range(40):
@@ -217,26 +217,27 @@ def test_a_start_reads_the_last_batches_only(data_dir: Path, monkeypatch: pytest
     store.close()
     decoded: list[int] = []
 
-    def counted(body: bytes) -> Records:
-        decoded.append(1)
-        return decode_records(body)
+    def counted(first_offset: int, data: bytes) -> EncodedBlock:
+        decoded.append(first_offset)
+        return decode_row(first_offset, data)
 
-    monkeypatch.setattr("replicad.log.body.decode_records", counted)
+    monkeypatch.setattr("replicad.storage.sqlite.blocks.decode_row", counted)
     store = SqliteStore(data_dir, cluster=CLUSTER, node=NODE)
     assert store.load().tree.root() == log.tree.root()
     store.close()
-    assert len(decoded) <= 3  # 4000 records: 160 are in the tile that is not full
+    assert set(decoded) == {0, 3840, 3904, 3968}  # the start of the epoch, and the tile that is not full
 
 
 @pytest.mark.parametrize(
     "statement",
     [
         "UPDATE batches SET root = zeroblob(32) WHERE first_offset = 900",
-        "UPDATE batches SET body = substr(body, 1, length(body) - 1) WHERE first_offset = 900",
+        "UPDATE blocks SET data = substr(data, 1, length(data) - 1) WHERE first_offset = 960",
+        "DELETE FROM blocks WHERE first_offset = 768",
         "UPDATE tiles SET hashes = zeroblob(96) WHERE level = 1",
         "UPDATE tiles SET hashes = substr(hashes, 1, 64) WHERE level = 1",
         "DELETE FROM tiles WHERE level = 1",
-        "DELETE FROM batches WHERE first_offset = 800",
+        "DELETE FROM batches WHERE first_offset = 900",
         "UPDATE state SET commit_size = 2000",
         "DELETE FROM state",
     ],
@@ -249,6 +250,28 @@ def test_a_damaged_end_of_the_log_is_found_at_the_start(data_dir: Path, statemen
     change(data_dir, statement)
     with pytest.raises(DamagedError):
         open_store(data_dir).load()
+
+
+@pytest.mark.parametrize("before", [0, 1, 40])
+def test_a_failed_append_changes_nothing_and_the_next_one_succeeds(store: SqliteStore, before: int) -> None:
+    """With more than 32 batches, the append has several statements, and only the last one fails."""
+    log = LogMaker()
+    first = log.append(300)
+    store.append([first], commit_size=0)
+    kept = log.tree.copy()
+    failing = [*log.appends(*[10] * before), log.append(ids=["new"])]
+    store._writer.connection.execute(
+        "CREATE TEMP TRIGGER fail BEFORE INSERT ON batches WHEN NEW.count = 1 BEGIN SELECT RAISE(ABORT, 'no'); END"
+    )
+    with pytest.raises(DamagedError):
+        store.append(failing, commit_size=301)
+    assert store.find_ids(["new", "id-000000300"]) == {}
+    log.rewind(kept)
+    second = log.append(100)
+    store.append([second], commit_size=0)
+    assert store.read(0, max_bytes=1 << 30) == [first.batch, second.batch]
+    assert store.find_ids(["new", *second.ids]) == dict(zip(second.ids, range(300, 400), strict=True))
+    assert (store.load().commit_size, store.load().tree.root()) == (0, log.tree.root())
 
 
 # --- kill -9 ----------------------------------------------------------------------------------------------------
@@ -326,11 +349,11 @@ def test_a_reader_that_delays_checkpoints_does_no_harm(data_dir: Path) -> None:
     store.append([log.append()], commit_size=0)
     reader = sqlite3.connect(f"file:{data_dir}/log.db?mode=ro", uri=True, isolation_level=None)
     reader.execute("BEGIN")
-    reader.execute("SELECT count(*) FROM ids").fetchone()
-    held_until = 2 * database.CHECKPOINT_FRAMES * database.PAGE_BYTES
+    reader.execute("SELECT count(*) FROM batches").fetchone()
+    held_until = 2 * database.CHECKPOINT_FRAMES * (24 + database.PAGE_BYTES)  # a frame has a header
     while wal_bytes(data_dir) < held_until:
         store.append([log.append(100, payload_bytes=10_000)], commit_size=0)
-    assert reader.execute("SELECT count(*) FROM ids").fetchone() == (1,)
+    assert reader.execute("SELECT count(*) FROM batches").fetchone() == (1,)
     reader.execute("COMMIT")
     reader.close()
     frames = wal_frames(store)
@@ -372,6 +395,7 @@ def test_reads_and_writes_work_without_free_file_descriptors(store: SqliteStore)
 
 def test_an_append_is_one_statement_and_releases_the_gil_once(store: SqliteStore) -> None:
     log = LogMaker()
+    store.append([log.append()], commit_size=0)  # the first one after a start also reads the loose records
     statements: set[str] = set()  # a set: SQLite traces each trigger as the statement that fires it
     store._writer.connection.set_trace_callback(statements.add)
     store.append([log.append(300)], commit_size=0)

@@ -12,7 +12,7 @@ import pytest
 
 from replicad.core.admission import Posts
 from replicad.core.effects import Effect, FindIds, ReadContent, Submit
-from replicad.errors import DamagedError, DuplicateIdError, InvariantError, OffsetExpired
+from replicad.errors import DamagedError, InvariantError, OffsetExpired
 from replicad.log.base import Base, Retain
 from replicad.log.batch import Append, Batch
 from replicad.log.body import decode_records
@@ -172,7 +172,7 @@ def test_batches_beyond_the_statement_limit_form_one_append(opened: Opened, log:
     assert everything(store) == batches_of(appends)
     assert store.load().tree.root() == log.tree.root()
     assert store.find_ids([appends[-1].ids[-1]]) == {appends[-1].ids[-1]: log.size - 1}
-    assert tile_in(store, 0, 0) is not None
+    assert tile_in(store, 1, 0) is not None
 
 
 def test_an_empty_append_stores_the_commit_size(opened: Opened, log: LogMaker) -> None:
@@ -205,40 +205,6 @@ def test_a_non_contiguous_batch_is_refused_and_changes_nothing(store: Store, log
     batch = replace(wrong.batch, first_offset=wrong.batch.first_offset + gap)
     with pytest.raises(InvariantError):
         store.append([replace(wrong, batch=batch)], commit_size=0)
-    assert unchanged(store, log, appends)
-
-
-@pytest.mark.parametrize("before", [0, 1, 40])
-def test_an_id_that_is_in_the_log_is_refused_and_changes_nothing(store: Store, log: LogMaker, before: int) -> None:
-    appends = log.appends(300)
-    store.append(appends, commit_size=0)
-    kept = log.tree.copy()
-    wrong = [*log.appends(*[10] * before), log.append(ids=["new", appends[0].ids[7]])]
-    log.rewind(kept)
-    with pytest.raises(DuplicateIdError):
-        store.append(wrong, commit_size=301)
-    assert unchanged(store, log, appends)
-    assert store.find_ids(["new"]) == {}
-    assert store.load().commit_size == 0
-
-
-@pytest.mark.parametrize("batches", [(["a", "b", "a"],), (["a"], ["b", "a"])])
-def test_a_duplicate_id_within_an_append_is_refused(
-    store: Store, log: LogMaker, batches: tuple[list[str], ...]
-) -> None:
-    with pytest.raises(DuplicateIdError):
-        store.append([log.append(ids=ids) for ids in batches], commit_size=0)
-    assert store.load().size == 0
-    assert store.find_ids(["a", "b"]) == {}
-
-
-def test_an_append_succeeds_after_a_refused_one(store: Store, log: LogMaker) -> None:
-    kept = log.tree.copy()
-    with pytest.raises(DuplicateIdError):
-        store.append([log.append(ids=["a", "a"])], commit_size=0)
-    log.rewind(kept)
-    appends = [log.append(ids=["a", "b"])]
-    store.append(appends, commit_size=0)
     assert unchanged(store, log, appends)
 
 
@@ -394,7 +360,7 @@ def test_the_greatest_id_uses_string_order_and_ignores_reserved_ids(opened: Open
 
 
 def test_tiles_are_stored_unchanged(store: Store, log: LogMaker) -> None:
-    appends = log.appends(255, 2, 600, 1, 300)
+    appends = [log.append(count, payload_bytes=4096) for count in (255, 2, 600, 1, 300)]  # large, for level 0
     store.append(appends[:2], commit_size=0)
     for append in appends[2:]:
         store.append([append], commit_size=0)
@@ -490,7 +456,9 @@ def test_truncation_leaves_no_trace_of_the_removed_records(
     kept = log.appends(*counts)
     twin.appends(*counts)
     opened.store.append(kept, commit_size=log.size)
-    size, tree, after = log.size, log.tree.copy(), log.appends(*dropped)
+    size, tree = log.size, log.tree.copy()
+    # Tiles of level 0 are stored only for large records.
+    after = [log.append(count, payload_bytes=4096 if count <= 300 else 20) for count in dropped]
     opened.store.append(after, commit_size=0)
 
     left = opened.store.truncate(size)
@@ -503,7 +471,7 @@ def test_truncation_leaves_no_trace_of_the_removed_records(
     assert tile_in(opened.store, 0, size // 256) is None
     state = opened.restart().load()
     assert (state.size, state.commit_size, state.tree.root()) == (size, size, tree.root())
-    assert state.greatest_id == kept[-1].ids[-1]
+    assert state.greatest_id == after[-1].ids[-1], "an upper bound, which never falls"
     _same_from_here(opened, twin)
 
 
@@ -511,7 +479,7 @@ def _same_from_here(opened: Opened, twin: LogMaker) -> None:
     """Check that the dropped ids can be reused, the tiles are correct, and the store restarts."""
     first = twin.size
     twin.epoch = 2
-    again = twin.appends(1, 300, 5)
+    again = [twin.append(count, payload_bytes=4096) for count in (1, 300, 5)]
     opened.store.append(again, commit_size=0)
     assert opened.store.read(first, max_bytes=EVERYTHING) == batches_of(again)
     for tile in {(t.level, t.index): t for append in again for t in append.tiles}.values():
@@ -522,10 +490,10 @@ def _same_from_here(opened: Opened, twin: LogMaker) -> None:
 
 
 def test_a_log_can_be_truncated_to_nothing(opened: Opened, log: LogMaker) -> None:
-    opened.store.append(log.appends(300, 1), commit_size=0)
+    opened.store.append([log.append(300, payload_bytes=4096), log.append()], commit_size=0)
     assert opened.store.truncate(0).root() == EMPTY_ROOT
     state = opened.restart().load()
-    assert (state.size, state.last_epoch, state.greatest_id) == (0, 0, "")
+    assert (state.size, state.last_epoch, state.greatest_id) == (0, 0, "id-000000300")
     assert everything(opened.store) == []
     assert tile_in(opened.store, 0, 0) is None
     assert tile_in(opened.store, 1, 0) is None

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from replicad.errors import DamagedError, DuplicateIdError, InvariantError, OffsetExpired, PeerError, Unavailable
+from replicad.errors import DamagedError, InvariantError, OffsetExpired, PeerError, Unavailable
 from replicad.log.base import Base, Retain, check_base, parse_retain, retain_id
 from replicad.log.body import decode_records
 from replicad.log.limits import MAX_INT64
@@ -28,6 +28,7 @@ from replicad.storage.store import Store
 from replicad.storage.verify import VerificationReport, verify_directory
 from tests.support.builders import CLUSTER, WALL_MS, LogBuilder, keyring, messages, node_key
 from tests.support.memory_store import MemoryStore
+from tests.support.stored_blocks import execute, stored_bytes
 
 LISTS = EpochLists(("n1", "n2", "n3"), (), (), "a" * 16)
 
@@ -162,16 +163,24 @@ def test_a_wrong_edge_or_epoch_is_refused() -> None:
     assert parse_retain(base.retain.encode()) == Retain(6, 1, 0, LISTS.encode())
 
 
-def test_an_id_can_be_used_again_only_after_a_retain_record_above_it(store: Store) -> None:
+@pytest.mark.parametrize(("begin", "duplicates"), [(1, [6, 7]), (3, [7]), (4, [])])
+def test_an_id_can_be_used_again_only_after_a_retain_record_above_it(
+    tmp_path: Path, begin: int, duplicates: list[int]
+) -> None:
+    log = log_of(2, 2)
+    log.add_messages(Retain(begin, 1, 0, LISTS.encode()).message())
+    log.add_messages(messages("m-000001", "m-000003"))
+    with closing(open_store(tmp_path / "data")) as store:
+        catch_up(store, log)
+        step = store.scrub_step(store.tree_at(0), until=log.size, max_bytes=MAX_INT64)
+    assert [each.offset for each in step.duplicates] == duplicates
+
+
+def test_the_newer_record_of_an_id_is_found(store: Store) -> None:
     log = log_of(2, 2)
     catch_up(store, log)
-    early = log_of(2, 2).add_messages(messages("m-000001"))
-    with pytest.raises(DuplicateIdError):
-        store.append([early], commit_size=0)
     record = log.add_messages(Retain(3, 1, 0, LISTS.encode()).message())
-    again, kept = log.add_messages(messages("m-000001")), log.add_messages(messages("m-000003"))
-    with pytest.raises(DuplicateIdError):
-        store.append([record, again, kept], commit_size=0)
+    again = log.add_messages(messages("m-000001"))
     store.append([record, again], commit_size=0)  # this node drops nothing
     assert store.find_ids(["m-000001", "m-000002"]) == {"m-000001": 6, "m-000002": 2}
     assert store.truncate(1 + 2 + 2).size == 5
@@ -219,10 +228,14 @@ def test_dropped_payloads_and_ids_leave_the_file_and_their_space_is_free(tmp_pat
     log = log_of(600, 600, 3)
     with closing(open_store(data := tmp_path / "data")) as store:
         store.drop(retain(store, log, 1201))
+        dropped = [row for (row,) in execute(data / "log.db", "SELECT data FROM blocks WHERE first_offset < 1201")]
         sweep(store)
-        assert store.reusable_bytes > sum(len(each.batch.body) for each in log.appends[:3])
-    content = (data / "log.db").read_bytes()
-    assert [offset for offset in range(1, 1204) if b"payload of m-%06d" % offset in content] == [1201, 1202, 1203]
+        assert store.reusable_bytes > sum(map(len, dropped))
+    content = stored_bytes(data)
+    assert [offset for offset in range(1, 1204) if b"m-%06d" % offset in content] == [1201, 1202, 1203]
+    # A compressed block in a free page would show no id, but it would show its salts.
+    salts = b"".join(append.records.salts for append in log.appends)
+    assert [offset for offset in range(1204) if salts[16 * offset :][:16] in content] == [1201, 1202, 1203]
 
 
 def test_damaged_metadata_deletes_nothing(tmp_path: Path) -> None:
@@ -232,6 +245,7 @@ def test_damaged_metadata_deletes_nothing(tmp_path: Path) -> None:
         base = retain(store, log, 6)
     for wrong in ((retain_id(9), log.size - 1), (retain_id(6), 7)):
         change(data, 'UPDATE ids SET id = ?, "offset" = ? WHERE id LIKE ?', *wrong, "replicad:retain:%")
+        change(data, 'UPDATE ids_copy SET id = ?, "offset" = ? WHERE id LIKE ?', *wrong, "replicad:retain:%")
         with closing(open_store(data)) as store:
             with pytest.raises(DamagedError):
                 retention.base_to_drop(store, 9, size=log.size)
