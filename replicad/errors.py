@@ -251,10 +251,6 @@ class PromiseLostError(DamagedError):
         super().__init__(f"{text}; start the node with an empty data directory: it gets the log from the other nodes")
 
 
-class DuplicateIdError(StorageError):
-    """The log already has an id of the append. The transaction was rolled back."""
-
-
 class TargetError(StorageError):
     """The directory or bucket of an archive cannot be read or written. Nothing is lost; try again."""
 

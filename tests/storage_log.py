@@ -17,9 +17,13 @@ from replicad.log.keyring import Keyring, TrustedKey
 from replicad.log.record import Messages, encode_headers
 from replicad.log.seal import Part, Sealer
 from replicad.log.tree import Tree
+from replicad.storage.sqlite.ids.schedule import Schedule
+from replicad.storage.store import RepairableStore
 
 CLUSTER = "test"
 NODE = "node-1"
+#: For an index of ids whose round has 128 records, and whose generation has 384.
+SMALL_SCHEDULE = Schedule(buckets=32, generation_rounds=3)
 
 
 class KeyPair:
@@ -79,6 +83,9 @@ class LogMaker:
         payloads = [self._random_bytes(payload_bytes) for _ in ids]
         headers = [encode_headers({"k": message_id}) for message_id in ids] if with_headers else []
         messages = Messages(ids, payloads, headers, size_bytes=sum(map(len, payloads)) + sum(map(len, headers)))
+        return self.append_messages(messages)
+
+    def append_messages(self, messages: Messages) -> Append:
         self.time_ms += 1
         return self._sealer.seal([Part(messages, "anonymous")], tree=self.tree, epoch=self.epoch, time_ms=self.time_ms)
 
@@ -88,6 +95,20 @@ class LogMaker:
     def rewind(self, tree: Tree) -> None:
         """Go on from an earlier end of the log, as after a truncation."""
         self.tree = tree.copy()
+
+
+def repair_ids(store: RepairableStore) -> int:
+    """Rebuild all damaged buckets of the index of ids, as a node does. Return their number."""
+    rebuilt: set[int] = set()
+    while True:
+        repair = store.id_repair()
+        while repair.step():
+            pass
+        if not repair.rows:
+            return len(rebuilt)
+        assert rebuilt.isdisjoint(repair.rows)
+        repair.write()
+        rebuilt.update(repair.rows)
 
 
 @contextmanager

@@ -368,9 +368,8 @@ class Stored:
 
 @dataclass(frozen=True, slots=True)
 class StoreFailed:
-    """The log on disk ends at ``size``, with ``tree``. All later batches that were to be stored are dropped."""
+    """The disk is full. Its log ends at ``size``, with ``tree``. All later batches to be stored are dropped."""
 
-    reason: str  # full | duplicate
     text: str
     size: int
     last_epoch: int

@@ -490,7 +490,6 @@ class Master:
 
     def _store_failed(self, event: StoreFailed) -> list[Effect]:
         """Handle a full disk: keep the batches, which workers may already have; refuse queued posts; retry later."""
-        invariant(event.reason == "full", f"this master's own batch was not stored: {event.text}")
         if not self._writes.batches:
             return []  # the opening has fetched these records
         self._writes.retry_at = self._now + self.settings.retry_store_s

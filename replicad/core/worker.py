@@ -413,7 +413,7 @@ class Worker:
         self.log.reset(event.tree, event.last_epoch, event.epoch_record)
         if not self._session.promise_sent:  # the batch came from an earlier session
             return self._send_promise()
-        return self._end_session(event.reason, event.text)
+        return self._end_session("full", event.text)
 
     def _tail_dropped(self, event: TailDropped) -> list[Effect]:
         """Continue with what has waited for a truncation: the master's base, or the Promise of a new session."""

@@ -23,7 +23,7 @@ from functools import partial
 from queue import Empty, SimpleQueue
 from typing import Any, TypeVar, cast
 
-from replicad.errors import DiskFullError, DuplicateIdError
+from replicad.errors import DiskFullError
 from replicad.log.batch import Append
 from replicad.log.state import StoreState
 from replicad.net.turns import FairThreads, Turns
@@ -93,7 +93,7 @@ class Disk:
         *,
         loop: asyncio.AbstractEventLoop,
         stored: Callable[[int, int], None],
-        failed: Callable[[str, str, StoreState], None],
+        failed: Callable[[str, StoreState], None],
         fatal: Callable[[BaseException], None],
     ) -> None:
         """Start the writing thread.
@@ -102,8 +102,8 @@ class Disk:
             store: The log on disk. :meth:`close` closes it.
             loop: Runs the callbacks.
             stored: Receives the size of the log and the commit size, once appends are on disk.
-            failed: Is called when an append has failed, and all behind it were dropped. It receives the reason ("full"
-                or "duplicate"), the text of the error, and the state of the log on disk.
+            failed: Is called when the disk is too full for an append, and all behind it were dropped. It receives the
+                text of the error, and the state of the log on disk.
             fatal: Receives an error after which the node must stop.
         """
         self._store = store
@@ -233,10 +233,9 @@ class Disk:
         began = time.monotonic()
         try:
             self._store.append(appends, commit_size=commit_size)
-        except (DiskFullError, DuplicateIdError) as exc:
+        except DiskFullError as exc:
             self._dropped_generation = live[-1].generation
-            reason = "full" if isinstance(exc, DiskFullError) else "duplicate"
-            self._notify(self._handle_failure, reason, str(exc), self._store.load())
+            self._notify(self._handle_failure, str(exc), self._store.load())
         else:
             self.syncs.observe(time.monotonic() - began)
             self.written_bytes += sum(len(append.batch.body) for append in appends)
@@ -258,7 +257,7 @@ class Disk:
 
     # --- on the loop ----------------------------------------------------------------------------------------------
 
-    def _handle_failure(self, reason: str, text: str, state: StoreState) -> None:
+    def _handle_failure(self, text: str, state: StoreState) -> None:
         """Report a failed append. Appends that are queued from now on take the failure into account."""
         self._generation += 1
-        self._failed(reason, text, state)
+        self._failed(text, state)

@@ -588,8 +588,8 @@ class Runtime:
         self._commit.size = max(self._commit.size, commit_size)
         self.feed(Stored(size))
 
-    def _disk_failed(self, reason: str, text: str, state: StoreState) -> None:
-        self.feed(StoreFailed(reason, text, state.size, state.last_epoch, state.epoch_record, state.tree))
+    def _disk_failed(self, text: str, state: StoreState) -> None:
+        self.feed(StoreFailed(text, state.size, state.last_epoch, state.epoch_record, state.tree))
 
     def _start_probe(self, _: ProbeDisk) -> None:
         self.disk.probe(self._probe_disk, lambda error: self.feed(DiskProbed(error)))

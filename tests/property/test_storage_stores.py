@@ -1,37 +1,45 @@
-"""Both stores give the same answers to the same random calls, and the SQLite store passes its verification."""
+"""Both stores give the same answers to the same random calls, and the SQLite store passes its verification.
+
+The SQLite store also crashes, is damaged and is repaired. After every step it must find exactly the ids that the store
+in memory has, so a master would store none twice.
+"""
 
 from __future__ import annotations
 
 import shutil
+import sqlite3
 import tempfile
+from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from replicad.errors import ReplicadError
+from replicad.errors import DamagedError, ReplicadError
+from replicad.log.base import Base, Retain
 from replicad.log.batch import Append
 from replicad.log.body import decode_records
 from replicad.log.limits import MAX_INT64
 from replicad.log.state import Membership
 from replicad.log.tree import Tree
 from replicad.storage.sqlite import SqliteStore, database
+from replicad.storage.sqlite.ids import schedule
+from replicad.storage.store import batch_at
 from replicad.storage.verify import verify_directory
-from tests.storage_log import CLUSTER, NODE, LogMaker
+from tests.storage_log import CLUSTER, NODE, SMALL_SCHEDULE, LogMaker, repair_ids
 from tests.support import directories
 from tests.support.memory_store import MemoryStore, tile_in
 
-COUNTS = st.lists(st.sampled_from([1, 2, 3, 100, 255, 256, 257, 600]), min_size=1, max_size=4)
+COUNTS = st.lists(st.sampled_from([1, 2, 3, 63, 64, 100, 255, 256, 257, 600]), min_size=1, max_size=4)
 MANY = st.integers(33, 70).map(lambda batches: [1] * batches)  # more than one statement's worth
-IDS = st.lists(
-    st.sampled_from([f"id-{n:09}" for n in (0, 1, 7, 255, 256, 300, 900)] + ["replicad:x", "zz"]), max_size=6
-)
+CHOSEN_IDS = ["a", "zz", 'q"', "replicad:epoch:0", "id-000000001", "a~" + "0" * 24, "a~" + "1" * 24 + ".1"]
 
 
 @pytest.fixture(autouse=True)
-def _small_wal(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Write no 16 MiB each time that a store is opened, which happens thousands of times."""
+def _small_files(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Write no 16 MiB each time that a store is opened, which happens thousands of times. Use a small index of ids."""
+    monkeypatch.setattr(schedule, "SCHEDULE", SMALL_SCHEDULE)
     monkeypatch.setattr(database, "grow_wal", lambda *_, **__: 0)
 
 
@@ -45,6 +53,8 @@ class TwoStores(RuleBasedStateMachine):
         self.memory = MemoryStore(decode_records)
         self.log = LogMaker()
         self.trees = {0: Tree()}  # by the sizes at which a batch begins or the log ends
+        self.appends: list[Append] = []  # another node's copy
+        self.used_ids = set(CHOSEN_IDS)  # also those of truncated and dropped records
         self.both(lambda store: store.set_promise(1, NODE))
 
     def open_sqlite(self) -> SqliteStore:
@@ -62,31 +72,120 @@ class TwoStores(RuleBasedStateMachine):
         assert sqlite == memory
         return answers[0]
 
-    def made(self, counts: list[int]) -> list[Append]:
-        made = []
-        for count in counts:
-            made.append(self.log.append(count))
-            self.trees[self.log.size] = self.log.tree.copy()
-        return made
+    def noted(self, append: Append) -> Append:
+        """Remember the batch that was just made."""
+        self.trees[self.log.size] = self.log.tree.copy()
+        self.appends.append(append)
+        self.used_ids.update(append.ids)
+        return append
 
     def forget_beyond(self, size: int) -> None:
         self.trees = {at: tree for at, tree in self.trees.items() if at <= size}
+        self.appends = [append for append in self.appends if append.batch.end <= size]
         self.log.rewind(self.trees[size])
+        self.log.prefix += "x"  # the next records at these offsets get other ids
 
-    @rule(counts=COUNTS | MANY, commit=st.integers(0, 2000))
-    def append(self, counts: list[int], commit: int) -> None:
+    @rule(counts=COUNTS | MANY, commit=st.integers(0, 2000) | st.just(0), is_large=st.booleans())
+    def append(self, counts: list[int], commit: int, is_large: bool) -> None:
         size = self.log.size
-        appends = self.made(counts)
+        sizes = [30_000 if is_large and count in (2, 3) else 20 for count in counts]
+        appends = [
+            self.noted(self.log.append(count, payload_bytes=size, with_headers=count % 2 == 1))
+            for count, size in zip(counts, sizes, strict=True)
+        ]
         if self.both(lambda store: store.append(appends, commit_size=commit)) is not None:
             self.forget_beyond(size)
 
-    @rule(ids=st.lists(st.sampled_from(["a", "b", "c", 'q"', "replicad:epoch:0", "id-000000001"]), min_size=1))
-    def append_chosen_ids(self, ids: list[str]) -> None:
-        size = self.log.size
-        append = self.log.append(ids=ids)
-        self.trees[self.log.size] = self.log.tree.copy()
-        if self.both(lambda store: store.append([append], commit_size=0)) is not None:
-            self.forget_beyond(size)
+    @rule(ids=st.lists(st.sampled_from(CHOSEN_IDS), min_size=1, unique=True))
+    def post_as_a_master(self, ids: list[str]) -> None:
+        """Append the ids that the SQLite store calls new. The store in memory would refuse a duplicate."""
+        greatest = self.sqlite.load().greatest_id
+        known = self.sqlite.find_ids([each for each in ids if each <= greatest or each.startswith("replicad:")])
+        if new := [each for each in ids if each not in known]:
+            append = self.noted(self.log.append(ids=new))
+            assert self.both(lambda store: store.append([append], commit_size=0)) is None
+
+    def retain(self, first: Append) -> tuple[Base, Append]:
+        """Return the base of a log that begins with this batch, and the next batch, which has its retain record."""
+        begin = first.batch.first_offset
+        retain = Retain(begin, first.batch.epoch, 0, b"")
+        return Base(retain, self.trees[begin].edge()), self.noted(self.log.append_messages(retain.message()))
+
+    @precondition(lambda self: self.appends and self.appends[-1].batch.first_offset > self.memory.begin)
+    @rule(data=st.data())
+    def drop(self, data: st.DataObject) -> None:
+        later = [append for append in self.appends if append.batch.first_offset > self.memory.begin]
+        base, record = self.retain(later[data.draw(st.integers(0, len(later) - 1))])
+        self.both(lambda store: store.append([record], commit_size=record.batch.end))
+        assert self.both(lambda store: store.drop(base)) is None
+
+    @rule(skipped=st.sampled_from([0, 1, 70, 500]), count=st.sampled_from([1, 64, 300]))
+    def install(self, skipped: int, count: int) -> None:
+        if skipped or not self.log.size:
+            self.noted(self.log.append(skipped or 1))
+        first = self.noted(self.log.append(count))
+        base, record = self.retain(first)
+        assert self.both(lambda store: store.install(base, first)) is None
+        self.both(lambda store: store.append([record], commit_size=record.batch.end))
+
+    @precondition(lambda self: self.memory.begin)
+    @rule(steps=st.integers(1, 6))
+    def sweep(self, steps: int) -> None:
+        for _ in range(steps):
+            self.sqlite.sweep()
+
+    @rule()
+    def crash(self) -> None:
+        """Go on with the files as they are, without closing the store."""
+        copy = self.directory / "copy"
+        shutil.copytree(self.directory / "data", copy, ignore=shutil.ignore_patterns("*-shm"))
+        self.sqlite.close()
+        shutil.rmtree(self.directory / "data")
+        copy.rename(self.directory / "data")
+        self.sqlite = self.open_sqlite()
+
+    @precondition(lambda self: self.log.size)
+    @rule(
+        places=st.lists(
+            st.tuples(st.sampled_from(["blocks", "id_buckets", "id_journal"]), st.integers(0, 99)),
+            min_size=1,
+            max_size=4,
+        ),
+        is_lost=st.booleans(),
+        restarts=st.booleans(),
+    )
+    def damage_and_repair(self, places: list[tuple[str, int]], is_lost: bool, restarts: bool) -> None:
+        with closing(sqlite3.connect(self.directory / "data/log.db")) as connection, connection:
+            for table, age in places:
+                rows = connection.execute(f"SELECT rowid FROM {table} ORDER BY 1 DESC").fetchall()  # noqa: S608
+                change = f"DELETE FROM {table}" if is_lost else f"UPDATE {table} SET data = substr(data, 2)"  # noqa: S608
+                if rows:
+                    connection.execute(f"{change} WHERE rowid = ?", rows[age % len(rows)])
+        if restarts:
+            self.restart()
+        for record_id in sorted(self.used_ids)[:: 1 + len(self.used_ids) // 50]:
+            with suppress(DamagedError):
+                assert self.sqlite.find_ids([record_id]) == self.memory.find_ids([record_id])
+        self.repair_records()
+        repair_ids(self.sqlite)
+        step = self.sqlite.scrub_step(self.trees[self.memory.begin], until=self.log.size, max_bytes=MAX_INT64)
+        assert (step.fault, step.duplicates, step.tree.root()) == (None, (), self.log.tree.root())
+
+    def repair_records(self) -> None:
+        """Read each batch, the newest first, and fill the gap around each damaged one."""
+        for append in reversed(self.appends):
+            offset = append.batch.first_offset
+            if offset < self.memory.begin:
+                return
+            try:
+                batch_at(self.sqlite, offset)
+            except DamagedError:
+                gap = self.sqlite.gap_at(offset)
+                assert self.sqlite.tree_at(gap.start).root() == self.trees[gap.start].root()
+                self.sqlite.replace(
+                    gap, [each for each in self.appends if gap.start <= each.batch.first_offset < gap.end]
+                )
+            assert batch_at(self.sqlite, offset) == append.batch
 
     @rule(
         epoch=st.integers(1, 9),
@@ -128,18 +227,20 @@ class TwoStores(RuleBasedStateMachine):
             )
         )
 
-    @rule(ids=IDS)
-    def find(self, ids: list[str]) -> None:
-        self.both(lambda store: store.find_ids(ids))
+    @rule(start=st.integers(0, 600), length=st.integers(1, 300), step=st.integers(1, 70))
+    def records(self, start: int, length: int, step: int) -> None:
+        start += self.memory.begin
+        self.both(lambda store: list(store.records(range(start, min(start + length, self.log.size), step))))
+        self.both(lambda store: store.find_batch(start))
 
-    @rule(level=st.integers(0, 2), index=st.integers(0, 12))
+    @rule(level=st.integers(1, 2), index=st.integers(0, 1))
     def tile(self, level: int, index: int) -> None:
         self.both(lambda store: tile_in(store, level, index))
 
     @rule(size=st.integers(0, 3000))
     def root(self, size: int) -> None:
         root = self.both(lambda store: store.root_at(size))
-        if size in self.trees:
+        if size in self.trees and size >= self.memory.begin:
             assert root == self.trees[size].root()
 
     @precondition(lambda self: self.log.size)
@@ -158,6 +259,8 @@ class TwoStores(RuleBasedStateMachine):
         sqlite, memory = self.sqlite.load(), self.memory.load()
         for name in ("size", "last_epoch", "promised_epoch", "promised_to", "greatest_id", "commit_size", "membership"):
             assert getattr(sqlite, name) == getattr(memory, name), name
+        assert isinstance(self.both(lambda store: store.find_ids(list(self.used_ids))), dict)
+        self.both(lambda store: store.offsets_with_key("a", limit=10))
         assert sqlite.size == self.log.size
         assert sqlite.tree.root() == memory.tree.root() == self.log.tree.root()
 

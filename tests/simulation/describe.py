@@ -55,7 +55,7 @@ def describe(thing: object) -> str:
         case StateChanged():
             return f"State({thing.state.value}: {thing.detail})"
         case StoreFailed():
-            return f"StoreFailed({thing.reason} size={thing.size} e{thing.last_epoch})"
+            return f"StoreFailed(size={thing.size} e{thing.last_epoch})"
         case TailDropped():
             return f"Truncated(size={thing.tree.size} e{thing.last_epoch})"
         case BaseStored():

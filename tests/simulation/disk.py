@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -31,7 +30,6 @@ from replicad.core.effects import (
     StorePromise,
     TailDropped,
 )
-from replicad.errors import DuplicateIdError
 from replicad.log.base import Base
 from replicad.log.batch import Append, Batch
 from replicad.log.body import decode_records
@@ -44,7 +42,7 @@ if TYPE_CHECKING:
     from tests.simulation.node import Node
 
 RETRY_S = 0.05  # of a promise or a truncation, on a full disk
-_FULL = ("full", "no space left on device")
+_FULL = "no space left on device"
 
 
 @dataclass(frozen=True, slots=True)
@@ -154,10 +152,7 @@ class Disk:
         if self._full():
             told, result = (self._tell_failure, _FULL) if appends else (self._tell_full, self._under_way[0])
         else:
-            try:
-                result = self._apply()
-            except DuplicateIdError as exc:
-                told, result = self._tell_failure, ("duplicate", str(exc))
+            result = self._apply()
         self._under_way = []
         self._world.after(self._world.around(0.0003), told, life, result)
 
@@ -236,7 +231,7 @@ class Disk:
             self._node.commit_on_disk = max(self._node.commit_on_disk, self._checker.log_of(self._node).commit_size)
         self._node.happen(result)
 
-    def _tell_failure(self, life: int, why: tuple[str, str]) -> None:
+    def _tell_failure(self, life: int, why: str) -> None:
         """Drop the appends behind the one that failed, and those that the machine asks for before it hears of it."""
         if life != self._node.life:
             return
@@ -244,7 +239,7 @@ class Disk:
         self._queue = deque(write for write in self._queue if not isinstance(write, StoreBatch))
         self._begin()
         state = self._store.load()
-        self._node.happen(StoreFailed(*why, state.size, state.last_epoch, state.epoch_record, state.tree))
+        self._node.happen(StoreFailed(why, state.size, state.last_epoch, state.epoch_record, state.tree))
 
     def failure_is_heard(self) -> None:
         self._failed = False
@@ -270,8 +265,7 @@ class Disk:
     def crash(self) -> None:
         """The process is gone. Of the transaction under way it is not known whether it happened."""
         if self._under_way and self._world.chance(0.5) and not self._full():
-            with suppress(DuplicateIdError):
-                self._apply()
+            self._apply()
             self._world.log(self._node.name, "the transaction under way did happen:", self._under_way)
 
     # --- reading -----------------------------------------------------------------------------------

@@ -8,7 +8,7 @@ from copy import copy
 from dataclasses import replace
 from typing import TypeVar
 
-from replicad.errors import DuplicateIdError, invariant
+from replicad.errors import InvariantError, invariant
 from replicad.log.base import RETAIN_PREFIX, Base, begin_of, check_kept
 from replicad.log.batch import Append, Batch, Tile
 from replicad.log.block import EncodedBlock, block_of, next_border
@@ -48,6 +48,7 @@ class MemoryStore:
 
     1. ``_starts[i]`` is the first offset of ``_batches[i]``.
     2. ``_ids`` has the newest offset of each id. Like the other members, it has dropped records until a sweep.
+    3. Unlike the real store, it refuses a duplicate id, so that a test fails at once if a master admits one.
     """
 
     def __init__(self, decode_records: Callable[[bytes], Records]) -> None:
@@ -139,7 +140,7 @@ class MemoryStore:
             for at, message_id in enumerate(append.ids, append.batch.first_offset):
                 former = added.get(message_id, self._ids.get(message_id))
                 if former is not None and former >= self._id_bound(added, append.batch.first_offset):
-                    raise DuplicateIdError(f"append: id {message_id!r} is in the log already")
+                    raise InvariantError(f"append: id {message_id!r} is in the log already")
                 added[message_id] = at
         self._ids |= added
         self._add(appends)

@@ -47,7 +47,6 @@ from replicad.core.master import Master
 from replicad.core.messages import Ack, AppendBatch, Heartbeat, MasterFrame, Prepare, Promise, WorkerFrame
 from replicad.core.settings import CoreSettings
 from replicad.core.worker import Worker
-from replicad.errors import DuplicateIdError
 from replicad.log.batch import Batch
 from replicad.log.body import decode_records
 from replicad.log.record import Messages
@@ -159,16 +158,12 @@ class Script:
         raise AssertionError(f"no work for a disk: {effect}")
 
     def _append(self, effect: StoreBatch) -> Event:
-        try:
-            if not self.full:
-                self.store.append([effect.append], commit_size=effect.commit_size)
-                return Stored(effect.append.batch.end)
-            reason = "full"
-        except DuplicateIdError:
-            reason = "duplicate"
+        if not self.full:
+            self.store.append([effect.append], commit_size=effect.commit_size)
+            return Stored(effect.append.batch.end)
         state = self.store.load()
         self.pending = deque(each for each in self.pending if not isinstance(each, StoreBatch))
-        return StoreFailed(reason, f"disk says {reason}", state.size, state.last_epoch, state.epoch_record, state.tree)
+        return StoreFailed("disk says full", state.size, state.last_epoch, state.epoch_record, state.tree)
 
     def _content(self, offset: int) -> SaltedLeaf:
         (batch,) = self.store.read(offset, max_bytes=1)

@@ -23,7 +23,7 @@ from replicad.core.messages import (
     Supply,
     Truncate,
 )
-from tests.support.builders import CLUSTER, LogBuilder, keyring, messages
+from tests.support.builders import CLUSTER, LogBuilder, keyring
 from tests.support.script import WorkerScript, adjusted, following, master_log, sends, stored
 
 # --- prepare and promise ----------------------------------------------------------------------------------------
@@ -284,13 +284,15 @@ def test_a_batch_of_this_epoch_not_signed_by_its_master_is_refused() -> None:
     assert_unchanged(script, log)
 
 
-def test_a_duplicate_found_on_disk_is_refused_and_later_batches_are_dropped() -> None:
+def test_the_batches_after_one_that_was_not_stored_are_dropped() -> None:
     log = master_log(2)
     script = following(log)
-    twice = log.fork()
-    sends(script, twice.add_messages(messages(*log.appends[1].ids[:1])).batch)
-    sends(script, twice.add(1).batch)
-    assert script.disk() == refused(script, "duplicate")
+    lost = log.fork()
+    sends(script, lost.add(1).batch)
+    sends(script, lost.add(1).batch)
+    script.full = True
+    assert script.disk() == refused(script, "full")
+    script.full = False
     assert (script.machine.log.tip, script.machine.log.tree.root()) == (3, log.tree.root())
     assert script.store.load().size == 3
     script.prepare("n1#2", 1)
