@@ -20,7 +20,8 @@ NAMED_IDS = 5  # the most ids in the text of an error, which must fit into gRPC'
 STORED_AS = "a source's event with this id is stored as"
 
 _IS_PLAIN = re.compile("[A-Za-z0-9/_.=@~-]*").fullmatch
-_SOURCE_ID = re.compile(rf"(?P<name>.+)~[0-9a-f]{{{HASH_CHARS}}}(?:\.[0-9]+)?(?:~[0-9])?")
+# "[^~]+" matches nothing that ".+" does not. It halves the time for the usual name, which needs no backtracking then.
+_SOURCE_ID = re.compile(rf"(?P<name>[^~]+|.+)~[0-9a-f]{{{HASH_CHARS}}}(?:\.[0-9]+)?(?:~[0-9])?")
 _ENCODED_SOURCE_ID = re.compile(_SOURCE_ID.pattern.encode())
 
 

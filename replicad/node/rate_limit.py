@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from replicad.log.record import Messages
 
 MAX_BUCKETS = 16_384  # four times the largest number of principals; the least recently used are dropped
-RECORD_OVERHEAD_BYTES = 200  # on disk: a record's offset, time, salt and hashes, and its place in the tree
+RECORD_OVERHEAD_BYTES = 200  # in the stream to workers: a record's offset, time, salt and hashes
 BATCH_OVERHEAD_BYTES = 200  # on disk: the root and the signature; each frame can become a batch of its own
 _EVERYONE = ""  # in place of a principal's name, for the common buckets
 
