@@ -57,6 +57,7 @@ from replicad.core.progress import DROPPED
 from replicad.core.settings import CoreSettings
 from replicad.errors import PeerError, invariant
 from replicad.log.base import check_base
+from replicad.log.batch import Batch
 from replicad.log.check import check_batch
 from replicad.log.keyring import Keyring
 
@@ -112,6 +113,18 @@ class Replica:
         log = self._log
         if self.is_truncating:
             raise PeerError("align", "the master sent records before the truncation that it asked for was done")
+        self._check_epoch(batch)
+        append, tree = check_batch(
+            batch, tree=log.tree, last_epoch=log.last_epoch, cluster=self.settings.cluster, keyring=self.keyring
+        )
+        self._agreed_epoch = session.epoch  # the signed root covers all earlier records, too
+        self.advance_commit(frame.commit_size)
+        log.appended(append, tree)
+        return [StoreBatch(append, log.commit_size)]
+
+    def _check_epoch(self, batch: Batch) -> None:
+        """Raise PeerError unless the master of this session may send a batch with this epoch and signer."""
+        session = self.session
         if batch.epoch > session.epoch:
             raise PeerError("epoch", f"the batch has epoch {batch.epoch}, but the master has epoch {session.epoch}")
         # Batches of earlier epochs keep the signatures of their own masters.
@@ -120,13 +133,6 @@ class Replica:
                 "signer",
                 f"the batch of epoch {batch.epoch} is signed by {batch.signer}, not by the master {session.master}",
             )
-        append, tree = check_batch(
-            batch, tree=log.tree, last_epoch=log.last_epoch, cluster=self.settings.cluster, keyring=self.keyring
-        )
-        self._agreed_epoch = session.epoch  # the signed root covers all earlier records, too
-        self.advance_commit(frame.commit_size)
-        log.appended(append, tree)
-        return [StoreBatch(append, log.commit_size)]
 
     def advance_commit(self, master_commit_size: int = 0) -> None:
         """Commit what the master has committed, as far as it is on disk here.
@@ -244,11 +250,11 @@ class Replica:
         """Check the master's base, and begin to replace this log by it.
 
         Its batch must have a valid signature of a configured node, and a root that covers the base. It is the oldest
-        kept batch, so an earlier master may have signed it. Unlike :meth:`append`, this does not compare its epoch and
-        signer with those of the session.
+        kept batch, so an earlier master may have signed it.
         """
         log = self._log
         base = frame.base
+        self._check_epoch(frame.batch)
         append, _ = check_base(base, frame.batch, cluster=self.settings.cluster, keyring=self.keyring)
         needs_no_base = log.commit_size >= base.begin or (self.agrees and log.tip >= base.begin)
         if self._is_busy or needs_no_base:

@@ -15,6 +15,7 @@ from replicad.core.messages import (
     AppendBatch,
     Fetch,
     Heartbeat,
+    InstallBase,
     PreVote,
     Promise,
     Refused,
@@ -23,6 +24,7 @@ from replicad.core.messages import (
     Supply,
     Truncate,
 )
+from replicad.log.base import Base, Retain
 from tests.support.builders import CLUSTER, LogBuilder, keyring
 from tests.support.script import WorkerScript, adjusted, following, master_log, sends, stored
 
@@ -281,6 +283,17 @@ def test_a_batch_of_this_epoch_not_signed_by_its_master_is_refused() -> None:
     log = master_log()
     script = following(log)
     assert sends(script, log.fork("n3", epoch=1).add(1).batch) == refused(script, "signer")
+    assert_unchanged(script, log)
+
+
+@pytest.mark.parametrize(("signer", "epoch", "reason"), [("n1", 2, "epoch"), ("n3", 1, "signer")])
+def test_the_batch_of_a_base_needs_the_epoch_and_signer_of_any_other(signer: str, epoch: int, reason: str) -> None:
+    log = master_log()
+    script = following(log)
+    other = log.fork(signer, epoch=epoch)
+    other.add(2)
+    base = Base(Retain(other.tree.size, epoch, 0, b""), other.tree.edge())
+    assert script.says("n1#1", InstallBase(base, other.add(1).batch)) == refused(script, reason)
     assert_unchanged(script, log)
 
 
