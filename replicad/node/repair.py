@@ -107,6 +107,8 @@ async def repair_and_load(
         )
         try:
             gap = await asyncio.to_thread(store.gap_at, offset)
+            if gap.start >= gap.end:
+                raise DamagedError("the batches are out of order")
             tree = await asyncio.to_thread(store.tree_at, gap.start)
         except DamagedError as exc:  # the structure of the file is damaged
             raise with_remedy(DamagedError(f"{fault}; {exc}")) from exc

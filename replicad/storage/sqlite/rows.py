@@ -21,6 +21,10 @@ FROM json_each(?) AS sought CROSS JOIN {table} ON {table}.rowid = sought.value""
 _STORE = """INSERT INTO {table} SELECT CAST(key AS INTEGER), substr({data}, value >> 32, value & 0xffffffff)
 FROM json_each({places}) WHERE true ON CONFLICT DO UPDATE SET data = excluded.data"""
 
+# The second part does not search by the key, which misses rows in a damaged table. It reads more than one page's rows.
+_ANY_FROM = """SELECT 1 FROM {table} WHERE rowid >= :number
+UNION ALL SELECT 1 FROM (SELECT rowid AS stored FROM {table} ORDER BY rowid DESC LIMIT 1000) WHERE +stored >= :number"""
+
 
 class PackedRows(NamedTuple):
     """The two arguments of :func:`store_sql`; both are None for no rows."""
@@ -41,6 +45,12 @@ def fetch_rows(connection: sqlite3.Connection, table: str, numbers: Iterable[int
     if start != len(data):
         raise DamagedError(f"the rows of the table {table} do not have their stated lengths: the file is damaged")
     return rows
+
+
+def check_deleted_from(connection: sqlite3.Connection, table: str, number: int) -> None:
+    """Raise DamagedError if rows from this number on are left. SQLite skips some if their keys are out of order."""
+    if connection.execute(_ANY_FROM.format(table=table), {"number": number}).fetchall():
+        raise DamagedError(f"the rows of the table {table} from {number} on cannot be deleted: the file is damaged")
 
 
 def pack_rows(rows: Mapping[int, bytes]) -> PackedRows:

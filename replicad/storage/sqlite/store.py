@@ -50,7 +50,7 @@ from replicad.storage.sqlite.insert import (
     prepare_inserts,
 )
 from replicad.storage.sqlite.reader import LogReader
-from replicad.storage.sqlite.rows import store_rows
+from replicad.storage.sqlite.rows import check_deleted_from, store_rows
 from replicad.storage.sqlite.state import StoredState, intact_state, stored_begin, write_base, write_state
 from replicad.storage.sqlite.times import OpenSpans, plan_times, repair_times, stored_open_spans
 from replicad.storage.sqlite.tree import LeafHashCache, cut_tiles, read_tree
@@ -328,6 +328,9 @@ class SqliteStore(LogReader):
         splice(connection, size, self._size)
         forget_journal(connection, size, self._size)
         cut_tiles(connection, size)
+        # A row that is left has a valid checksum, and would be taken for that of the records which come in its place.
+        for table, number in {"batches": size, "blocks": size, "times": size, "id_journal": size + 1}.items():
+            check_deleted_from(connection, table, number)
 
     def shrink_wal(self) -> str:
         self._count_free_pages()

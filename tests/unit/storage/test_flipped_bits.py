@@ -323,3 +323,15 @@ async def test_a_flipped_bit_gives_the_right_answer_or_an_error_and_then_a_repai
     for flip in original.flips(seed, len(original.parts)):
         print(flip)
         await Trial(original, tmp_path / "data", flip).run()
+
+
+@pytest.mark.parametrize(
+    ("table", "value"),
+    [("state", b"the-greatest-id"), ("ids", b"00033"), ("ids_copy", b"00033"), ("batches", b"node-1"), ("tiles", b"")],
+)
+async def test_a_running_node_repairs_a_flipped_value_without_a_rebuild(
+    original: Original, tmp_path: Path, table: str, value: bytes
+) -> None:
+    position = next(at for at in reversed(original.parts[table, "value"]) if original.data.startswith(value, at))
+    flip = Flip(table, "value", position, bit=0, while_open=True, then_write=False)
+    assert await Trial(original, tmp_path / "data", flip).run() == "scrub"
