@@ -303,8 +303,8 @@ class SqliteStore(LogReader):
             with self._writer.transaction("truncate") as connection:
                 self._delete_from(connection, size)
                 write_state(connection, state)
-                # Both are read before the commit, so that damage rolls everything back. The buckets need no change:
-                # readers ignore what later turns have added to them, and those entries that remain now wait again.
+                # Both are read before the commit, so that damage rolls everything back. The entries of kept
+                # records that the undone turns had written now wait again.
                 tree = read_tree(connection, size)
                 waiting = WaitingEntries(connection, begin=self._begin, size=size)
             self._waiting = waiting
@@ -327,6 +327,7 @@ class SqliteStore(LogReader):
         connection.execute("DELETE FROM times WHERE number >= ?", (size,))
         splice(connection, size, self._size)
         forget_journal(connection, size, self._size)
+        Buckets(connection).undo_turns(connection, range(size, self._size))
         cut_tiles(connection, size)
         # A row that is left has a valid checksum, and would be taken for that of the records which come in its place.
         for table, number in {"batches": size, "blocks": size, "times": size, "id_journal": size + 1}.items():

@@ -313,14 +313,14 @@ def original(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Original:
     return Original(tmp_path / "original")
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 60))])
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 100))])
 async def test_a_flipped_bit_gives_the_right_answer_or_an_error_and_then_a_repair(
     original: Original, tmp_path: Path, seed: int
 ) -> None:
     with_interior_pages = {table for table, part in original.parts if part == "child pointer"}
     assert with_interior_pages >= {"batches", "blocks", "id_buckets", "ids", "ids_copy", "times"}
     assert ("file", "freelist") in original.parts
-    for flip in original.flips(seed, len(original.parts)):
+    for flip in original.flips(seed, 50):
         print(flip)
         await Trial(original, tmp_path / "data", flip).run()
 
@@ -335,3 +335,13 @@ async def test_a_running_node_repairs_a_flipped_value_without_a_rebuild(
     position = next(at for at in reversed(original.parts[table, "value"]) if original.data.startswith(value, at))
     flip = Flip(table, "value", position, bit=0, while_open=True, then_write=False)
     assert await Trial(original, tmp_path / "data", flip).run() == "scrub"
+
+
+@pytest.mark.parametrize(
+    ("table", "part", "index", "bit"), [("id_buckets", "interior key", 7, 4), ("batches", "cell pointer", 101, 1)]
+)
+async def test_rows_that_damage_hides_from_a_truncation_do_not_come_back(
+    original: Original, tmp_path: Path, table: str, part: str, index: int, bit: int
+) -> None:
+    flip = Flip(table, part, original.parts[table, part][index], bit, while_open=True, then_write=True)
+    assert await Trial(original, tmp_path / "data", flip).run() == "rebuild"

@@ -13,9 +13,10 @@ import zlib
 from collections.abc import Mapping
 
 from replicad.errors import DamagedError
+from replicad.log.block import next_border
 from replicad.storage.sqlite.ids import schedule
 from replicad.storage.sqlite.ids.entries import ENTRY_BYTES, bytes_below
-from replicad.storage.sqlite.rows import fetch_rows
+from replicad.storage.sqlite.rows import fetch_rows, store_rows
 from replicad.storage.sqlite.schema import ID_SECRET_KEY
 
 TABLE = "id_buckets"
@@ -61,7 +62,7 @@ class Buckets:
             return None
         entries = data[_HEAD.size :]
         if stored_round > expected_round:
-            # The log has grown since the caller saw its size. Or it was truncated, which does not change the rows.
+            # The log has grown since the caller saw its size. Or the caller undoes the later turns.
             return entries[: bytes_below(entries, turn, near=turn)]
         return entries
 
@@ -71,3 +72,26 @@ class Buckets:
             return {}
         stored = fetch_rows(connection, TABLE, sorted(turns))  # in order, so that each page is read once
         return {row: self.entries_of(row, turn, stored.get(row, b"")) for row, turn in turns.items()}
+
+    def undo_turns(self, connection: sqlite3.Connection, truncated: range) -> None:
+        """Undo the turns of these offsets. Raises DamagedError if the structure of the table is damaged.
+
+        Other records repeat these turns. If a damaged table then kept the old row beside the new one, the old one would
+        pass the checks, and the ids of those records would look new.
+        """
+        missing: set[int] = set()
+        for turn in range(next_border(truncated.start), truncated.stop + 1, schedule.TURN_RECORDS):
+            rows = self.schedule.rows_at(turn)
+            previous_turn = turn - self._round_records
+            is_first = turn == self.schedule.first_turn(rows.start)
+            if not is_first and previous_turn > truncated.start:  # undone together with that turn
+                continue
+            stored = fetch_rows(connection, TABLE, rows)
+            missing.update(rows - stored.keys())
+            for row, data in stored.items():
+                entries = None if is_first else self.entries_of(row, previous_turn, data)
+                stored[row] = INCOMPLETE if entries is None else self.encode(row, previous_turn, entries)
+            store_rows(connection, TABLE, stored)
+        # A row that a search by its number misses can be found again after SQLite has moved it to another page.
+        if missing and any(row in missing for (row,) in connection.execute("SELECT number FROM id_buckets").fetchall()):
+            raise DamagedError("the buckets of the index of ids are out of order: the file is damaged")
