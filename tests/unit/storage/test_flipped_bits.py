@@ -341,7 +341,7 @@ async def test_a_running_node_repairs_a_flipped_value_without_a_rebuild(
     ("table", "part", "index", "bit"), [("id_buckets", "interior key", 7, 4), ("batches", "cell pointer", 101, 1)]
 )
 async def test_rows_that_damage_hides_from_a_truncation_do_not_come_back(
-    original: Original, tmp_path: Path, table: str, part: str, index: int, bit: int
+    original: Original, tmp_path: Path, *, table: str, part: str, index: int, bit: int
 ) -> None:
     flip = Flip(table, part, original.parts[table, part][index], bit, while_open=True, then_write=True)
     assert await Trial(original, tmp_path / "data", flip).run() == "rebuild"

@@ -301,8 +301,9 @@ def test_quarantine_on_a_full_disk_reports_it_and_leaves_no_files(small_disk: Pa
         (sqlite3.SQLITE_READONLY, "attempt to write a readonly database", DiskFailedError),
         (sqlite3.SQLITE_CORRUPT, "database disk image is malformed", DamagedError),
         (sqlite3.SQLITE_NOTADB, "file is not a database", DamagedError),
-        (sqlite3.SQLITE_CONSTRAINT_PRIMARYKEY, "UNIQUE constraint failed: batches.first_offset", InvariantError),
-        (sqlite3.SQLITE_ERROR, "no such table: ids", InvariantError),
+        (sqlite3.SQLITE_CONSTRAINT_PRIMARYKEY, "UNIQUE constraint failed: batches.first_offset", DamagedError),
+        (sqlite3.SQLITE_ERROR, "no such table: ids", DamagedError),
+        (sqlite3.SQLITE_ERROR, "syntax error", InvariantError),
         (None, "Cannot operate on a closed database.", InvariantError),
     ],
 )
