@@ -27,9 +27,11 @@ from tests.support.gateway import add_token, running_gateway
 from tests.support.nodes import TOKEN, edit, events, running_cluster
 from tests.support.ports import free_ports
 from tests.support.prometheus import DASHBOARD, RANGE, Prometheus, running_prometheus
+from tests.support.results import all_posted
 from tests.support.scraping import get
 from tests.support.shared_clusters import reset_cluster
 from tests.support.small_disk import fill, make_room, small_disk
+from tests.support.stored_blocks import damage_block
 from tests.support.waiting import PATIENCE_S, eventually_true
 
 pytestmark = pytest.mark.skipif(shutil.which("prometheus") is None, reason="prometheus is not installed")
@@ -246,17 +248,15 @@ def test_a_gateway_refuses_senders_and_stops(prometheus: Prometheus, three: DevC
 
 
 def test_the_only_copy_of_a_record_is_damaged(prometheus: Prometheus, one: DevCluster) -> None:
-    def replace_on_disk(old: bytes, new: bytes) -> None:
+    def flip_on_disk(offset: int) -> None:
         one.stop(timeout_s=PATIENCE_S)
-        file = one.master.data_dir / "log.db"
-        assert old in file.read_bytes()
-        file.write_bytes(file.read_bytes().replace(old, new))
+        damage_block(one.master.data_dir / "log.db", offset)
         one.start(timeout_s=PATIENCE_S)
 
     with client_of(one) as client:
-        client.post("an intact payload")
-        client.post("a start verifies only the last batch")
+        # A start reads the first record of the epoch, and the last 255. The damage is in a block between them.
+        offset = all_posted(client.post_many([b"a payload"] * 500))[100].offset
     edit(one.master, timeouts={"scrub_interval": "1s"})
-    replace_on_disk(b"an intact payload", b"a changed payload")
+    flip_on_disk(offset)
     prometheus.wait_for_alerts("ReplicadLogDamaged")
-    replace_on_disk(b"a changed payload", b"an intact payload")
+    flip_on_disk(offset)

@@ -15,6 +15,7 @@ from replicad.dev import DevCluster
 from replicad.security.signing_key import generate
 from tests.support.commandline import CommandLine
 from tests.support.nodes import running_cluster
+from tests.support.stored_blocks import damage_block, edit_record, execute
 
 LINES = 1000
 
@@ -66,15 +67,17 @@ def test_a_copy_verifies_with_only_public_keys(cli: CommandLine, stopped: DevClu
     assert out.endswith("signatures of batches: node-1 in epoch 1\n")
 
 
-def flip_a_payload(directory: Path) -> int:
-    """One bit of one payload; gives the record's offset."""
-    with closing(sqlite3.connect(directory / "log.db")) as database, database:
-        for first, body in database.execute("SELECT first_offset, body FROM batches"):
-            at = body.find(b"1 500")
-            if at >= 0:
-                changed = body[:at] + b"2" + body[at + 1 :]
-                database.execute("UPDATE batches SET body = ? WHERE first_offset = ?", (changed, first))
-    return 1 + LINES + 500
+def flip_a_block(directory: Path) -> int:
+    """One bit of one block; gives the block's first offset."""
+    return damage_block(directory / "log.db", LINES + 500)
+
+
+def edit_a_payload(directory: Path) -> int:
+    """One payload, with a new checksum; gives the first offset of its batch."""
+    file, offset = directory / "log.db", LINES + 500
+    edit_record(file, offset, payloads=b"forged")
+    [(first,)] = execute(file, "SELECT max(first_offset) FROM batches WHERE first_offset <= ?", offset)
+    return int(first)
 
 
 def flip_a_signature(directory: Path) -> int:
@@ -91,7 +94,7 @@ def drop_the_first_batch(directory: Path) -> int:
     return 0
 
 
-@pytest.mark.parametrize("tamper", [flip_a_payload, flip_a_signature, drop_the_first_batch])
+@pytest.mark.parametrize("tamper", [flip_a_block, edit_a_payload, flip_a_signature, drop_the_first_batch])
 def test_the_first_bad_offset_is_named(
     cli: CommandLine, stopped: DevCluster, copy: Path, tamper: Callable[[Path], int]
 ) -> None:
@@ -143,9 +146,10 @@ def test_verify_distinguishes_a_foreign_file_from_a_truncated_backup(
     error = cli.fails(10, "verify", str(file), *config)
     assert "is damaged or incomplete" in error["message"]
     assert error["remedy"].startswith("use another copy of this backup")
-    file.write_bytes(whole.replace(b"1 500", b"2 500"))
+    file.write_bytes(whole)
+    offset = damage_block(file, LINES + 500)
     ran = cli.run("verify", str(file), *config, "--output", "json")
-    assert (ran.code, ran.objects[0]["bad_offset"]) == (10, 1 + LINES + 500)
+    assert (ran.code, ran.objects[0]["bad_offset"]) == (10, offset)
     assert ran.error["remedy"].startswith("use another copy of this backup")
     for content in (b"\x89PNG and so on", b""):
         file.write_bytes(content)

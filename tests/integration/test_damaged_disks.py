@@ -22,6 +22,7 @@ from tests.support.daemon import run as daemon
 from tests.support.nodes import TOKEN, edit, events, raw_logs, reload, wait_in_sync
 from tests.support.public_log import PublicLog
 from tests.support.rawlog import RawLog, new_id
+from tests.support.stored_blocks import damage_block, execute, stored_row
 from tests.support.waiting import PATIENCE_S, eventually, eventually_true
 
 RECORDS, BATCH = 1500, 100
@@ -36,11 +37,12 @@ def settings() -> Mapping[str, object]:
 
 
 class Scene:
-    """A cluster with records of this test's own, whose payloads are found in the nodes' files."""
+    """A cluster with records of this test's own."""
 
     def __init__(self, cluster: DevCluster) -> None:
         self.cluster, self._test = cluster, new_id()
         self._before = {node.name: len(events(node)) for node in cluster.nodes}
+        self._offsets: dict[int, int] = {}  # by number
 
     def payload(self, number: int) -> bytes:
         return b"payload-%s-%06d" % (self._test.encode(), number)
@@ -51,11 +53,11 @@ class Scene:
     async def fill(self, records: int = RECORDS) -> dict[int, int]:
         """Post the test's records; their offsets by number. On all nodes when this returns."""
         async with client_of(self.cluster) as client:
-            posted = await self.post(client, "all", records)
+            await self.post(client, "all", records)
         async with raw_logs(self.cluster) as logs:
             await wait_in_sync(logs)
         await self.wait_indexed(*self.cluster.nodes)
-        return {number: each.offset for number, each in enumerate(posted)}
+        return self._offsets
 
     async def wait_indexed(self, *nodes: DevNode) -> None:
         """Wait for the search index. Otherwise the indexer finds the damage before the reader that a test is about."""
@@ -66,24 +68,23 @@ class Scene:
 
         await eventually(is_indexed, what="the records are indexed")
 
-    async def post(self, client: AsyncClient, w: int | str, records: int = RECORDS) -> list[Posted]:
+    async def post(self, client: AsyncClient, w: int | str, records: int = RECORDS) -> None:
         posted: list[Posted] = []
         for start in range(0, records, BATCH):  # so that there are many batches
             numbers = range(start, start + BATCH)
             calls = (client.post(self.payload(n), id=self.id(n), write_concern=w) for n in numbers)
             posted += await asyncio.gather(*calls)
-        return posted
+        self._offsets = {number: each.offset for number, each in enumerate(posted)}
 
     async def flip(self, node: DevNode, *numbers: int, wait: bool = True) -> None:
-        """Stop the node, flip one bit of each of these payloads in its file, start it again."""
+        """Stop the node, flip one bit in each block with these records, start it again.
+
+        The start itself reads the block of the epoch's first record, and the last tile. So choose records in between.
+        """
         await asyncio.to_thread(self.cluster.stop, node.name)
         path = node.data_dir / "log.db"
-        content = bytearray(path.read_bytes())
-        for number in numbers:
-            payload = self.payload(number)
-            assert content.count(payload) == 1
-            content[content.index(payload) + 3] ^= 0x10
-        path.write_bytes(content)
+        for first_offset in {stored_row(path, self._offsets[number])[0] for number in numbers}:
+            damage_block(path, first_offset)
         await asyncio.to_thread(lambda: self.cluster.start(node.name, wait=wait))
 
     def logged(self, node: DevNode, event: str) -> int:
@@ -112,14 +113,14 @@ async def payload_on(node: DevNode, offset: int) -> bytes:
 
 
 async def test_a_scrub_finds_a_flipped_bit_and_another_nodes_copy_repairs_it(cluster: DevCluster, scene: Scene) -> None:
-    offsets, numbers = await scene.fill(), (3, 634, 635, 1245)
+    offsets, numbers = await scene.fill(), (203, 634, 635, 1100)
     for node in (cluster.node("node-2"), cluster.master):
         edit(node, limits={"scrub_rate": "64MiB"})
         await scene.flip(node, *numbers)
         eventually_true(lambda node=node: scene.logged(node, "repaired") == 3, what=f"{node.name} has repaired itself")  # type: ignore[misc]
         for number in numbers:
             assert await payload_on(node, offsets[number]) == scene.payload(number)
-        assert scene.logged(node, "damaged") == 3, "two of them are in one batch"
+        assert scene.logged(node, "damaged") == 3, "two of them are in one gap"
         await eventually(lambda node=node: looked_over(cluster, node), what="the whole log was looked over")  # type: ignore[misc]
 
 
@@ -207,28 +208,17 @@ async def test_a_lagging_worker_catches_up_past_damage_on_the_master(cluster: De
 
 async def test_a_retry_of_a_damaged_record_is_answered_after_the_repair(cluster: DevCluster, scene: Scene) -> None:
     offsets = await scene.fill()
-    await scene.flip(cluster.master, 42)
+    await scene.flip(cluster.master, 342)
     async with client_of(cluster, "node-1") as client:
-        again = await client.post(scene.payload(42), id=scene.id(42), write_concern=1)
-        assert (again.offset, again.duplicate) == (offsets[42], True)
+        again = await client.post(scene.payload(342), id=scene.id(342), write_concern=1)
+        assert (again.offset, again.duplicate) == (offsets[342], True)
     assert scene.repaired(cluster.master)
-
-
-def leaf_place(scene: Scene, node: DevNode, content: bytes) -> int:
-    """Return the file position of the payload digest in a leaf of the last batch."""
-    with closing(sqlite3.connect(f"file:{node.data_dir / 'log.db'}?mode=ro", uri=True)) as database:
-        (body,) = database.execute("SELECT body FROM batches ORDER BY first_offset DESC LIMIT 1").fetchone()
-    for number in range(BATCH):  # so many has the test posted
-        at = body.find(scene.id(number).encode())
-        if at > 0 and content.count(body[at - 68 : at - 36]) == 1:
-            return content.index(body[at - 68 : at - 36])
-    raise AssertionError("no leaf of the last batch lies in one page")
 
 
 async def test_a_node_with_a_damaged_last_tile_asks_its_peers_before_it_starts(
     cluster: DevCluster, scene: Scene
 ) -> None:
-    """A node starts from the leaves of the last tile; a damaged payload among them would not matter."""
+    """A node starts from the leaves of the last tile, which it computes from the records."""
     node = cluster.node("node-2")
     async with client_of(cluster) as client:
         while (await client.status()).size % TILE_WIDTH >= TILE_WIDTH - BATCH:
@@ -236,9 +226,8 @@ async def test_a_node_with_a_damaged_last_tile_asks_its_peers_before_it_starts(
     offsets = await scene.fill(BATCH)
     await asyncio.to_thread(cluster.stop)
     path = node.data_dir / "log.db"
-    content = bytearray(path.read_bytes())
-    content[leaf_place(scene, node, bytes(content))] ^= 1
-    path.write_bytes(content)
+    damage_block(path, offsets[BATCH - 1])
+    content = path.read_bytes()
     with pytest.raises(OperatorError, match="no other node can supply a copy now: node-1: "):
         await asyncio.to_thread(cluster.start, "node-2")
     assert path.read_bytes() == content, "nothing is given up"
@@ -255,7 +244,7 @@ async def test_a_retry_of_a_damaged_record_ends_as_unknown_without_a_repair(clus
     offsets = await scene.fill()
     for name in ("node-2", "node-3"):
         await asyncio.to_thread(cluster.stop, name)
-    await scene.flip(cluster.master, 42, wait=False)
+    await scene.flip(cluster.master, 342, wait=False)
     await asyncio.to_thread(cluster.start, "node-2")  # so that there is a master; then it is alone again
     async with client_of(cluster, "node-1") as client:
         await client.post(b"open", write_concern="majority")
@@ -263,7 +252,7 @@ async def test_a_retry_of_a_damaged_record_ends_as_unknown_without_a_repair(clus
         assert not scene.logged(cluster.master, "damaged"), "without a scrub, nothing has read the record"
         async with RawLog(cluster.master.address, token=TOKEN) as log:  # the library would try again
             with pytest.raises(OutcomeUnknown, match="ask another node for the outcome of the id"):
-                await log.post(scene.payload(42), id=scene.id(42), w=1, timeout_s=PATIENCE_S)
+                await log.post(scene.payload(342), id=scene.id(342), w=1, timeout_s=PATIENCE_S)
         new = await client.post(b"others go on", write_concern=1)
         assert new.offset > offsets[RECORDS - 1]
     await asyncio.to_thread(cluster.start, "node-2", "node-3")
@@ -271,7 +260,7 @@ async def test_a_retry_of_a_damaged_record_ends_as_unknown_without_a_repair(clus
 
 
 def break_structure(node: DevNode) -> None:
-    """Make a page of the batches' own tree unreadable, in the midst of the log."""
+    """Make a page of the blocks' own tree unreadable, in the midst of the log."""
     path = node.data_dir / "log.db"
     whole = path.read_bytes()
     for page in range(len(whole) // PAGE // 2, len(whole) // PAGE):
@@ -284,15 +273,15 @@ def break_structure(node: DevNode) -> None:
 
 
 def is_broken(path: Path) -> bool:
-    """Return whether the rows of the batches are unreadable while the rest of the file is readable."""
+    """Return whether the rows of the blocks are unreadable while the rest of the file is readable."""
     with closing(sqlite3.connect(f"file:{path}?mode=ro&immutable=1", uri=True)) as database:
         try:
-            database.execute("SELECT count(*) FROM ids").fetchone()
+            database.execute("SELECT sum(count) FROM batches").fetchone()
             database.execute("SELECT * FROM state").fetchone()
         except sqlite3.DatabaseError:
             return False
         try:
-            database.execute("SELECT sum(count) FROM batches NOT INDEXED").fetchone()
+            database.execute("SELECT sum(first_offset) FROM blocks").fetchone()
         except sqlite3.DatabaseError:
             return True
     return False
@@ -330,32 +319,33 @@ async def test_a_structurally_damaged_file_is_rebuilt_offline(cluster: DevCluste
 
 @pytest.mark.parametrize(("share", "tls"), [pytest.param(0.5, False, marks=pytest.mark.slow), (0.9, True)])
 @pytest.mark.slow
-async def test_a_truncated_file_is_rebuilt_up_to_the_masters_size(
+async def test_a_truncated_file_is_rebuilt_up_to_its_former_size(
     cluster: DevCluster, scene: Scene, share: float
 ) -> None:
-    """The newest pages are lost, so the node does not know where its log ended."""
+    """The newest pages are lost, but the state, on one of the first, says where the log ended."""
     await scene.fill()
     node, cli = cluster.node("node-2"), CommandLine.of(cluster)
     rebuild = ("rebuild", "--config", str(node.config_file))
     await asyncio.to_thread(cluster.stop, "node-2")
     log = node.data_dir / "log.db"
+    [(former_size,)] = execute(log, "SELECT size FROM state")
     os.truncate(log, int(log.stat().st_size * share) // PAGE * PAGE)
     before = log.read_bytes()
     async with client_of(cluster) as client:
-        size = (await client.post(b"while it was away", write_concern=2)).offset + 1
+        await client.post(b"while it was away", write_concern=2)
     code, _, said = await asyncio.to_thread(daemon, "--config", str(node.config_file), cwd=node.directory)
     assert code == ExitCode.STORAGE, said
     assert "malformed; run `replicad-cli rebuild`" in said
 
-    await asyncio.to_thread(cluster.stop, "node-3")
+    await asyncio.to_thread(cluster.stop)
     error = await asyncio.to_thread(cli.fails, 11, *rebuild)
-    assert "the end of the log cannot be read here" in error["message"]
-    assert "node-1: " in error["message"], "a master that has no majority does not know"
+    assert f"to {former_size - 1} are damaged here, and no other node can supply them now" in error["message"]
     assert log.read_bytes() == before
-    await asyncio.to_thread(cluster.start, "node-3")
+    await asyncio.to_thread(cluster.start, "node-1", "node-3")
 
     (made,) = await asyncio.to_thread(cli.objects, *rebuild)
-    assert (made["size"], made["fetched"] > 0) == (size, True)
+    assert made["size"] >= former_size
+    assert made["fetched"] > 0
     await asyncio.to_thread(cluster.start, "node-2")
     async with raw_logs(cluster) as logs:
         await wait_in_sync(logs)

@@ -23,6 +23,7 @@ from tests.support.commandline import ROOT, CommandLine, lines_from
 from tests.support.nodes import TOKEN, wait_in_sync
 from tests.support.rawlog import RawLog, new_id
 from tests.support.results import all_posted, all_posted_async
+from tests.support.stored_blocks import stored_bytes
 from tests.support.waiting import PATIENCE_S
 
 OLD_KEY, NEW_KEY = fernet_keys.generate(), fernet_keys.generate()
@@ -103,7 +104,7 @@ async def test_neither_the_wire_nor_any_disk_holds_the_plaintext(cluster: DevClu
     assert SECRET not in seen
     key = base64.urlsafe_b64decode(NEW_KEY)
     for node in cluster.nodes:
-        disk = b"".join(path.read_bytes() for path in sorted(node.data_dir.iterdir()) if path.is_file())
+        disk = stored_bytes(node.data_dir)
         assert CLEAR in disk
         assert b"cargo" in disk, "headers stay in the clear"
         assert SECRET not in disk

@@ -43,7 +43,7 @@ from tests.support.waiting import PATIENCE_S, eventually
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount the small disk that these tests fill")
 
 RESERVE_BYTES = 4 << 20
-PAYLOAD = bytes(64 << 10)
+PAYLOAD = os.urandom(64 << 10)  # it does not compress, and fills a block alone
 LONG_S = 3600.0  # a wait for this would exceed the time limit of the test
 
 Logs = dict[str, RawLog]

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import signal
-import sqlite3
 from collections.abc import Iterator, Mapping
-from contextlib import closing, suppress
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -18,9 +17,11 @@ from replicad.client import AsyncClient, BadRequest, Forbidden, NotFound, Unavai
 from replicad.config.role import Role
 from replicad.dev import DevCluster
 from replicad.errors import ServiceError
+from replicad.log.batch import Tile
 from replicad.log.checkpoint import parse_checkpoint, parse_hash
 from replicad.log.policy import parse_policy
 from replicad.log.receipt import parse_receipt
+from replicad.storage.sqlite.tree import tile_row
 from replicad.wire import rpcs
 from replicad.wire.errors import error_of_call
 from replicad.wire.v1.replication_pb2 import CosignRequest
@@ -30,6 +31,7 @@ from tests.support.nodes import PATIENT, TOKEN, edit, events, reload, running_cl
 from tests.support.old_records import OLD_HEADERS, OLD_ID, OLD_PAYLOAD, write_old_records
 from tests.support.rawlog import RawLog, new_id
 from tests.support.results import all_posted_async
+from tests.support.stored_blocks import execute
 from tests.support.waiting import PATIENCE_S, eventually
 
 
@@ -202,16 +204,18 @@ async def test_a_node_cosigns_only_what_is_committed_on_its_disk_and_never_less_
 
 
 def flip_a_bit_of_the_tree(cluster: DevCluster, name: str, level: int) -> None:
-    with closing(sqlite3.connect(cluster.node(name).data_dir / "log.db", timeout=PATIENCE_S)) as database, database:
-        where = f'WHERE level = {level} AND "index" = 0'
-        [(hashes,)] = database.execute(f"SELECT hashes FROM tiles {where}")  # noqa: S608
-        database.execute(f"UPDATE tiles SET hashes = ? {where}", (bytes([hashes[0] ^ 1]) + hashes[1:],))  # noqa: S608
+    """Also correct the tile's checksum, so that only the signed roots show the change."""
+    file = cluster.node(name).data_dir / "log.db"
+    [(hashes,)] = execute(file, 'SELECT hashes FROM tiles WHERE level = ? AND "index" = 0', level)
+    row = tile_row(Tile(level, 0, bytes([hashes[0] ^ 1]) + hashes[1:]))
+    execute(file, "REPLACE INTO tiles VALUES (?, 0, ?, ?)", level, row.hashes, row.checksum)
 
 
 async def test_a_node_with_a_flipped_bit_in_its_tree_signs_and_proves_nothing_wrong(own_cluster: DevCluster) -> None:
     cluster = own_cluster
     async with client_of(cluster, "node-1") as client, client_of(cluster, "node-1", timeout_s=1) as impatient:
-        await all_posted_async(client.post_many([b"x"] * 300, write_concern="all"))
+        # Tiles of level 0 are stored only for large records.
+        await all_posted_async(client.post_many([bytes(5000)] * 300, write_concern="all"))
         flip_a_bit_of_the_tree(cluster, "node-2", 1)
         verified = verify_receipt((await client.receipt(offset=1)).text, await client.policy())
         assert list(verified.cosigners) == ["node-1", "node-3"]

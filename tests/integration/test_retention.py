@@ -319,7 +319,7 @@ def test_the_file_keeps_its_size_for_a_week(tmp_path: Path, ids: str) -> None:
     with running_with_clocks(tmp_path, KEEP) as clocks, clocks.client() as client:
         nodes, sizes, pages = clocks.cluster.nodes, [0, 0], []
         for _ in range(14):
-            new = [NewMessage(bytes(200), str(uuid.uuid4()) if ids == "random" else None) for _ in range(5000)]
+            new = [NewMessage(os.urandom(200), str(uuid.uuid4()) if ids == "random" else None) for _ in range(5000)]
             all_posted(client.post_many(new, write_concern="all"))
             sizes.append(clocks.advance(0.51))
             clocks.wait_for_begin(begin := sizes[-3])
@@ -327,7 +327,10 @@ def test_the_file_keeps_its_size_for_a_week(tmp_path: Path, ids: str) -> None:
             for node in nodes:
                 eventually_true(lambda n=node, text=swept: text in "".join(log_lines(n)), what="the sweep")  # type: ignore[misc]
             with closing(sqlite3.connect(f"file:{nodes[1].data_dir / 'log.db'}?mode=ro", uri=True)) as database:
-                pages.append(database.execute("PRAGMA page_count").fetchone()[0])
+                (all_pages,) = database.execute("PRAGMA page_count").fetchone()
+                # A bucket of ids forgets dropped records at its next turn, which is 262,144 records later.
+                (bucket_pages,) = database.execute("SELECT count(*) FROM dbstat WHERE name = 'id_buckets'").fetchone()
+            pages.append(all_pages - bucket_pages)
         print(pages)
         assert pages[-1] < 1.05 * pages[6] < 5 * pages[0]
         assert not any("index_failed" in events(node) or "damaged" in events(node) for node in nodes)
@@ -348,7 +351,7 @@ def test_a_full_disk_becomes_writable_with_a_shorter_time_and_a_smaller_reserve(
             cluster.start()
             with pytest.raises(StorageFull):  # noqa: PT012 - until it is full
                 while True:
-                    client.post(bytes(256 << 10))
+                    client.post(os.urandom(256 << 10))
             size = clocks.advance(1)
             clocks.days += 3
             clocks.write()
@@ -360,7 +363,7 @@ def test_a_full_disk_becomes_writable_with_a_shorter_time_and_a_smaller_reserve(
             asyncio.run(reload(cluster, node.name))
             with clocks.client() as patient:
                 for _ in range(100):
-                    patient.post(bytes(256 << 10))
+                    patient.post(os.urandom(256 << 10))
             cluster.stop()
 
 

@@ -31,6 +31,7 @@ from tests.support.commandline import CommandLine, Ran, lines_from
 from tests.support.daemon import run
 from tests.support.nodes import TOKEN, events, raw_logs, reload, running_cluster
 from tests.support.rawlog import CALL_S, OPTIONS, path_of
+from tests.support.stored_blocks import stored_bytes
 from tests.support.waiting import eventually_true
 
 EXPIRED = new_token()
@@ -187,6 +188,7 @@ async def test_no_secret_is_in_any_log_error_status_output_or_command_line(
     secrets = secrets_of(cluster, tokens, fernet)
     for node in cluster.nodes:
         everything.heard(f"the log of {node.name}", node.log_file.read_bytes())
+        everything.heard(f"the records of {node.name}", stored_bytes(node.data_dir))
         for file in sorted(node.data_dir.rglob("*")):
             if file.is_file():
                 everything.heard(f"{node.name}'s {file.name}", file.read_bytes())

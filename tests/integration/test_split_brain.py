@@ -129,10 +129,10 @@ def test_a_single_restored_node_does_not_disturb_the_cluster(own: DevCluster, tm
 
     own.stop(node.name)
     with closing(sqlite3.connect(node.data_dir / "log.db")) as database, database:
-        database.execute("UPDATE batches SET checksum = 0 WHERE first_offset = 0")
+        database.execute("UPDATE batches SET checksum = checksum + 1 WHERE first_offset = 0")
     assert "this node has log" in cli.fails(ExitCode.STORAGE, "rebuild", *config_of(node))["message"]
     with closing(sqlite3.connect(node.data_dir / "log.db")) as database, database:
-        database.execute("UPDATE batches SET checksum = NULL WHERE first_offset = 0")
+        database.execute("UPDATE batches SET checksum = checksum - 1 WHERE first_offset = 0")
     cli.good("reset", *config_of(node), "--follow", "node-1")
     own.start(node.name)
     assert history(own) == ["first", "after"]

@@ -64,7 +64,7 @@ def edit_record(file: Path, offset: int, **values: Any) -> None:
 
 
 def stored_bytes(data_dir: Path) -> bytes:
-    """Return all that the thief of a disk can read: the bytes of all files, and the decompressed blocks."""
-    files = [path.read_bytes() for path in sorted(data_dir.rglob("*")) if path.is_file()]
+    """Return the bytes of the log's files, followed by the decompressed blocks."""
+    files = [path.read_bytes() for path in sorted(data_dir.iterdir()) if path.is_file()]
     rows = execute(data_dir / "log.db", "SELECT first_offset, data FROM blocks")
     return b"".join([*files, *(decode_row(*row).content for row in rows)])
