@@ -257,16 +257,17 @@ class Posts:
         post.contents.update(contents)
         return self._resolve(post, stored_size)
 
-    def read_failed(self, ticket: int, text: str) -> list[Effect]:
+    def read_failed(self, ticket: int, text: str, *, in_record: bool = False) -> list[Effect]:
         """Answer a post whose ids cannot be compared with the log. None of its messages counts as new.
 
-        If one of the ids was found, the outcome is unknown: the post may be a retry of a stored one.
+        If one of the ids was found, or has led to a damaged record (``in_record``), the outcome is unknown: the post
+        may be a retry of a stored one.
         """
         post = self._held.pop(ticket, None)
         if post is None:
             return []
         self._release(post)
-        has_found_none = bool(post.queried_ids) and not self._known_offsets(post)
+        has_found_none = bool(post.queried_ids) and not in_record and not self._known_offsets(post)
         error = Unavailable(text) if has_found_none else OutcomeUnknown(text)
         return [Answer(ticket, FrameResult(error=error))]
 

@@ -472,6 +472,7 @@ class ReadFailed:
 
     ticket: int
     text: str
+    in_record: bool = False  # the damage is in a record to which an id has led, not in the index of ids
 
 
 class SaltedLeaf(NamedTuple):

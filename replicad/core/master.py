@@ -177,7 +177,7 @@ class Master:
             RootRead: lambda event: self._replication.root_read(event) + self._advance(),
             IdsFound: self._ids_found,
             ContentRead: self._content_read,
-            ReadFailed: lambda event: self.posts.read_failed(event.ticket, event.text),
+            ReadFailed: lambda event: self.posts.read_failed(event.ticket, event.text, in_record=event.in_record),
             StoreFailed: self._store_failed,
             Confirm: self._confirm,
             Reconfigured: self._reconfigured,

@@ -119,7 +119,8 @@ class MachineReads:
             return
         del self._damaged_since[effect.ticket]
         if self._host.is_current(machine):
-            self._host.feed(ReadFailed(effect.ticket, f"{fault}; ask another node for the outcome of the id"))
+            text = f"{fault}; ask another node for the outcome of the id"
+            self._host.feed(ReadFailed(effect.ticket, text, in_record=fault.offset is not None))
 
     def _read_later(self, wait_s: float, effect: PeerRead) -> None:
         """Perform a read for a stream after ``wait_s``, if the stream still exists."""

@@ -185,13 +185,16 @@ def test_a_frame_of_which_the_disk_has_no_id_is_admitted_as_a_whole() -> None:
     assert stage.reach(4) == ["answer #1: [0-2]@1 new, on 1"]
 
 
-@pytest.mark.parametrize(("ids", "error"), [(["m", "z"], Unavailable), (["m", "y"], OutcomeUnknown)])
-def test_no_id_is_new_if_the_lookup_fails(ids: list[str], error: type[Exception]) -> None:
+@pytest.mark.parametrize(
+    ("ids", "in_record", "error"),
+    [(["m", "z"], False, Unavailable), (["m", "z"], True, OutcomeUnknown), (["m", "y"], False, OutcomeUnknown)],
+)
+def test_no_id_is_new_if_the_lookup_fails(ids: list[str], in_record: bool, error: type[Exception]) -> None:
     stage = with_a_log("m")
     stage.post("y")
     stage.seal()
     stage.post(*ids)
-    stage.out(stage.posts.read_failed(2, "damaged"))
+    stage.out(stage.posts.read_failed(2, "damaged", in_record=in_record))
     assert type(stage.answers[2].error) is error
     assert not stage.posts.queued
 
