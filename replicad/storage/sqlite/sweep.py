@@ -61,12 +61,11 @@ def _delete_blocks(connection: sqlite3.Connection, begin: int) -> bool:
     (last,) = connection.execute(_OLDEST_BLOCKS, (begin, STEP_ROWS, STEP_BYTES)).fetchone()
     if last is None:
         return False
-    if next_border(last) <= begin:
+    # The last block may have kept records too. If the block with the begin is damaged, its repair comes first.
+    if next_border(last) <= begin or block_at(connection, begin).first_offset > last:
         connection.execute("DELETE FROM blocks WHERE first_offset <= ?", (last,))
-        return True
-    # The last block may have kept records too. If it is damaged, its repair comes first.
-    block_at(connection, begin)
-    splice(connection, 0, begin)
+    else:
+        splice(connection, 0, begin)
     return True
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sqlite3
 from collections.abc import Iterator
 from contextlib import closing
@@ -24,6 +25,7 @@ from replicad.storage.backup import back_up
 from replicad.storage.evidence import Evidence
 from replicad.storage.signatures import epoch_boundary_batches, last_signed
 from replicad.storage.sqlite import SqliteStore
+from replicad.storage.sqlite.sweep import STEP_BYTES
 from replicad.storage.store import Store
 from replicad.storage.verify import VerificationReport, verify_directory
 from tests.support.builders import CLUSTER, WALL_MS, LogBuilder, keyring, messages, node_key
@@ -236,6 +238,17 @@ def test_dropped_payloads_and_ids_leave_the_file_and_their_space_is_free(tmp_pat
     # A compressed block in a free page would show no id, but it would show its salts.
     salts = b"".join(append.records.salts for append in log.appends)
     assert [offset for offset in range(1204) if salts[16 * offset :][:16] in content] == [1201, 1202, 1203]
+
+
+def test_a_step_of_the_sweep_deletes_few_large_records(tmp_path: Path) -> None:
+    """Deleted pages are overwritten through the WAL, so a larger step may not fit on a nearly full disk."""
+    log = log_of(1)
+    for number in range(8):
+        log.add_messages(messages(f"large-{number}", payloads=[os.urandom(STEP_BYTES // 2)]))
+    with closing(open_store(tmp_path / "data")) as store:
+        store.drop(retain(store, log, log.size - 1))
+        assert store.sweep()
+        assert 0 < store.reusable_bytes < 2 * STEP_BYTES
 
 
 def test_damaged_metadata_deletes_nothing(tmp_path: Path) -> None:
