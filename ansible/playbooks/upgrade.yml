@@ -30,6 +30,11 @@
         downgrade: "{{ replicad_downgrade }}"
       register: replicad_upgrade_before
 
+    - name: Check the free space for the conversion of the log
+      replicad.cluster.check_conversion:
+        data_dir: "{{ replicad_data_dir }}"
+      when: replicad_upgrade_before.wanted is not match('0[.]4[.]')
+
     - name: Store whether the node must be restarted
       ansible.builtin.set_fact:
         replicad_restart_needed: "{{ not replicad_upgrade_before.up_to_date }}"
@@ -50,6 +55,7 @@
     replicad_is_rolling: true
     replicad_remedy: >-
       To return to the old version, if CHANGELOG.md allows it, set the old packages and -e replicad_downgrade=true.
+      Release 0.4 cannot open a log that was converted: see docs/operate/upgrade.md.
   tasks:
     - name: Install the packages, and explain a failure
       block:

@@ -14,6 +14,7 @@ have. The *membership* says to which log the node belongs, and whether its vote 
 from __future__ import annotations
 
 import os
+import shutil
 import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
@@ -29,9 +30,11 @@ from replicad.storage.sqlite import SqliteStore, database
 from replicad.storage.sqlite.database import sync_closed
 from replicad.storage.sqlite.reader import LogReader
 from replicad.storage.sqlite.salvage import Salvaged, apply_wal, salvaging
+from replicad.storage.sqlite.version4 import Version4Salvaged
+from replicad.storage.sqlite.version4_space import CONVERSION_DRAFT, is_version_4
 from replicad.storage.store import batch_at
 
-__all__ = ["OldLog", "Salvaged", "emptying", "rebuilding"]
+__all__ = ["OldLog", "Salvaged", "emptying", "locked", "rebuilding", "swap"]
 
 #: A log that is about to be replaced by an empty one.
 OldLog = LogReader
@@ -50,16 +53,17 @@ def rebuilding(data_dir: Path, *, cluster: str, node: str) -> Iterator[tuple[Sal
     path = database.existing_database(data_dir)
     if not path.stat().st_size:
         raise PromiseLostError(f"{path} is empty")
-    with _locked(data_dir):
+    with locked(data_dir):
         apply_wal(path)
+        kind = Version4Salvaged if is_version_4(path) else Salvaged
         with draft_directory(data_dir / _DRAFT) as draft:
             with (
-                salvaging(path, cluster=cluster, node=node) as old,
+                salvaging(path, kind, cluster=cluster, node=node) as old,
                 closing(SqliteStore(draft, cluster=cluster, node=node)) as store,
             ):
                 yield old, store
                 _finish(old, store)
-            _swap(path, database.database_path(draft), kept_as="damaged")
+            swap(path, database.database_path(draft), kept_as="damaged")
 
 
 @contextmanager
@@ -70,13 +74,13 @@ def emptying(data_dir: Path, *, cluster: str, node: str) -> Iterator[OldLog]:
     DiskFullError; DiskFailedError.
     """
     path = database.existing_database(data_dir)
-    with _locked(data_dir), draft_directory(data_dir / _DRAFT) as draft:
+    with locked(data_dir), draft_directory(data_dir / _DRAFT) as draft:
         apply_wal(path)
         SqliteStore(draft, cluster=cluster, node=node).close()  # creates the empty log
         with open_log(data_dir) as old:
             old.check_owner(cluster=cluster, node=node)
             yield old
-        _swap(path, database.database_path(draft), kept_as="replaced")
+        swap(path, database.database_path(draft), kept_as="replaced")
         # Remove the markers that keep the node out of the cluster. This comes last, so that after a crash, a copy of a
         # node never starts with its old promise.
         with translated(f"write to {data_dir}"):
@@ -86,11 +90,13 @@ def emptying(data_dir: Path, *, cluster: str, node: str) -> Iterator[OldLog]:
 
 
 @contextmanager
-def _locked(data_dir: Path) -> Iterator[None]:
+def locked(data_dir: Path) -> Iterator[None]:
     """Lock the data directory. That may create the lock's file, which stays even if the block fails."""
     with closing(DirectoryLock(data_dir)):
         with translated(f"write to {data_dir}"):
             _give_to_owner(data_dir / LOCK_NAME, of=database.database_path(data_dir))
+        # The copy that an interrupted conversion has left must not outlast the log that the block replaces.
+        shutil.rmtree(data_dir / CONVERSION_DRAFT, ignore_errors=True)
         yield
 
 
@@ -120,14 +126,15 @@ def _finish(old: Salvaged, store: SqliteStore) -> None:
     store.set_commit_size(old.commit_size)
 
 
-def _swap(path: Path, rebuilt: Path, *, kept_as: str) -> None:
-    """Replace the old file by the new one in one step, and keep the old one under another name."""
+def swap(path: Path, rebuilt: Path, *, kept_as: str | None) -> None:
+    """Replace the old file by the new one in one step. With ``kept_as``, keep the old one under another name."""
     sync_closed(rebuilt)
     with translated(f"replace {path}"):
         _give_to_owner(rebuilt, of=path)
-        now_ms = time.time_ns() // 1_000_000
-        # A link, not a rename: after a crash without a log.db, the node would start with a new one.
-        os.link(path, path.with_name(f"{path.name}.{kept_as}-{now_ms}"))
+        if kept_as is not None:
+            now_ms = time.time_ns() // 1_000_000
+            # A link, not a rename: after a crash without a log.db, the node would start with a new one.
+            os.link(path, path.with_name(f"{path.name}.{kept_as}-{now_ms}"))
         for name in (f"{path.name}-wal", f"{path.name}-shm"):
             path.with_name(name).unlink(missing_ok=True)  # the WAL is empty
         rebuilt.replace(path)

@@ -62,7 +62,7 @@ def main() -> int:
                 interrupted.is_set() or (len(results) > 1 and time.monotonic() > began + options.seconds)
             ),
             kinds=options.only or FAULTS,
-            previous=None if why or seed % 2 or options.retention else directory / "previous",
+            previous=None if why or seed % 2 else directory / "previous",
             retention=options.retention,
         )
         results.append(campaign.result)

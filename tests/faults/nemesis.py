@@ -279,9 +279,9 @@ async def flipped_bit(nemesis: Nemesis) -> str:
 
 
 def _flip(cluster: FaultCluster, name: str, rng: random.Random) -> int | None:
-    from tests.faults.records import payload_places  # noqa: PLC0415 - it opens the log
+    from tests.faults.records import place_of_a_record  # noqa: PLC0415 - it opens the log
 
-    places = payload_places(cluster.nodes[name].data_dir, rng)
+    places = place_of_a_record(cluster.nodes[name].data_dir, rng)
     if places is None:
         return None
     offset, at = places
@@ -445,15 +445,22 @@ async def killed_switchover(nemesis: Nemesis) -> str:
 
 
 async def rolling_upgrade(nemesis: Nemesis) -> str:
-    """Upgrade from the previous release, the workers first, like upgrade.yml."""
+    """Upgrade from the previous release, the workers first, like upgrade.yml. Each node converts its log.
+
+    The first node is killed, so its newest records are in the write-ahead log. With retention, each log has a base.
+    """
     cluster, order = nemesis.cluster, [*nemesis.workers(), nemesis.master]
     for name in order:
-        await nemesis.call(cluster.stop, name)
+        while cluster.has_retention and not (await nemesis.status(name)).begin:  # noqa: ASYNC110 - another process
+            await asyncio.sleep(0.5)
+        await nemesis.call(cluster.kill if name == order[0] else cluster.stop, name)
         cluster.upgrade(name)
         cluster.start(name)
         await nemesis.recovered()
         if (version := (await nemesis.status(name)).version) != __version__:
             raise Violation(f"{name} runs version {version} after its upgrade")
+        if "event=converted" not in cluster.log_text(name):
+            raise Violation(f"{name} has not converted its log")
     return ", ".join(order)
 
 

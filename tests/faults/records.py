@@ -13,7 +13,6 @@ from replicad.storage.sqlite import SqliteStore
 
 READ_BYTES = 4 << 20
 TRIES = 20
-LEAST_BYTES = 64  # a shorter payload may stand in the file by chance
 
 
 def ids_of(data_dir: Path, node: str) -> list[str]:
@@ -25,22 +24,22 @@ def ids_of(data_dir: Path, node: str) -> list[str]:
     return ids
 
 
-def payload_places(data_dir: Path, rng: random.Random) -> tuple[int, int] | None:
-    """Return a committed record and the position of its payload in the file; None if there is none."""
+def place_of_a_record(data_dir: Path, rng: random.Random) -> tuple[int, int] | None:
+    """Return a committed record and a position in the file that belongs to it; None if there is none.
+
+    The position is in its salt, the only part of a record that is stored without compression.
+    """
     node = data_dir.parent.name
     with closing(SqliteStore(data_dir, cluster=CLUSTER, node=node)) as store:
         committed = store.load().commit_size
-        payloads = {}
+        oldest = max(store.begin, committed - 50) if store.begin else 0  # not about to expire
+        salts = {}
         for _ in range(TRIES if committed else 0):
-            offset = rng.randrange(
-                max(store.begin, committed - 50) if store.begin else 0, committed
-            )  # not about to expire
-            (batch, *_) = store.read(offset, max_bytes=1)
-            payload = decode_records(batch.body).payloads[offset - batch.first_offset]
-            if len(payload) >= LEAST_BYTES:
-                payloads[offset] = payload[:LEAST_BYTES]
+            offset = rng.randrange(oldest, committed)
+            [block] = store.blocks([range(offset, offset + 1)], max_bytes=1)
+            salts[offset] = block.salts
     content = (data_dir / "log.db").read_bytes()
-    for offset, payload in payloads.items():
-        if content.count(payload) == 1:
-            return offset, content.index(payload) + rng.randrange(LEAST_BYTES)
+    for offset, salt in salts.items():
+        if content.count(salt) == 1:
+            return offset, content.index(salt) + rng.randrange(len(salt))
     return None

@@ -10,6 +10,8 @@ from pathlib import Path
 from replicad.dev import DevCluster
 
 ROOT = Path(__file__).parents[2]
+# The package, and the helpers with which that release's tests shorten periods and make logs.
+UNPACKED = ("replicad", "tests/support/tuned_node.py", "tests/storage_log.py")
 
 
 def previous_release(directory: Path) -> str:
@@ -21,7 +23,7 @@ def previous_release(directory: Path) -> str:
         return found.stderr.strip() or "this is no checkout of git's"
     directory.mkdir()
     packed = subprocess.run(
-        ["git", "-C", ROOT, "archive", found.stdout.strip(), "replicad"], capture_output=True, timeout=60, check=True
+        ["git", "-C", ROOT, "archive", found.stdout.strip(), *UNPACKED], capture_output=True, timeout=60, check=True
     )
     subprocess.run(["tar", "-x", "-C", directory], input=packed.stdout, timeout=60, check=True)
     return ""

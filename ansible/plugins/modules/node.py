@@ -156,6 +156,7 @@ class _Node:
         return had_master
 
     def _start(self, verb, action):
+        """Wait for the start, also for one that has begun already. It has no time limit while it makes progress."""
         self._host.run("systemctl", "reset-failed", UNIT)  # or systemd may refuse: too many starts
         if self._host.run("systemctl", verb, UNIT).returncode or self._host.unit()["ActiveState"] not in RUNNING:
             raise self._not_ready("it did not start")

@@ -24,6 +24,7 @@ from replicad.files import exists, is_file, sync_directory
 from replicad.storage.errors import from_sqlite, is_damage, opening, translated
 from replicad.storage.sqlite.schema import BASE_KEY, ID_SECRET_KEY, NO_BASE, SCHEMA, SCHEMA_VERSION, check_meta
 from replicad.storage.sqlite.state import NEW_STATE, write_state
+from replicad.storage.sqlite.version4_space import is_version_4
 from replicad.storage.sqlite.wal import WalIndex, ignored_commits
 
 DATABASE_NAME = "log.db"
@@ -128,6 +129,8 @@ def open_writer(path: Path, *, cluster: str, node: str) -> tuple[sqlite3.Connect
         _create_file(path, cluster=cluster, node=node)
     if not path.stat().st_size:
         raise PromiseLostError(f"{path} is empty, so its content is lost (if this node never ran, delete the file)")
+    if is_version_4(path):
+        raise DataDirectoryError(f"{path} is a log of release 0.4: first start the node, which converts it")
     torn_commits = check_wal(path)
     with opening(path):
         connection = connect(path, mode="rw")

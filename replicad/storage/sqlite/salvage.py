@@ -14,6 +14,7 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Self
 
 from replicad.errors import DamagedError, PromiseLostError
 from replicad.log.base import Base
@@ -47,6 +48,14 @@ class Salvaged:
         """
         return last_epoch > self.promised_epoch and size >= self.commit_size
 
+    @classmethod
+    def of(cls, connection: sqlite3.Connection, node: str) -> Self:
+        """Read the node's state. Raises PromiseLostError, sqlite3.DatabaseError."""
+        state = intact_state(connection)
+        return cls(
+            connection, node, state.promised_epoch, state.promised_to, state.commit_size, state.membership, state.size
+        )
+
     def base(self) -> Base | None:
         """Return the base, if there is one and it is intact."""
         with suppress(sqlite3.DatabaseError, DamagedError):
@@ -65,7 +74,7 @@ class Salvaged:
 
 
 @contextmanager
-def salvaging(path: Path, *, cluster: str, node: str) -> Iterator[Salvaged]:
+def salvaging(path: Path, kind: type[Salvaged], *, cluster: str, node: str) -> Iterator[Salvaged]:
     """Open a damaged database without changing it. This ignores its WAL, so call :func:`apply_wal` first.
 
     Raises PromiseLostError if the promise cannot be read; DataDirectoryError if it is the log of another node.
@@ -75,14 +84,12 @@ def salvaging(path: Path, *, cluster: str, node: str) -> Iterator[Salvaged]:
             database.allow_missing_pages(connection)
             database.set_up(connection, cache_kib=database.READER_CACHE_KIB)
             schema.check_meta(connection, path, cluster=cluster, node=node)
-            state = intact_state(connection)
+            salvaged = kind.of(connection, node)
         except PromiseLostError:  # a DamagedError that has the right text already
             raise
         except (sqlite3.DatabaseError, UnicodeDecodeError, DamagedError) as exc:
             raise PromiseLostError(f"the stored promise of this node cannot be read ({exc})") from exc
-        yield Salvaged(
-            connection, node, state.promised_epoch, state.promised_to, state.commit_size, state.membership, state.size
-        )
+        yield salvaged
 
 
 def apply_wal(path: Path) -> None:

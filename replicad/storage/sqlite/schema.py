@@ -15,6 +15,7 @@ from typing import Any
 
 from replicad.errors import DamagedError, DataDirectoryError
 from replicad.storage.errors import opening
+from replicad.storage.sqlite.version4_space import has_version_4
 
 META_KEYS = frozenset({"schema_version", "cluster", "node"})  # the rows of meta in every database
 CHECKPOINT_KEY = "checkpoint"  # one more row, only in a backup: the signed note that proves it
@@ -92,7 +93,7 @@ def read_meta(connection: sqlite3.Connection, path: Path, *, cluster: str | None
     if not all(isinstance(text, str) for row in meta.items() for text in row):
         raise DamagedError(f"{path}: the table meta has values that are not text: the file is damaged")
     version = meta.get("schema_version")
-    if version != str(SCHEMA_VERSION):
+    if version != str(SCHEMA_VERSION) and not has_version_4(connection):
         raise DataDirectoryError(
             f"{path} has schema version {version}, but this release supports only {SCHEMA_VERSION}: "
             "run the release that wrote it; with data of release 0.3 or older, upgrade to 0.4 first"
@@ -115,14 +116,16 @@ def check_meta(connection: sqlite3.Connection, path: Path, *, cluster: str, node
             )
 
 
-def check_schema(connection: sqlite3.Connection) -> None:
-    """Raise DamagedError if the tables are not exactly those of this version."""
-    expected = set(map(_without_spaces, SCHEMA))
+def check_schema(
+    connection: sqlite3.Connection, statements: tuple[str, ...] = SCHEMA, *, version: int = SCHEMA_VERSION
+) -> None:
+    """Raise DamagedError if the tables are not exactly those that the statements of this version create."""
+    expected = set(map(_without_spaces, statements))
     rows = connection.execute("SELECT sql FROM main.sqlite_schema WHERE sql IS NOT NULL")
     actual = {_without_spaces(str(sql)) for (sql,) in rows}
     if actual != expected:
         differing = sorted(sql.split("(")[0].strip() for sql in actual ^ expected)
-        raise DamagedError(f"the schema is not that of version {SCHEMA_VERSION}: {', '.join(differing)}")
+        raise DamagedError(f"the schema is not that of version {version}: {', '.join(differing)}")
 
 
 def _without_spaces(sql: str) -> str:

@@ -16,10 +16,11 @@ from replicad.errors import DamagedError
 from replicad.log.batch import Batch
 from replicad.log.record import EPOCH_PREFIX
 from replicad.storage.errors import opening, translated
-from replicad.storage.sqlite import database, schema
+from replicad.storage.sqlite import database, schema, version4
 from replicad.storage.sqlite.batches import COLUMN_TYPES, has_valid_ranges, log_end, stored_heads
 from replicad.storage.sqlite.schema import check_types
 from replicad.storage.sqlite.state import stored_begin
+from replicad.storage.sqlite.version4_space import has_version_4
 
 # X'' is an empty body: a signature can be checked without it.
 _SIGNED_BY = """SELECT epoch, first_offset, count, time_ms, root, signer, signature, X'' FROM batches
@@ -63,8 +64,9 @@ def ends_of_epochs(path: Path, *, cluster: str) -> Iterator[tuple[Batch, int]]:
         # The first record of each epoch has an id with EPOCH_PREFIX, so the index of ids shows where epochs begin.
         for (offset,) in connection.execute(_OFFSETS_OF_IDS, (EPOCH_PREFIX, _AFTER_EPOCH_IDS)):
             borders.add(max(begin, offset))
+        stored = version4.stored_batches if has_version_4(connection) else stored_heads
         for first, stop in pairwise(sorted(borders)):
             for offset in sorted({first, stop - 1}):
-                for batch, intact in stored_heads(connection, offset, until=offset + 1):
+                for batch, intact in stored(connection, offset, until=offset + 1):
                     if intact:
                         yield batch, stop

@@ -104,6 +104,12 @@ def test_the_first_node_of_a_cluster_does_not_wait_for_a_master(tmp_path: Path) 
     assert (result["master"], host.changes) == ("", ["start"])
 
 
+def test_a_node_that_is_converting_its_log_is_waited_for_and_not_restarted(tmp_path: Path) -> None:
+    host = Played(tmp_path, HEALTHY, state="activating")
+    node(host, "n2", ready_timeout=0, sync_timeout=0)
+    assert host.changes == ["start"]
+
+
 def test_a_node_that_does_not_start_or_catch_up_fails_the_task(tmp_path: Path) -> None:
     with pytest.raises(ModuleError, match="n2 is not ready: it did not start"):
         node(Played(tmp_path, HEALTHY, state="failed", fails="start"), "n2")

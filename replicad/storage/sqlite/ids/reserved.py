@@ -58,15 +58,16 @@ def last(connection: sqlite3.Connection, start: str, stop: str, *, begin: int, s
 
     The connection must be in a transaction. Raises DamagedError.
     """
-    row, copy = (_last_in(connection, table, start, stop, range(begin, size)) for table in TABLES)
+    row, copy = (last_in(connection, table, start, stop, range(begin, size)) for table in TABLES)
     if row != copy:
         raise DerivedDataDamagedError(f"the index of reserved ids is damaged: it has {row}, but its copy has {copy}")
     return row
 
 
-def _last_in(
+def last_in(
     connection: sqlite3.Connection, table: str, start: str, stop: str, offsets: range
 ) -> tuple[str, int] | None:
+    """Like :func:`last`, from one table alone."""
     row = connection.execute(_LAST_ID.format(table=table), (start, stop, offsets.start, offsets.stop)).fetchone()
     if row is None:
         return None
@@ -74,7 +75,7 @@ def _last_in(
     return record_id.decode("ascii", "replace"), offset
 
 
-def complete_from(connection: sqlite3.Connection) -> int:
+def complete_from(connection: sqlite3.Connection, tables: Sequence[str] = TABLES) -> int:
     """Return the offset from which on all ids are unique, and are in the index with their own offsets.
 
     A retain record allows nodes to drop the records below its begin, and a master that has dropped them accepts their
@@ -82,7 +83,7 @@ def complete_from(connection: sqlite3.Connection) -> int:
     """
     begin = stored_begin(connection)
     # The repair of a damaged table needs this too. If the two differ, the higher offset is the safe one.
-    for table in TABLES:
+    for table in tables:
         with suppress(DamagedError):
             begin = max(begin, _newest_begin(connection, table))
     return begin
@@ -90,7 +91,7 @@ def complete_from(connection: sqlite3.Connection) -> int:
 
 def _newest_begin(connection: sqlite3.Connection, table: str) -> int:
     """Return the begin that the newest retain record allows; 0 if there is none."""
-    newest_retain = _last_in(connection, table, RETAIN_PREFIX, retain_id(MAX_INT64), range(MAX_INT64))
+    newest_retain = last_in(connection, table, RETAIN_PREFIX, retain_id(MAX_INT64), range(MAX_INT64))
     if newest_retain is None:
         return 0
     record_id, offset = newest_retain

@@ -1,0 +1,1 @@
+../../../replicad/storage/sqlite/version4_space.py
