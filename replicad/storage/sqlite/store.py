@@ -405,6 +405,7 @@ class SqliteStore(LogReader):
         with self._writer.transaction("repair") as connection:
             connection.execute("DELETE FROM batches WHERE first_offset >= ? AND first_offset < ?", (gap.start, gap.end))
             splice(connection, gap.start, gap.end, [block_of(append) for append in appends])
+            reserved.check_separate(connection)
             # Below `ids_from`, a newer record may have the same id, and must keep its row.
             ids_from = reserved.complete_from(connection)
             reserved.delete_offsets(connection, max(gap.start, ids_from), gap.end)

@@ -17,6 +17,7 @@ import zlib
 from collections import Counter
 from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import closing, suppress
+from functools import reduce
 from itertools import pairwise
 from typing import NamedTuple
 
@@ -47,10 +48,9 @@ class Span(NamedTuple):
         return max(self.oldest_ms, times.start) < min(self.newest_ms + 1, times.stop)
 
 
-def _joined(spans: Iterable[Span]) -> Span:
-    """Join one or more consecutive spans."""
-    starts, stops, oldest, newest = zip(*spans, strict=True)
-    return Span(starts[0], stops[-1], min(oldest), max(newest))
+def _joined(first: Span, second: Span) -> Span:
+    oldest_ms = min(first.oldest_ms, second.oldest_ms)
+    return Span(first.start, second.stop, oldest_ms, max(first.newest_ms, second.newest_ms))
 
 
 def _row_number(level: int, stop: int) -> int:
@@ -125,7 +125,7 @@ def time_range(connection: sqlite3.Connection, offsets: range) -> range:
     """Return the times from that of the oldest of these records to that of the newest. Raises DamagedError."""
     if not offsets:
         return range(0)
-    span = _joined(_walk(connection, offsets))
+    span = reduce(_joined, _walk(connection, offsets))
     return range(span.oldest_ms, span.newest_ms + 1)
 
 
@@ -181,7 +181,7 @@ def stored_open_spans(connection: sqlite3.Connection, *, begin: int, size: int) 
         span = None
         if start < stop:
             with suppress(DamagedError):
-                span = _joined(_walk(connection, range(start, stop)))
+                span = reduce(_joined, _walk(connection, range(start, stop)))
         spans.append(span)
         stop = start
     return tuple(spans)
@@ -192,13 +192,17 @@ def plan_times(open_spans: OpenSpans, batches: Iterable[Batch]) -> TimesChange:
     spans = list(open_spans)
     rows = {}
     for batch in batches:
-        for start, stop in pairwise([batch.first_offset, *_stops_in(0, batch.first_offset, batch.end - 1), batch.end]):
+        stop = batch.first_offset
+        end = batch.end
+        while stop < end:
+            start = stop
+            stop = min(end, start - start % WIDTHS[0] + WIDTHS[0])
             span = Span(start, stop, batch.time_ms, batch.time_ms)
             # Like a carry in an addition, a span that becomes full moves into the open one of the next level.
             for level, width in enumerate(WIDTHS):
                 before = spans[level]
                 if before is not None and before.stop == span.start:
-                    span = _joined((before, span))
+                    span = _joined(before, span)
                 if stop % width:
                     spans[level] = span
                     break
@@ -214,7 +218,7 @@ def _computed_rows(connection: sqlite3.Connection, batch: Batch, begin: int) -> 
             if stop - width < begin:  # no reader uses it
                 continue
             try:
-                span = _joined(_walk(connection, range(stop - width, stop), level=level - 1))
+                span = reduce(_joined, _walk(connection, range(stop - width, stop), level=level - 1))
             except DamagedError:  # the check of that head reports it
                 continue
             yield _row_number(level, stop), _encode(level, span)

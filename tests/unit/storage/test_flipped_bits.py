@@ -345,3 +345,9 @@ async def test_rows_that_damage_hides_from_a_truncation_do_not_come_back(
 ) -> None:
     flip = Flip(table, part, original.parts[table, part][index], bit, while_open=True, then_write=True)
     assert await Trial(original, tmp_path / "data", flip).run() == "rebuild"
+
+
+async def test_no_repair_writes_through_a_pointer_between_the_tables_of_ids(original: Original, tmp_path: Path) -> None:
+    position = original.parts["ids_copy", "child pointer"][3]
+    flip = Flip("ids_copy", "child pointer", position, bit=5, while_open=True, then_write=False)
+    assert await Trial(original, tmp_path / "data", flip).run() == "rebuild"

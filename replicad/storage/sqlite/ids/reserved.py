@@ -31,6 +31,10 @@ ORDER BY id DESC LIMIT 1"""
 _DELETE_IDS = "DELETE FROM {table} WHERE id IN (SELECT value FROM json_each(?))"
 _DELETE_IDS_AT = 'DELETE FROM {table} WHERE "offset" >= ? AND "offset" < ?'
 
+_TOTALS = 'SELECT count(*), total("offset") FROM {table}'
+# An expression, because SQLite would take for granted that the ids are distinct.
+_HAS_REPEATS = 'SELECT count(*) != count(DISTINCT id || "offset") FROM {table}'
+
 
 def reserved_in(appends: Sequence[Append]) -> dict[str, int]:
     """Return the reserved ids of these batches, with their offsets."""
@@ -105,6 +109,19 @@ def delete(connection: sqlite3.Connection, ids: Sequence[str]) -> None:
     """Delete these ids."""
     for table in TABLES:
         connection.execute(_DELETE_IDS.format(table=table), (json.dumps(ids),))
+
+
+def check_separate(connection: sqlite3.Connection) -> None:
+    """Raise DamagedError if a damaged pointer leads from one table to a page of the other, whose rows then repeat.
+
+    A repair would write through that pointer, and damage both tables alike. This reads the whole tables.
+    """
+    totals, totals_of_copy = (connection.execute(_TOTALS.format(table=table)).fetchone() for table in TABLES)
+    if totals == totals_of_copy:  # the usual case, which needs no sorting
+        return
+    for table in TABLES:
+        if connection.execute(_HAS_REPEATS.format(table=table)).fetchone()[0]:
+            raise DamagedError(f"the table {table} has rows twice: the file is damaged")
 
 
 def delete_offsets(connection: sqlite3.Connection, start: int, stop: int) -> None:
