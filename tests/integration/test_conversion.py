@@ -31,7 +31,7 @@ from replicad.storage.signatures import epoch_boundary_batches, last_signed
 from replicad.storage.sqlite import SqliteStore, database
 from replicad.storage.sqlite.version4_space import estimated_bytes
 from replicad.storage.verify import VerificationReport, verify_directory
-from tests.faults.release import on_previous_release, previous_release
+from tests.faults.release import ROOT, on_previous_release, previous_release
 from tests.storage_log import CLUSTER, NODE, KeyPair
 from tests.support import write_version4
 from tests.support.commandline import CommandLine
@@ -42,6 +42,7 @@ from tests.support.write_version4 import BEGIN, COMMIT_SIZE, LOG_ID, PROMISE, RE
 from tests.unit.ansible.collection import plugin
 
 KEYRING = KeyPair().keyring
+HEALTH_CHECK = ROOT / "packaging/container/healthcheck.py"
 WRITTEN_S = 1_700_000_000
 CHANGE_LAST_BYTE = "UPDATE batches SET body = CAST(substr(body, 1, length(body) - 1) || '!' AS BLOB)"
 DAMAGE = {
@@ -274,6 +275,7 @@ def test_commands_read_a_log_that_is_not_converted(data_dir: Path, tmp_path: Pat
         mark_new_cluster(data_dir, cluster=CLUSTER, node=NODE)
     with emptying(data_dir, cluster=CLUSTER, node=NODE) as old:
         assert old.read(SIZE - 1, max_bytes=1)[0].end == old.size() == SIZE
+        assert [record.offset for record in old.records([400, 401, 609])] == [400, 401, 609]
     assert batches_of(data_dir) == []
 
 
@@ -289,8 +291,10 @@ import sys, time
 from replicad.__main__ import main
 from replicad.storage import conversion
 
-def write_for_ever(*_, on_progress, **__):
+def write_for_ever(old, draft, *, cluster, on_progress):
+    (draft / "log.db").write_text("unfinished")
     while True:
+        (draft / "log.db").touch()
         on_progress(1, 4)
         time.sleep(0.01)
 
@@ -320,6 +324,8 @@ def test_real_nodes_convert_stop_rebuild_and_go_back(previous: Path, tmp_path: P
         with Daemon(second.config_file, env=env, command=[sys.executable, "-c", ENDLESS_NODE]) as daemon:
             daemon.wait_status("converting the log of release 0.4: 25 %, 1 of 4 records")
             daemon.wait_for(lambda name, _: name == "EXTEND_TIMEOUT_USEC", what="a request for more time")
+            health = subprocess.check_output([sys.executable, HEALTH_CHECK, second.config_file], env=os.environ | env)
+            assert health == b"CONVERTING\n"
             daemon.terminate(signal.SIGTERM)
             assert daemon.wait_end() == (0, "stopped during the conversion of the log")
         assert "conversion.unfinished" not in names_in(second.data_dir)
