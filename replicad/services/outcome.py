@@ -87,6 +87,8 @@ class OutcomeService(Service):
         runtime = self._runtime
         if isinstance(runtime.machine, Master):
             offset = runtime.machine.posts.ids.get(message_id)
+            if offset is not None and runtime.store.begin <= offset < runtime.log.stored_size:
+                return offset  # most receipts are for a record that was just posted
             wait_s = self._node.tuning.read_wait_s
             if offset is not None and not await runtime.wait_for_size("local", offset + 1, wait_s):
                 raise Unavailable(f"offset {offset} is not on this node's disk after {wait_s:g} s; try again")

@@ -34,6 +34,7 @@ from replicad.services.keys import KeyService
 from replicad.services.outcome import OutcomeService
 from replicad.services.proofs.checkpoints import Checkpoints
 from replicad.services.proofs.cosigner import Cosigner
+from replicad.services.proofs.groups import GroupedReads
 from replicad.services.reading.reader import LogReader
 from replicad.services.service import Service
 from replicad.storage.store import Store
@@ -67,6 +68,7 @@ class ProofService(Service):
         self._runtime = node.runtime
         self._outcomes = outcomes
         self._reader = LogReader(node)
+        self._reads = GroupedReads(node.runtime)
         self._cosigner = Cosigner(node.runtime, keys)
         self._checkpoints = Checkpoints(node, self._cosigner)
 
@@ -131,7 +133,7 @@ class ProofService(Service):
     ) -> bytes:
         """Read and prove the record, and encode it if the caller may see it."""
         caller = call.principal.name
-        proof, record = await self._runtime.read(lambda: _prove_record(self._runtime.store, offset, checkpoint), caller)
+        proof, record = await self._reads.read(lambda: _prove_record(self._runtime.store, offset, checkpoint), caller)
         if request.HasField("id") and record.id != request.id:  # it was replaced before it was committed
             raise master_changed()
         if record.author != caller and not call.has_role(Role.READER):

@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from types import SimpleNamespace
 from typing import Any, cast
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from replicad.config.live import LiveConfig
+from replicad.core.master import Master
 from replicad.errors import Unavailable
 from replicad.process.logger import get_logger
 from replicad.security.roles import ANONYMOUS
@@ -80,3 +82,12 @@ async def test_a_dropped_id_is_not_reported_with_the_record_that_replaced_it(
     with pytest.raises(Unavailable, match="n2 has truncated uncommitted records since, including 'asked'"):
         await node.outcome()
     assert node.faults == [], "nothing is damaged"
+
+
+@pytest.mark.parametrize(("offset", "reads"), [(4, 1), (5, 0), (9, 0), (10, 1)])
+async def test_a_master_finds_a_recent_id_in_memory_if_its_record_is_on_disk(offset: int, reads: int) -> None:
+    master = Mock(spec=Master, posts=Mock(ids={"asked": offset}))
+    runtime = Mock(machine=master, store=Mock(begin=5), log=Mock(stored_size=10), wait_for_size=AsyncMock())
+    runtime.read = AsyncMock(return_value={"asked": offset})
+    assert await OutcomeService(Mock(runtime=runtime)).find("asked", Mock()) == offset
+    assert runtime.read.call_count == reads
