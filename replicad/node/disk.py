@@ -84,7 +84,7 @@ class Disk:
 
     1. Writes happen in the order of the calls; appends that wait together share a transaction.
     2. After an append fails, the appends that were queued before the caller was notified are dropped.
-    3. Any error other than a full disk or a duplicate id is fatal: nothing more is written.
+    3. Any error other than a full disk is fatal: nothing more is written.
     """
 
     def __init__(

@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-import pytest
-
-from replicad.core.effects import State, StoreFailed
-from replicad.errors import InvariantError
+from replicad.core.effects import State
 from tests.support.script import MasterScript, opened
 
 
@@ -94,14 +91,3 @@ def test_a_new_post_is_refused_if_the_disk_fills_during_its_duplicate_check() ->
     assert script.post("a") == ["disk: find a for #2"]
     assert script.disk(1) == ["state read-only"]
     assert script.disk() == ["answer #2: [0] STORAGE_FULL applied=no"]
-
-
-def test_a_duplicate_id_in_its_own_store_stops_the_master() -> None:
-    """It has checked every id, so a duplicate in its store is a bug."""
-    script = opened()
-    script.post("a")
-    state = script.store.load()
-    with pytest.raises(InvariantError, match="own batch was not stored"):
-        script.feed(
-            StoreFailed("duplicate", "id in the log", state.size, state.last_epoch, state.epoch_record, state.tree)
-        )

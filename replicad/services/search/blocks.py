@@ -81,7 +81,7 @@ class IndexBlock(NamedTuple):
     terms: bytes  # separated by spaces
 
 
-def split_at_multiples(offsets: range, count: int) -> Iterator[range]:
+def cut_at_multiples(offsets: range, count: int) -> Iterator[range]:
     """Yield ascending or descending offsets in pieces, none of which crosses a multiple of ``count``."""
     while offsets:
         position = offsets.start % count

@@ -31,7 +31,7 @@ from typing import NamedTuple
 from replicad.errors import DamagedError
 from replicad.files import exists
 from replicad.log.limits import MAX_INT64
-from replicad.services.search.blocks import IndexBlock, IndexLimits, IndexQuery, blocks_of, split_at_multiples
+from replicad.services.search.blocks import IndexBlock, IndexLimits, IndexQuery, blocks_of, cut_at_multiples
 from replicad.storage.store import Store
 
 DIRECTORY_NAME = "search"
@@ -251,7 +251,7 @@ class SearchIndex:
         stop = min(commit_size, file_end)
         if start >= stop:
             return False
-        pieces = split_at_multiples(range(start, stop), self._limits.block_records)
+        pieces = cut_at_multiples(range(start, stop), self._limits.block_records)
         stored = self._store.blocks(pieces, max_bytes=self._limits.step_bytes)
         if not stored:
             raise DamagedError(f"the record at offset {start} is missing", offset=start)

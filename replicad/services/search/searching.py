@@ -26,7 +26,7 @@ from replicad.log.words import words_in
 from replicad.net.quota import Share
 from replicad.node.runtime import Runtime
 from replicad.services.reading.reader import LogReader, contents_bytes
-from replicad.services.search.blocks import IndexQuery, split_at_multiples
+from replicad.services.search.blocks import IndexQuery, cut_at_multiples
 from replicad.services.search.index import SearchIndex, part_within
 from replicad.services.search.prefilter import Prefilter
 from replicad.storage.store import parsing_block
@@ -158,7 +158,7 @@ class Searching:
         first = candidates[0]
         newest = first.start
         while candidates != [first[:1]]:
-            pieces = (piece[::-1] for offsets in candidates for piece in split_at_multiples(offsets, BLOCK_RECORDS))
+            pieces = (piece[::-1] for offsets in candidates for piece in cut_at_multiples(offsets, BLOCK_RECORDS))
             blocks = []
             with suppress(Unavailable, OffsetExpired):
                 blocks = await self._reader.blocks(share, newest, pieces)
