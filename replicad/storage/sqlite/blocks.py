@@ -183,11 +183,14 @@ def _split(records: Block) -> Iterator[Block]:
 
 
 def _cut_at_size(block: Block) -> Block:
-    """Return the records up to the one at which they reach BLOCK_BYTES."""
+    """Return the records up to the one at which they reach BLOCK_BYTES, or those before one that does so alone."""
     count = 0
     size_bytes = 0
     while size_bytes < BLOCK_BYTES:
-        size_bytes += len(block.headers[count]) + len(block.payloads[count])
+        record_bytes = len(block.headers[count]) + len(block.payloads[count])
+        if count and record_bytes >= BLOCK_BYTES:  # readers of its neighbors should not have to decompress it
+            break
+        size_bytes += record_bytes
         count += 1
     return block.cut(block.first_offset, block.first_offset + count)
 

@@ -30,7 +30,7 @@ def find_entry_damage(
     """
     if append.batch.first_offset >= ids_from and (damage := _find_id_damage(connection, append)):
         return damage
-    for tile in _expected_tiles(connection, append):
+    for tile in expected_tiles(connection, append):
         if damage := find_tile_damage(connection, tile, may_grow=True):
             return damage
     return find_time_damage(connection, append.batch, begin=begin)
@@ -46,7 +46,7 @@ def _find_id_damage(connection: sqlite3.Connection, append: Append) -> Corruptio
     return None
 
 
-def _expected_tiles(connection: sqlite3.Connection, append: Append) -> list[Tile]:
+def expected_tiles(connection: sqlite3.Connection, append: Append) -> list[Tile]:
     """Return the batch's tiles that must be stored, and those that are nevertheless: proofs would use them."""
     query = 'SELECT 1 FROM tiles WHERE level = ? AND "index" = ?'
     required = tiles_to_store(append)
@@ -65,7 +65,7 @@ def repaired_tiles(connection: sqlite3.Connection, append: Append) -> list[TileR
     once all its hashes are.
     """
     rows = []
-    for tile in _expected_tiles(connection, append):
+    for tile in expected_tiles(connection, append):
         stored = stored_row(connection, tile.level, tile.index)
         if stored and (later_hashes := stored.hashes[len(tile.hashes) : _TILE_BYTES]):
             rows.append(replace(stored, hashes=tile.hashes + later_hashes))

@@ -23,7 +23,7 @@ from replicad.storage.sqlite.ids.waiting import IndexChange
 from replicad.storage.sqlite.rows import pack_rows, store_sql
 from replicad.storage.sqlite.state import StoredState, state_checksum
 from replicad.storage.sqlite.times import TimesChange
-from replicad.storage.sqlite.tree import TileRow, tile_row, tiles_to_store
+from replicad.storage.sqlite.tree import TileRow, TilesChange, tile_row
 
 # The view has one row for each batch.
 _HEAD_COLUMNS = ("first_offset", "count", "epoch", "time_ms", "root", "signer", "signature", "checksum")
@@ -100,13 +100,19 @@ def prepare_inserts(connection: sqlite3.Connection) -> None:
 
 
 def changes_of_append(
-    appends: Sequence[Append], blocks: BlockChange, index: IndexChange, times: TimesChange, state: StoredState
+    appends: Sequence[Append],
+    blocks: BlockChange,
+    index: IndexChange,
+    times: TimesChange,
+    tiles: TilesChange,
+    *,
+    state: StoredState,
 ) -> Changes:
     """Return the changes that append these batches, and leave the log in this state."""
     reserved_ids = reserved_in(appends)
     return Changes(
         json.dumps(reserved_ids) if reserved_ids else None,
-        *_pack_tiles([tile_row(tile) for append in appends for tile in tiles_to_store(append)]),
+        *_pack_tiles([tile_row(tile) for tile in tiles.tiles]),
         blocks.delete_from,
         *pack_rows(blocks.rows),
         *pack_rows(index.bucket_rows),

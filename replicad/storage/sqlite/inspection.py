@@ -26,18 +26,20 @@ from replicad.log.tree import Hashes
 from replicad.storage.sqlite import database, schema
 from replicad.storage.sqlite.batches import batches_from
 from replicad.storage.sqlite.blocks import blocks_from
-from replicad.storage.sqlite.derived import find_entry_damage, find_tile_damage
+from replicad.storage.sqlite.derived import expected_tiles, find_entry_damage, find_tile_damage
 from replicad.storage.sqlite.ids import reserved
+from replicad.storage.sqlite.ids.entries import are_in_order
 from replicad.storage.sqlite.ids.lookup import IndexCheck
-from replicad.storage.sqlite.ids.repair import bucket_ranges, damaged_rows
+from replicad.storage.sqlite.ids.repair import bucket_ranges
 from replicad.storage.sqlite.ids.waiting import WaitingEntries
 from replicad.storage.sqlite.state import NEW_STATE, StoredState, intact_state, stored_base, stored_state
-from replicad.storage.sqlite.tree import LeafHashCache, tiles_to_store, tree_hashes
+from replicad.storage.sqlite.tree import LeafHashCache, tree_hashes
 from replicad.storage.tiles import partial_tiles
 
 # The ids up to offset :last, without those that need not be complete. A negative offset is included: it is surplus.
 _INDEXED_OFFSETS = """SELECT "offset" FROM {table} WHERE "offset" <= :last AND "offset" NOT BETWEEN 0 AND :first - 1
 ORDER BY "offset" """
+_INDEXED_BETWEEN = 'SELECT id, "offset" FROM {table} WHERE "offset" BETWEEN ? AND ?'
 _SURPLUS_BLOCK = "SELECT first_offset FROM blocks WHERE first_offset < 0 OR first_offset > ?"
 _LOOKUP_BYTES = 256 << 10  # the ids of so many bytes of batches are looked up together
 
@@ -52,6 +54,10 @@ class InvalidLogError(Exception):
         super().__init__(reason)
         self.offset = offset  # of the first invalid batch, block or entry; None if the error concerns no record
         self.unknown_key = unknown_key  # a signature matches none of the keys
+
+
+def _surplus_id(offset: int) -> InvalidLogError:
+    return InvalidLogError(offset, f"the index of ids has an id at offset {offset} that no record has")
 
 
 @contextmanager
@@ -82,6 +88,7 @@ class Inspection:
         self._last_tiles: dict[int, Tile] = {}  # by level: the newest tile that the verified batches give
         self._leaf_tiles = 0  # the number of tiles of level 0 that they give and that are stored
         self._reserved_offsets: list[int] = []  # of their records that the table `ids` must have
+        self._older_reserved: set[tuple[str, int]] = set()  # the rows that it may have besides
         self._unchecked: list[Append] = []  # verified batches whose ids were not looked up yet
         self._unchecked_bytes = 0
 
@@ -121,13 +128,15 @@ class Inspection:
         """Check that the indexes and the tiles have the next verified batch."""
         if damage := find_entry_damage(self._connection, append, begin=self.begin, ids_from=self._ids_from):
             raise InvalidLogError(damage.offset, damage.reason)
-        for tile in tiles_to_store(append):
+        for tile in expected_tiles(self._connection, append):
             if tile.level == 0:
                 self._leaf_tiles += 1
             else:
                 self._last_tiles[tile.level] = tile
         if append.batch.first_offset >= self._ids_from:
             self._reserved_offsets += reserved.reserved_in([append]).values()
+        else:
+            self._older_reserved.update(reserved.reserved_in([append]).items())
         # The master would take a greater id for a new one, without a look-up.
         if self.state.intact and reserved.greatest_posted([append]) > self.state.greatest_id:
             raise InvalidLogError(append.batch.first_offset, "the batch has a greater id than the stored state allows")
@@ -169,9 +178,18 @@ class Inspection:
             raise InvalidLogError(self._waiting.offset, str(self._waiting))
         self._look_up_ids()
         buckets = self._waiting.buckets
+        schedule = buckets.schedule
+        size = self.state.size
+        # A forged order hides no id now, but would make a later turn cut off the wrong entries.
         for numbers in bucket_ranges(buckets):
-            for row in damaged_rows(self._connection, buckets, numbers, range(self.begin, self.state.size)):
-                raise InvalidLogError(None, str(IdIndexDamagedError(row)))
+            turns = schedule.required_rows(numbers, begin=self.begin, size=size)
+            for row, entries in buckets.fetch(self._connection, turns).items():
+                offsets = range(schedule.first_turn(row) - schedule.round_records, turns[row])
+                if entries is None or not are_in_order(entries, offsets):
+                    raise InvalidLogError(None, str(IdIndexDamagedError(row)))
+        for bucket, waiting in enumerate(self._waiting.by_bucket):
+            if waiting and not are_in_order(bytes(waiting), range(schedule.last_turn(bucket, size), size)):
+                raise InvalidLogError(None, "the journal of the index of ids does not match the log")
 
     def check_surplus_blocks(self, size: int) -> None:
         """Check that the blocks end with the ``size`` verified records. Reading those has found earlier overlaps."""
@@ -206,10 +224,14 @@ class Inspection:
         """Check that up to ``last_offset``, the tables of reserved ids have only those of the verified records."""
         bounds = {"last": last_offset, "first": self._ids_from}
         for table in reserved.TABLES:
+            older = (self.begin, min(last_offset, self._ids_from - 1))
+            for record_id, offset in self._connection.execute(_INDEXED_BETWEEN.format(table=table), older):
+                if (record_id, offset) not in self._older_reserved:
+                    raise _surplus_id(offset)
             expected = iter(self._reserved_offsets)
             for (offset,) in self._connection.execute(_INDEXED_OFFSETS.format(table=table), bounds):
                 if offset != next(expected, None):
-                    raise InvalidLogError(offset, f"the index of ids has an id at offset {offset} that no record has")
+                    raise _surplus_id(offset)
 
     def check_surplus_batches(self, verified: int) -> None:
         """Check that the table has only as many batches as were verified."""

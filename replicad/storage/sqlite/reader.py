@@ -30,7 +30,6 @@ from replicad.storage.sqlite import database, schema
 from replicad.storage.sqlite.batches import heads_from, log_end, records_by_batch, with_body
 from replicad.storage.sqlite.blocks import blocks_from
 from replicad.storage.sqlite.ids import reserved
-from replicad.storage.sqlite.ids.entries import OF_KEY
 from replicad.storage.sqlite.ids.lookup import Lookup, confirmed_ids, lookup_of
 from replicad.storage.sqlite.ids.waiting import WaitingEntries
 from replicad.storage.sqlite.state import (
@@ -243,7 +242,7 @@ class LogReader:
     def offsets_with_key(self, key: str, *, limit: int) -> list[int]:
         invariant(limit <= MAX_KEY_OFFSETS, f"the index of ids need not have {limit} records of one key")
         with self._looking_up(lambda waiting: lookup_of(waiting, [name_of(key)])) as (_, lookup):
-            return sorted(set(lookup.offsets(0, OF_KEY)))[:limit]
+            return sorted(lookup.key_offsets(0))[:limit]
 
     def last_id(self, start: str, stop: str, *, size: int) -> tuple[str, int] | None:
         with self.snapshot() as connection:

@@ -131,8 +131,8 @@ def _batch_before_gap(connection: sqlite3.Connection, offset: int, *, begin: int
         try:
             read_tree(connection, batch.end)
         except DamagedError as exc:
-            if exc.offset is not None:
-                offset = exc.offset
+            if exc.offset is not None:  # otherwise a tile is damaged, and a wider gap would not help
+                offset = exc.offset  # skip the batches down to that damage
                 continue
         return batch
     return None

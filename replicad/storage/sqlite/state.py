@@ -74,7 +74,13 @@ def write_state(connection: sqlite3.Connection, state: StoredState) -> None:
 
 def stored_state(connection: sqlite3.Connection) -> StoredState:
     """Read the state, even if its checksum is wrong. Raises DamagedError if there is none, or its types are wrong."""
-    rows = connection.execute("SELECT * FROM state").fetchall()
+    try:
+        rows = connection.execute("SELECT * FROM state").fetchall()
+    except sqlite3.OperationalError as exc:
+        if getattr(exc, "sqlite_errorcode", None) is not None:
+            raise
+        # An error without a code is from Python's module: a text is not UTF-8.
+        raise DamagedError("the table state has a text that is not UTF-8: the file is damaged") from exc
     if len(rows) != 1:
         raise DamagedError(f"the table state has {len(rows)} rows, expected one: the file is damaged")
     [row] = rows

@@ -53,7 +53,7 @@ from replicad.storage.sqlite.reader import LogReader
 from replicad.storage.sqlite.rows import check_deleted_from, store_rows
 from replicad.storage.sqlite.state import StoredState, intact_state, stored_begin, write_base, write_state
 from replicad.storage.sqlite.times import OpenSpans, plan_times, repair_times, stored_open_spans
-from replicad.storage.sqlite.tree import LeafHashCache, cut_tiles, read_tree
+from replicad.storage.sqlite.tree import LeafHashCache, cut_tiles, plan_tiles, read_tree
 from replicad.storage.sqlite.writer import Writer
 from replicad.storage.store import (
     READ_THREADS,
@@ -122,6 +122,7 @@ class SqliteStore(LogReader):
             raise DamagedError(f"{self._path} begins at {self._begin}, but the commit size is {commit_size}")
         self._loose: Loose | None = None  # None if the next append must read them from the disk
         self._open_spans: OpenSpans | None = None  # likewise
+        self._open_tile_bytes = 0  # an estimate, which decides only whether the next tile of leaves is stored
         self._waiting: WaitingEntries | None = None  # None while records that they need are damaged
         self._has_failed_entries = False  # an append has added waiting entries, and has then failed
         with suppress(DamagedError):  # load() raises it again, and its caller can repair the records
@@ -211,8 +212,10 @@ class SqliteStore(LogReader):
             blocks = plan_append(self._loose, new)
             waiting = self._writable_entries(connection)
             self._has_failed_entries = True  # until the commit has succeeded
-            index = waiting.add(connection, new, begin=self._begin)
-            insert_batches(connection, appends, changes_of_append(appends, blocks, index, times, state))
+            index = waiting.add(connection, new, begin=self._begin, commit_size=state.commit_size)
+            tiles = plan_tiles(self._open_tile_bytes, appends)
+            insert_batches(connection, appends, changes_of_append(appends, blocks, index, times, tiles, state=state))
+        self._open_tile_bytes = tiles.open_bytes
         self._has_failed_entries = False
         waiting.committed(index)
         self._loose = blocks.loose
@@ -267,9 +270,10 @@ class SqliteStore(LogReader):
         with self._writer.transaction("store the base") as connection:
             write_base(connection, base)  # all former rows are below its begin, so they now count as dropped
             waiting = WaitingEntries(connection, begin=base.begin, size=base.begin)
-            index = waiting.add(connection, new, begin=base.begin)
+            index = waiting.add(connection, new, begin=base.begin, commit_size=end)
             times = plan_times(stored_open_spans(connection, begin=base.begin, size=base.begin), [first.batch])
-            insert_batches(connection, appends, changes_of_append(appends, blocks, index, times, state))
+            tiles = plan_tiles(0, appends)
+            insert_batches(connection, appends, changes_of_append(appends, blocks, index, times, tiles, state=state))
         waiting.committed(index)
         self._waiting = waiting
         self._loose = blocks.loose

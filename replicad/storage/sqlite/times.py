@@ -5,7 +5,7 @@ of 64 times as many, and so on. The append that fills a span writes its row: a C
 newest record (i64, big-endian). So most appends write nothing here.
 
 A reader walks over the widest spans, and looks inside only those that matter to it, down to the heads of the batches.
-It also looks inside a span whose row is damaged or missing. So damage in this table only costs time. The scrub finds
+It also looks inside a span whose row is damaged or missing. So a damaged row only costs time. The scrub finds
 it, and writes the row again.
 """
 

@@ -17,8 +17,10 @@ import sqlite3
 import threading
 import zlib
 from collections import OrderedDict
+from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import partial
+from typing import NamedTuple
 
 from replicad.errors import DamagedError
 from replicad.log.batch import Append, Tile
@@ -37,9 +39,32 @@ WHERE level = ? AND "index" = ?"""
 
 
 def tiles_to_store(append: Append) -> list[Tile]:
-    """Return those tiles of a batch that are stored."""
+    """Return those tiles of a batch that must be stored."""
     has_large_records = len(append.batch.body) > _LARGE_RECORD_BYTES * append.batch.count
     return [tile for tile in append.tiles if tile.level > 0 or has_large_records]
+
+
+class TilesChange(NamedTuple):
+    """What an append does to the table."""
+
+    tiles: list[Tile]  # to store
+    open_bytes: int  # about how large the records in the last tile are afterwards
+
+
+def plan_tiles(open_bytes: int, appends: Sequence[Append]) -> TilesChange:
+    """Return the tiles of :func:`tiles_to_store`, and those that small records fill after large ones."""
+    tiles = []
+    for append in appends:
+        batch = append.batch
+        tiles += tiles_to_store(append)
+        in_last_tile = batch.end % TILE_WIDTH
+        if batch.count <= in_last_tile:  # it fills no tile
+            open_bytes += len(batch.body)
+            continue
+        if open_bytes > _LARGE_RECORD_BYTES * TILE_WIDTH:
+            tiles += [tile for tile in append.tiles if tile.level == 0][:1]
+        open_bytes = len(batch.body) * in_last_tile // batch.count
+    return TilesChange(tiles, open_bytes)
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,6 +18,7 @@ from replicad.log.record import Messages, encode_headers
 from replicad.log.seal import Part, Sealer
 from replicad.log.tree import Tree
 from replicad.storage.sqlite import SqliteStore
+from replicad.storage.verify import verify_directory
 from tests.storage_log import CLUSTER, NODE, KeyPair, LogMaker
 from tests.support.memory_store import tile_in
 
@@ -110,3 +111,15 @@ def test_events_take_less_space_than_their_payloads(store: SqliteStore, tmp_path
     store.append([SEALER.seal([part], tree=Tree(), epoch=1, time_ms=1)], commit_size=0)
     store.close()
     assert (tmp_path / "data/log.db").stat().st_size < 100 * len(ids) < 0.6 * sum(map(len, payloads))
+
+
+def test_small_records_do_not_pay_for_a_huge_neighbor(store: SqliteStore, tmp_path: Path) -> None:
+    log = LogMaker()
+    store.set_promise(1, NODE)
+    for append in (log.append(3), log.append(payload_bytes=2 << 20), log.append(600)):
+        store.append([append], commit_size=0)
+    assert first_offsets(store)[:4] == [0, 3, 4, 64]
+    assert tile_in(store, 0, 0) is not None
+    assert tile_in(store, 0, 1) is None
+    store.close()
+    assert verify_directory(tmp_path / "data", cluster=CLUSTER, keyring=log.key.keyring).fault is None

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from replicad.errors import DamagedError, DiskFullError, IdIndexDamagedError
+from replicad.errors import DamagedError, DiskFullError, IdIndexDamagedError, PromiseLostError
 from replicad.log.base import Base, Retain
 from replicad.log.limits import MAX_INT64
 from replicad.log.tree import Tree, edge_length, tile_levels
@@ -288,3 +288,40 @@ def test_a_frequent_key_keeps_its_newest_entries(log: Log, monkeypatch: pytest.M
     assert log.fault() == ""
     log.store.drop(base)
     assert log.store.offsets_with_key("same", limit=MAX_KEY_OFFSETS) == list(range(10_000, 10_100))
+
+
+def test_verify_refuses_a_bucket_whose_entries_are_out_of_order(log: Log) -> None:
+    log.add(GENERATION)
+    with log.store.snapshot() as connection:
+        buckets = Buckets(connection)
+    [(data,)] = log.sql("SELECT data FROM id_buckets WHERE number = 20")
+    surplus = (2 * 300).to_bytes(entries.ENTRY_BYTES) + bytes(entries.ENTRY_BYTES)  # of offsets 300 and 0
+    log.sql("UPDATE id_buckets SET data = ? WHERE number = 20", buckets.encode(20, GENERATION, data[8:] + surplus))
+    assert log.finds_all()
+    assert log.fault() == "bucket 20 of the index of ids is damaged"
+
+
+def test_verify_refuses_an_invented_reserved_id_among_records_that_may_be_dropped(log: Log) -> None:
+    log.add(ids=["a", "replicad:consumer:real"])
+    log.store.append([log.maker.append(), log.maker.append_messages(Retain(2, 1, 0, b"").message())], commit_size=0)
+    assert log.fault() == ""
+    log.sql("INSERT INTO ids VALUES ('replicad:consumer:invented', 0)")
+    log.sql("INSERT INTO ids_copy VALUES ('replicad:consumer:invented', 0)")
+    assert log.fault() == "the index of ids has an id at offset 0 that no record has"
+
+
+def test_a_truncation_reads_no_records_of_a_round_ago(log: Log) -> None:
+    log.add(260)
+    log.add(100, commit=False)
+    log.sql("UPDATE blocks SET data = X'00' WHERE first_offset = 128")
+    log.truncate(260)
+    assert log.store.find_ids(["id-000000200", "id-000000300"]) == {"id-000000200": 200}
+
+
+def test_a_greatest_id_that_is_not_text_counts_as_a_damaged_state(log: Log) -> None:
+    log.add(3)
+    log.sql("UPDATE state SET greatest_id = CAST(X'ff' AS TEXT)")
+    with pytest.raises(PromiseLostError):  # only this error makes the node write its state again
+        log.store.commit_size()
+    log.store.repair_state()
+    assert log.fault() == ""

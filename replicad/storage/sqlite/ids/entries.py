@@ -18,6 +18,7 @@ from hashlib import blake2s
 from itertools import count
 
 from replicad.log.source_ids import names_in
+from replicad.storage.sqlite.ids.schedule import TURN_RECORDS
 from replicad.storage.store import MAX_KEY_OFFSETS
 
 BUCKET_BYTES = 2
@@ -63,13 +64,24 @@ def offset_at(entries: bytes, at: int, *, near: int) -> int:
     return lowest + (low_bits - lowest) % _OFFSET_RANGE
 
 
-def indexes_of(entries: bytes, prefix: bytes) -> Iterator[int]:
-    """Yield the indexes at which the entries with this tag begin. The prefix may also be a whole entry."""
-    at = entries.find(prefix)
+def indexes_of(entries: bytes, tag: bytes) -> Iterator[int]:
+    """Yield the indexes at which the entries with this tag begin, the newest first."""
+    at = entries.rfind(tag)
     while at >= 0:
         if at % ENTRY_BYTES == 0:  # otherwise the bytes only look like a tag
             yield at
-        at = entries.find(prefix, at + 1)
+        at = entries.rfind(tag, 0, at + TAG_BYTES - 1)
+
+
+def are_in_order(entries: bytes, offsets: range) -> bool:
+    """Return whether all entries have one of these offsets, in the order on which :func:`bytes_below` relies."""
+    lowest = offsets.start
+    for at in range(0, len(entries), ENTRY_BYTES):
+        offset = offset_at(entries, at, near=offsets.stop)
+        if not lowest <= offset < offsets.stop:
+            return False
+        lowest = offset - offset % TURN_RECORDS
+    return True
 
 
 def bytes_below(entries: bytes, turn: int, *, near: int) -> int:

@@ -78,13 +78,22 @@ class Lookup:
         """Return the indexes of the hashes that may have entries."""
         return list(self._matches)
 
-    def offsets(self, index: int, kind: int, *, entry: bytes = b"") -> Iterator[int]:
-        """Yield the kept offsets that have one of the hashes, or only that of this ``entry``. They may repeat."""
-        for entries, stop in self._matches.get(index, ()):
-            for at in indexes_of(entries, entry or self._tags[index]):
+    def offsets(self, index: int, kind: int) -> Iterator[int]:
+        """Yield the kept offsets that have one of the hashes, the newest first. They may repeat."""
+        for entries, stop in sorted(self._matches.get(index, ()), key=lambda match: -match.stop):
+            for at in indexes_of(entries, self._tags[index]):
                 offset = offset_at(entries, at, near=stop)
                 if kind_at(entries, at) == kind and self._begin <= offset < stop:
                     yield offset
+
+    def key_offsets(self, index: int) -> set[int]:
+        """Return the kept offsets of one of the keys; the newest MAX_KEY_OFFSETS if it has more."""
+        offsets: set[int] = set()
+        for offset in self.offsets(index, OF_KEY):
+            offsets.add(offset)
+            if len(offsets) == MAX_KEY_OFFSETS:
+                break
+        return offsets
 
 
 def lookup_of(waiting: WaitingEntries, texts: Sequence[str]) -> Lookup:
@@ -140,18 +149,20 @@ class IndexCheck(Lookup):
 
     def _missing_entries(self) -> Iterator[tuple[int, int]]:
         """Yield the bucket and the offset of each."""
-        frequent_keys = set()  # the hashes of keys with so many records that the index need not have all
+        by_key: dict[bytes, set[int]] = {}  # by the key's hash, because all records may have the same key
+        required_from: dict[bytes, int] = {}  # of a frequent key, the index need not have the older records
         for index, hint in enumerate(self._hints):
-            kind = kind_at(hint, BUCKET_BYTES)
-            if kind == OF_KEY and hint[:HASH_BYTES] in frequent_keys:
-                continue
             offset = self._offset_of(hint)
-            if offset < self._begin or offset in self.offsets(index, kind, entry=hint[BUCKET_BYTES:]):
-                continue
-            if kind == OF_KEY and len(set(self.offsets(index, kind))) >= MAX_KEY_OFFSETS:
-                frequent_keys.add(hint[:HASH_BYTES])
-                continue
-            yield self._bucket_numbers[index], offset
+            if kind_at(hint, BUCKET_BYTES) == OF_ID:
+                is_missing = offset not in self.offsets(index, OF_ID)
+            else:
+                key = hint[:HASH_BYTES]
+                if key not in by_key:
+                    by_key[key] = self.key_offsets(index)
+                    required_from[key] = min(by_key[key]) if len(by_key[key]) == MAX_KEY_OFFSETS else 0
+                is_missing = offset >= required_from[key] and offset not in by_key[key]
+            if is_missing and offset >= self._begin:
+                yield self._bucket_numbers[index], offset
 
     def duplicates(self, connection: sqlite3.Connection, *, unique_from: int) -> Iterator[Corruption]:
         """Yield each record whose id an earlier one has too, unless that is below offset ``unique_from``."""

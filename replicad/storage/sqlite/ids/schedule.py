@@ -44,10 +44,15 @@ class Schedule:
         generation, bucket = divmod(row, self.buckets)
         return generation * self.generation_records + (bucket // TURN_BUCKETS + 1) * TURN_RECORDS
 
+    def last_turn(self, bucket: int, size: int) -> int:
+        """Return the bucket's last turn in a log of this size; not above 0 if it has had none."""
+        turn_in_round = (bucket // TURN_BUCKETS + 1) * TURN_RECORDS
+        return size - (size - turn_in_round) % self.round_records
+
     def row_with(self, bucket: int, offset: int) -> int:
         """Return the row of this bucket that has, or will have, the entries of this offset."""
-        last_offset = offset + (self.first_turn(bucket) - 1 - offset) % self.round_records  # before its next turn
-        return last_offset // self.generation_records * self.buckets + bucket
+        next_turn = self.last_turn(bucket, offset) + self.round_records
+        return self.rows_at(next_turn)[bucket % TURN_BUCKETS]
 
     def required_rows(self, buckets: set[int] | range, *, begin: int, size: int) -> dict[int, int]:
         """Return the rows that these buckets must have in a log from ``begin`` up to ``size``, with their last turns.
@@ -62,7 +67,7 @@ class Schedule:
             first_row = generation * self.buckets
             start = max(begin, generation * generation_records)
             stop = min(size, (generation + 1) * generation_records)
-            for bucket in buckets:
+            for bucket in buckets:  # last_turn(), without a call for each id of a post
                 turn_in_round = (bucket // TURN_BUCKETS + 1) * TURN_RECORDS
                 turn = stop - (stop - turn_in_round) % round_records
                 if turn > start:

@@ -3,6 +3,7 @@
 A start must restore the entries of the last round. Its 262,144 records can have gigabytes, so each turn also writes the
 hints of its 64 records to the table ``id_journal``, and deletes those of a round ago. A row's number is the turn, and
 its data is a CRC-32 and the hints. The journal is only a cache: if a row is damaged or missing, its records are read.
+Damage to the structure of its pages needs a rebuild, as in any table.
 """
 
 from __future__ import annotations
@@ -85,7 +86,7 @@ class WaitingEntries:
             return []
         return [joined_hints[at : at + HINT_BYTES] for at in range(0, len(joined_hints), HINT_BYTES)]
 
-    def add(self, connection: sqlite3.Connection, new: Block, *, begin: int) -> IndexChange:
+    def add(self, connection: sqlite3.Connection, new: Block, *, begin: int, commit_size: int) -> IndexChange:
         """Add the entries of the log's next records, and return what their append must write.
 
         After its commit, call :meth:`committed`. If it fails, readers may go on, but the writer needs a new object.
@@ -102,6 +103,11 @@ class WaitingEntries:
             if turn <= new.end:
                 self._take_turn(turn, stored, change)
             start = turn
+        if turns:
+            # A truncation to the commit size needs the round before that. A backup gets its commit size only at its
+            # end, so no more than two rounds are kept.
+            round_records = self._schedule.round_records
+            change.expired_turn = max(commit_size, new.end - round_records) - round_records
         return change
 
     def _entries_before(self, connection: sqlite3.Connection, turns: range, begin: int) -> dict[int, bytes | None]:
@@ -114,7 +120,9 @@ class WaitingEntries:
         for turn in turns:
             rows = schedule.rows_at(turn)
             previous_turn = turn - schedule.round_records
-            if begin < previous_turn <= self.size and turn != schedule.first_turn(rows.start):
+            begins_empty = turn == schedule.first_turn(rows.start) or previous_turn <= begin
+            is_on_disk = previous_turn <= self.size  # otherwise that turn belongs to the same append
+            if is_on_disk and not begins_empty:
                 previous_turns.update(dict.fromkeys(rows, previous_turn))
         stored = self.buckets.fetch(connection, previous_turns)
         if begin:
@@ -140,7 +148,6 @@ class WaitingEntries:
             stored[row] = entries
             change.bucket_rows[row] = self.buckets.encode(row, turn, entries)
         change.journal_rows[turn] = self._journal_row(turn, b"".join(self._hints_since_turn))
-        change.expired_turn = turn - schedule.round_records
         self._hints_since_turn = []
 
     def committed(self, change: IndexChange) -> None:
