@@ -11,6 +11,7 @@ In a bucket, the entries of one turn's 64 records all come before those of the n
 
 from __future__ import annotations
 
+import struct
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
@@ -28,6 +29,10 @@ _POSITION_BYTES = 4
 ENTRY_BYTES = TAG_BYTES + _POSITION_BYTES
 HINT_BYTES = BUCKET_BYTES + ENTRY_BYTES
 
+# Two ways to divide a hint.
+_HASH_AND_POSITION = struct.Struct(f">{HASH_BYTES}sI")
+SELECTOR_AND_ENTRY = struct.Struct(f">H{ENTRY_BYTES}s")
+
 #: The kinds of entries.
 OF_ID = 0
 OF_KEY = 1
@@ -44,11 +49,10 @@ def hints_of(secret: bytes, ids: Sequence[bytes], first_offset: int) -> list[byt
     """Return the hints of consecutive records that do not cross a turn."""
     first_position = first_offset % _OFFSET_RANGE * 2
     positions = count(first_position + OF_ID, 2)
-    hashes = hashes_of(secret, ids)
-    hints = [hashed + position.to_bytes(_POSITION_BYTES) for hashed, position in zip(hashes, positions, strict=False)]
-    names = names_in(ids)
-    for index, hashed in zip(names, hashes_of(secret, names.values()), strict=True):
-        hints.append(hashed + (first_position + 2 * index + OF_KEY).to_bytes(_POSITION_BYTES))
+    hints = list(map(_HASH_AND_POSITION.pack, hashes_of(secret, ids), positions))
+    if names := names_in(ids):
+        for index, hashed in zip(names, hashes_of(secret, names.values()), strict=True):
+            hints.append(_HASH_AND_POSITION.pack(hashed, first_position + 2 * index + OF_KEY))
     return hints
 
 

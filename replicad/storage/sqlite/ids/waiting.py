@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from replicad.log.block import Block, next_border
 from replicad.storage.sqlite.blocks import blocks_from
 from replicad.storage.sqlite.ids.buckets import INCOMPLETE, Buckets
-from replicad.storage.sqlite.ids.entries import BUCKET_BYTES, HINT_BYTES, bytes_below, hints_of, limit_keys
+from replicad.storage.sqlite.ids.entries import HINT_BYTES, SELECTOR_AND_ENTRY, bytes_below, hints_of, limit_keys
 from replicad.storage.sqlite.ids.schedule import TURN_RECORDS
 from replicad.storage.sqlite.rows import fetch_rows
 from replicad.storage.store import parsing_block
@@ -52,7 +52,7 @@ class WaitingEntries:
         self.size = size
         self._schedule = self.buckets.schedule
         self.by_bucket = [bytearray() for _ in range(self._schedule.buckets)]
-        self._hints_since_turn: list[bytes] = []  # for the next row of the journal
+        self._hints_since_turn = b""  # joined, for the next row of the journal
         self._replay(connection, begin)
 
     def _replay(self, connection: sqlite3.Connection, begin: int) -> None:
@@ -63,28 +63,29 @@ class WaitingEntries:
         journal = fetch_rows(connection, JOURNAL, turns)
         for turn in turns:
             hints = self._hints_in(turn, journal.get(turn, b""))
-            self._add(hints or stored_hints(connection, secret, start, turn))
+            self._add(hints or b"".join(stored_hints(connection, secret, start, turn)))
             for row in self._schedule.rows_at(turn):
                 self.by_bucket[row % self._schedule.buckets].clear()
             start = turn
-        self._hints_since_turn = stored_hints(connection, secret, start, self.size)
+        self._hints_since_turn = b"".join(stored_hints(connection, secret, start, self.size))
         self._add(self._hints_since_turn)
 
-    def _add(self, hints: list[bytes]) -> None:
+    def _add(self, joined_hints: bytes) -> None:
         by_bucket = self.by_bucket
-        for bucket, hint in zip(self.buckets.buckets_of(hints), hints, strict=True):
-            by_bucket[bucket] += hint[BUCKET_BYTES:]
+        buckets = len(by_bucket)
+        for selector, entry in SELECTOR_AND_ENTRY.iter_unpack(joined_hints):
+            by_bucket[selector % buckets] += entry
 
     def _journal_row(self, turn: int, joined_hints: bytes) -> bytes:
         checksum = zlib.crc32(self.buckets.secret + turn.to_bytes(8) + joined_hints)
         return checksum.to_bytes(_CHECKSUM_BYTES) + joined_hints
 
-    def _hints_in(self, turn: int, data: bytes) -> list[bytes]:
-        """Return the hints in a row of the journal; [] if it is damaged."""
+    def _hints_in(self, turn: int, data: bytes) -> bytes:
+        """Return the joined hints in a row of the journal; b"" if it is damaged."""
         joined_hints = data[_CHECKSUM_BYTES:]
         if len(joined_hints) % HINT_BYTES or data != self._journal_row(turn, joined_hints):
-            return []
-        return [joined_hints[at : at + HINT_BYTES] for at in range(0, len(joined_hints), HINT_BYTES)]
+            return b""
+        return joined_hints
 
     def add(self, connection: sqlite3.Connection, new: Block, *, begin: int, commit_size: int) -> IndexChange:
         """Add the entries of the log's next records, and return what their append must write.
@@ -97,7 +98,8 @@ class WaitingEntries:
         start = new.first_offset
         while start < new.end:
             turn = next_border(start)
-            hints = hints_of(self.buckets.secret, new.ids[start - new.first_offset : turn - new.first_offset], start)
+            ids = new.ids[start - new.first_offset : turn - new.first_offset]
+            hints = b"".join(hints_of(self.buckets.secret, ids, start))
             self._add(hints)
             self._hints_since_turn += hints
             if turn <= new.end:
@@ -147,8 +149,8 @@ class WaitingEntries:
             entries += limit_keys(new_entries)
             stored[row] = entries
             change.bucket_rows[row] = self.buckets.encode(row, turn, entries)
-        change.journal_rows[turn] = self._journal_row(turn, b"".join(self._hints_since_turn))
-        self._hints_since_turn = []
+        change.journal_rows[turn] = self._journal_row(turn, self._hints_since_turn)
+        self._hints_since_turn = b""
 
     def committed(self, change: IndexChange) -> None:
         """Forget the entries that the append has written."""
