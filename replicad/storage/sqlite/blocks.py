@@ -44,6 +44,8 @@ WHERE first_offset >= (SELECT max(first_offset) FROM blocks WHERE first_offset <
 ORDER BY first_offset"""
 _ROWS_BACKWARDS = """SELECT first_offset, CAST(ifnull(data, '') AS BLOB) FROM blocks
 WHERE first_offset >= ? AND first_offset < ? ORDER BY first_offset DESC"""
+_STARTS_BETWEEN_BORDERS = """SELECT first_offset FROM blocks
+WHERE first_offset >= ? AND first_offset < ? AND first_offset % ? != 0"""
 
 
 class _Contexts(threading.local):
@@ -136,6 +138,16 @@ def block_at(connection: sqlite3.Connection, offset: int) -> EncodedBlock:
     """Return the whole block that contains this offset. Raises DamagedError."""
     [block] = blocks_from(connection, offset, offset + 1)
     return block
+
+
+def check_no_overlap(connection: sqlite3.Connection, start: int, stop: int) -> None:
+    """Raise DamagedError if a block that begins from ``start`` up to ``stop`` does so inside another one.
+
+    Reading these records need not show that, but a read that begins at such a block would get its records.
+    """
+    for (offset,) in connection.execute(_STARTS_BETWEEN_BORDERS, (start, stop, BLOCK_RECORDS)).fetchall():
+        if _block_across(connection, offset) is not None:
+            raise DamagedError(f"the block at offset {offset} begins inside another one", offset=offset)
 
 
 # --- writing --------------------------------------------------------------------------------------------------------
@@ -236,7 +248,7 @@ def splice(connection: sqlite3.Connection, start: int, stop: int, new: Sequence[
 def _block_across(connection: sqlite3.Connection, offset: int) -> Block | None:
     """Return the intact block that has both this record and the one before it, if there is one."""
     with suppress(DamagedError, ValueError):
-        block = block_at(connection, offset)
-        if block.first_offset < offset:
+        block = block_at(connection, offset - 1)  # a forged block that begins at the offset must not hide it
+        if block.end > offset:
             return block.decode()
     return None

@@ -26,9 +26,9 @@ def find_entry_damage(
 ) -> Corruption | None:
     """Check the batch's rows in the tables of reserved ids, tiles and times. Return the first missing or wrong one.
 
-    ``ids_from`` is from :func:`replicad.storage.sqlite.ids.reserved.complete_from`; ids below it are not checked.
+    ``ids_from`` is from :func:`replicad.storage.sqlite.ids.reserved.complete_from`.
     """
-    if append.batch.first_offset >= ids_from and (damage := _find_id_damage(connection, append)):
+    if damage := _find_id_damage(connection, append, ids_from):
         return damage
     for tile in expected_tiles(connection, append):
         if damage := find_tile_damage(connection, tile, may_grow=True):
@@ -36,10 +36,15 @@ def find_entry_damage(
     return find_time_damage(connection, append.batch, begin=begin)
 
 
-def _find_id_damage(connection: sqlite3.Connection, append: Append) -> Corruption | None:
+def _find_id_damage(connection: sqlite3.Connection, append: Append, ids_from: int) -> Corruption | None:
     for record_id, offset in reserved.reserved_in([append]).items():
-        for table in reserved.TABLES:
-            row = connection.execute(_OFFSET_OF_ID.format(table=table), (record_id,)).fetchone()
+        first, copy = (
+            connection.execute(_OFFSET_OF_ID.format(table=table), (record_id,)).fetchone() for table in reserved.TABLES
+        )
+        has_newer_record = first is not None and first == copy and isinstance(first[0], int) and first[0] > offset
+        if has_newer_record and offset < ids_from:  # retention has allowed the id again
+            continue
+        for row in (first, copy):
             if row != (offset,):
                 where = "is missing in the index of ids" if row is None else f"is indexed at offset {row[0]}"
                 return Corruption(offset, f"id {record_id!r} {where}")

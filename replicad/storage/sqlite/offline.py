@@ -14,7 +14,6 @@ from pathlib import Path
 
 from replicad.storage.errors import opening, translated
 from replicad.storage.sqlite import database, schema
-from replicad.storage.sqlite.batches import log_end
 from replicad.storage.sqlite.state import StoredState, intact_state, write_state
 
 
@@ -23,10 +22,6 @@ class OfflineLog:
 
     def __init__(self, connection: sqlite3.Connection) -> None:
         self._connection = connection
-
-    def size(self) -> int:
-        """Return the number of records."""
-        return log_end(self._connection).size
 
     def state(self) -> StoredState:
         """Return the node's state. Raises PromiseLostError if it is damaged."""

@@ -26,6 +26,7 @@ from replicad.storage.sqlite.batches import (
     records_by_batch,
     with_body,
 )
+from replicad.storage.sqlite.blocks import check_no_overlap
 from replicad.storage.sqlite.derived import find_entry_damage
 from replicad.storage.sqlite.ids import reserved
 from replicad.storage.sqlite.ids.lookup import IndexCheck
@@ -50,6 +51,7 @@ def check_batches(
         with closing(records_by_batch(connection, tree.size, until=until)) as batches:
             for head, block in batches:
                 append, after = _checked(tree, head, block)
+                check_no_overlap(connection, head.first_offset, head.end)
                 checked_bytes += len(append.batch.body)
                 fault = find_entry_damage(connection, append, begin=begin, ids_from=ids_from)
                 if fault:

@@ -6,6 +6,7 @@ until retention drops it, and *intact* if it matches its checksum.
 
 from __future__ import annotations
 
+import sqlite3
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from itertools import pairwise
@@ -17,16 +18,17 @@ from replicad.log.batch import Batch
 from replicad.log.record import EPOCH_PREFIX
 from replicad.storage.errors import opening, translated
 from replicad.storage.sqlite import database, schema, version4
-from replicad.storage.sqlite.batches import COLUMN_TYPES, has_valid_ranges, log_end, stored_heads
+from replicad.storage.sqlite.batches import COLUMN_TYPES, checksum_of, has_valid_ranges, log_end, stored_heads
+from replicad.storage.sqlite.ids import reserved
 from replicad.storage.sqlite.schema import check_types
-from replicad.storage.sqlite.state import stored_begin
+from replicad.storage.sqlite.state import intact_state, stored_begin
 from replicad.storage.sqlite.version4_space import has_version_4
 
 # X'' is an empty body: a signature can be checked without it.
-_SIGNED_BY = """SELECT epoch, first_offset, count, time_ms, root, signer, signature, X'' FROM batches
-WHERE signer = ? AND first_offset >= ? ORDER BY first_offset DESC"""
+_NEWEST_FIRST = """SELECT epoch, first_offset, count, time_ms, root, signer, signature, X'', checksum FROM batches
+WHERE first_offset >= ? ORDER BY first_offset DESC"""
 
-_OFFSETS_OF_IDS = 'SELECT "offset" FROM ids WHERE id >= ? AND id < ?'
+_OFFSETS_OF_IDS = 'SELECT CAST(ifnull("offset", 0) AS INTEGER) FROM {table} WHERE id >= ? AND id < ?'
 _AFTER_EPOCH_IDS = EPOCH_PREFIX.removesuffix(":") + ";"  # ";" follows ":" in ASCII
 
 
@@ -43,8 +45,35 @@ def signed_by(path: Path, node: str) -> Iterator[SignedBatches]:
     with opening(path), closing(database.connect(path, mode="ro")) as connection:
         connection.execute("BEGIN")  # all statements see the same state of the log
         begin = stored_begin(connection)
-        rows = connection.execute(_SIGNED_BY, (node, begin))
-        yield SignedBatches(begin, map(_batch_of, rows))
+        # SQLite must not select by the signer: it would skip a batch whose signer is damaged.
+        yield SignedBatches(begin, (head for head in _newest_first(connection, begin) if head.signer == node))
+
+
+def _newest_first(connection: sqlite3.Connection, begin: int) -> Iterator[Batch]:
+    """Yield the heads of all kept batches. Raises DamagedError at one that is damaged or missing."""
+    is_version_4 = has_version_4(connection)
+    end = _log_size(connection)
+    for *values, checksum in connection.execute(_NEWEST_FIRST, (begin,)):
+        head = _batch_of(tuple(values))
+        if is_version_4:  # its checksum also covers the body
+            stored = version4.stored_batches(connection, head.first_offset, until=head.first_offset + 1)
+            is_intact = any(intact for _, intact in stored)
+        else:
+            is_intact = checksum == checksum_of(head)
+        if not is_intact:
+            raise DamagedError(f"the batch at offset {head.first_offset} is damaged: its checksum is wrong")
+        if head.end != end:
+            break
+        yield head
+        end = head.first_offset
+    if end != begin:
+        raise DamagedError(f"the batch with offset {end - 1} is missing")
+
+
+def _log_size(connection: sqlite3.Connection) -> int:
+    if has_version_4(connection):  # its state has no size
+        return log_end(connection).size
+    return intact_state(connection).size
 
 
 def _batch_of(row: tuple[Any, ...]) -> Batch:
@@ -60,10 +89,13 @@ def ends_of_epochs(path: Path, *, cluster: str) -> Iterator[tuple[Batch, int]]:
         connection.execute("BEGIN")  # all statements see the same state of the log
         schema.read_meta(connection, path, cluster=cluster)  # checks the cluster
         begin = stored_begin(connection)
-        borders = {begin, log_end(connection).size}
+        borders = {begin, _log_size(connection)}
         # The first record of each epoch has an id with EPOCH_PREFIX, so the index of ids shows where epochs begin.
-        for (offset,) in connection.execute(_OFFSETS_OF_IDS, (EPOCH_PREFIX, _AFTER_EPOCH_IDS)):
-            borders.add(max(begin, offset))
+        # If one of its tables is damaged, the other has the border. A false one only divides an epoch into two parts.
+        tables = ("ids",) if has_version_4(connection) else reserved.TABLES
+        for table in tables:
+            for (offset,) in connection.execute(_OFFSETS_OF_IDS.format(table=table), (EPOCH_PREFIX, _AFTER_EPOCH_IDS)):
+                borders.add(max(begin, offset))
         stored = version4.stored_batches if has_version_4(connection) else stored_heads
         for first, stop in pairwise(sorted(borders)):
             for offset in sorted({first, stop - 1}):

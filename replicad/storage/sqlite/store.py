@@ -28,6 +28,7 @@ from replicad.errors import DamagedError, invariant
 from replicad.log.base import Base
 from replicad.log.batch import Append, Batch
 from replicad.log.block import block_of, join_blocks
+from replicad.log.record import RESERVED_ID_PREFIX
 from replicad.log.state import Membership, StoreState
 from replicad.log.tree import Tree
 from replicad.storage.errors import creating_files, translated
@@ -39,7 +40,7 @@ from replicad.storage.sqlite.blocks import Loose, decoded_blocks, plan_append, s
 from replicad.storage.sqlite.derived import repaired_tiles
 from replicad.storage.sqlite.ids import buckets, reserved
 from replicad.storage.sqlite.ids.buckets import Buckets
-from replicad.storage.sqlite.ids.lookup import IndexCheck
+from replicad.storage.sqlite.ids.lookup import IndexCheck, confirmed_ids, lookup_of
 from replicad.storage.sqlite.ids.repair import BucketRepair
 from replicad.storage.sqlite.ids.waiting import WaitingEntries, forget_journal
 from replicad.storage.sqlite.insert import (
@@ -123,8 +124,8 @@ class SqliteStore(LogReader):
         self._loose: Loose | None = None  # None if the next append must read them from the disk
         self._open_spans: OpenSpans | None = None  # likewise
         self._open_tile_bytes = 0  # an estimate, which decides only whether the next tile of leaves is stored
-        self._waiting: WaitingEntries | None = None  # None while records that they need are damaged
-        self._has_failed_entries = False  # an append has added waiting entries, and has then failed
+        # The part of the index of ids that is in memory; None while records that it needs are damaged.
+        self._waiting: WaitingEntries | None = None
         with suppress(DamagedError):  # load() raises it again, and its caller can repair the records
             self._writable_entries(connection)
         self._writer.grow_wal()
@@ -134,9 +135,8 @@ class SqliteStore(LogReader):
 
     def _writable_entries(self, connection: sqlite3.Connection) -> WaitingEntries:
         """Return the waiting entries of the index of ids, after restoring them if necessary. Raises DamagedError."""
-        if self._waiting is None or self._has_failed_entries:
+        if self._waiting is None or self._waiting.has_uncommitted:  # the latter after an append that has failed
             self._waiting = WaitingEntries(connection, begin=self._begin, size=self._size)
-            self._has_failed_entries = False
         return self._waiting
 
     def _waiting_entries(self, connection: sqlite3.Connection) -> WaitingEntries:
@@ -211,12 +211,10 @@ class SqliteStore(LogReader):
             new = join_blocks([block_of(append) for append in appends])
             blocks = plan_append(self._loose, new)
             waiting = self._writable_entries(connection)
-            self._has_failed_entries = True  # until the commit has succeeded
             index = waiting.add(connection, new, begin=self._begin, commit_size=state.commit_size)
             tiles = plan_tiles(self._open_tile_bytes, appends)
             insert_batches(connection, appends, changes_of_append(appends, blocks, index, times, tiles, state=state))
         self._open_tile_bytes = tiles.open_bytes
-        self._has_failed_entries = False
         waiting.committed(index)
         self._loose = blocks.loose
         self._open_spans = times.open_spans
@@ -305,12 +303,13 @@ class SqliteStore(LogReader):
         state = self._state._replace(size=size)
         with self._lookup_lock:
             with self._writer.transaction("truncate") as connection:
-                self._delete_from(connection, size)
+                reserved_ids = self._delete_from(connection, size)
                 write_state(connection, state)
                 # Both are read before the commit, so that damage rolls everything back. The entries of kept
                 # records that the undone turns had written now wait again.
                 tree = read_tree(connection, size)
                 waiting = WaitingEntries(connection, begin=self._begin, size=size)
+                self._index_reusable_ids(connection, waiting, reserved_ids)  # an older record may have one of them
             self._waiting = waiting
         self._loose = None
         self._open_spans = None
@@ -318,15 +317,18 @@ class SqliteStore(LogReader):
         self._writer.checkpoint_if_due()
         return tree
 
-    def _delete_from(self, connection: sqlite3.Connection, size: int) -> None:
-        """Delete the rows of all records from offset ``size`` on."""
+    def _delete_from(self, connection: sqlite3.Connection, size: int) -> list[str]:
+        """Delete the rows of all records from offset ``size`` on. Return their reserved ids."""
         row = connection.execute("SELECT 1 FROM batches WHERE first_offset = ?", (size,)).fetchone()
         if row is None and size < self._size:
             is_inside = any(head.first_offset < size for head in heads_from(connection, size, until=size + 1))
             invariant(not is_inside, f"truncate to {size}: no batch begins there")
             raise DamagedError(f"the batch with offset {size} is missing", offset=size)
+        reserved_ids = []
         for block in decoded_blocks(connection, size, self._size):
-            reserved.delete(connection, [record_id.decode("ascii", "replace") for record_id in block.ids])
+            ids = (record_id.decode("ascii", "replace") for record_id in block.ids)
+            reserved_ids += [record_id for record_id in ids if record_id.startswith(RESERVED_ID_PREFIX)]
+        reserved.delete(connection, reserved_ids)
         connection.execute("DELETE FROM batches WHERE first_offset >= ?", (size,))
         connection.execute("DELETE FROM times WHERE number >= ?", (size,))
         splice(connection, size, self._size)
@@ -336,6 +338,27 @@ class SqliteStore(LogReader):
         # A row that is left has a valid checksum, and would be taken for that of the records which come in its place.
         for table, number in {"batches": size, "blocks": size, "times": size, "id_journal": size + 1}.items():
             check_deleted_from(connection, table, number)
+        return reserved_ids
+
+    def _index_reusable_ids(
+        self, connection: sqlite3.Connection, waiting: WaitingEntries, ids: list[str], *, replacing: range = range(0)
+    ) -> None:
+        """Index reserved ids that retention may have allowed again, each at its newest record, which the buckets know.
+
+        The rows with the offsets ``replacing`` are deleted first. If damage prevents the look-up, nothing changes, and
+        a later scrub finds the ids missing.
+        """
+        try:
+            lookup = lookup_of(waiting, ids)
+            lookup.fetch(connection, begin=self._begin)
+            offsets = confirmed_ids(connection, lookup, ids)
+        except (DamagedError, sqlite3.DatabaseError) as exc:
+            if isinstance(exc, sqlite3.OperationalError):  # no damage, but e.g. an I/O error
+                raise
+            return
+        if replacing:
+            reserved.delete_offsets(connection, replacing.start, replacing.stop)
+        reserved.store(connection, offsets)
 
     def shrink_wal(self) -> str:
         self._count_free_pages()
@@ -418,6 +441,9 @@ class SqliteStore(LogReader):
                 insert_batches(connection, [append], changes_of_repair(ids, repaired_tiles(connection, append)))
                 repair_times(connection, append.batch, begin=self._begin)
             waiting = self._repair_entries(connection, appends)
+            if waiting is not None and gap.start < ids_from:
+                reserved_ids = list(reserved.reserved_in(appends))
+                self._index_reusable_ids(connection, waiting, reserved_ids, replacing=range(gap.start, gap.end))
         self._waiting = waiting
         self._loose = None
         self._open_spans = None
@@ -432,11 +458,14 @@ class SqliteStore(LogReader):
         waiting = self._waiting
         # If other records or buckets are damaged too, look-ups fail, and the scrub checks the ids after their repair.
         with suppress(DamagedError):
-            if waiting is None or self._incomplete_rows(connection, waiting, appends):
-                forget_journal(connection, appends[0].batch.first_offset, appends[-1].batch.end)
-                waiting = WaitingEntries(connection, begin=self._begin, size=self._size)
-                rows = self._incomplete_rows(connection, waiting, appends)
-                store_rows(connection, buckets.TABLE, dict.fromkeys(rows, buckets.INCOMPLETE))
+            if waiting is not None and not self._incomplete_rows(connection, waiting, appends):
+                return waiting  # the usual case
+            # Without their rows in the journal, the entries in memory are computed from the repaired records.
+            forget_journal(connection, appends[0].batch.first_offset, appends[-1].batch.end)
+            waiting = WaitingEntries(connection, begin=self._begin, size=self._size)
+            # What is still missing belongs in stored buckets. Mark those as damaged, so that they are rebuilt.
+            rows = self._incomplete_rows(connection, waiting, appends)
+            store_rows(connection, buckets.TABLE, dict.fromkeys(rows, buckets.INCOMPLETE))
         return waiting
 
     def _incomplete_rows(

@@ -8,7 +8,7 @@ Tiles above level 0 are stored. Those of level 0 would take 32 bytes a record, s
 the begin is 520, the hashes of 512 to 519 come from the base. The exception are full tiles of large records, which are
 stored: hashing them would make each proof slow, and their hashes add less than 1 %.
 
-Readers treat a tile with a wrong checksum like a missing one.
+Readers treat a tile with a wrong checksum like a missing one, unless a signed root confirms its hashes.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple
 
-from replicad.errors import DamagedError
+from replicad.errors import DamagedError, TreeDamagedError
 from replicad.log.batch import Append, Tile
 from replicad.log.tree import HASH_BYTES, TILE_WIDTH, Hashes, Tree, edge_length, edge_start, leaf_hashes, tile_levels
 from replicad.storage.sqlite.batches import heads_from, log_end
@@ -147,10 +147,12 @@ def read_tree(connection: sqlite3.Connection, size: int) -> Tree:
     if base and size == base.begin:
         return base.tree()
 
-    def last_tile(level: int, index: int) -> bytes:
+    def last_tile(level: int, index: int, *, needs_checksum: bool = True) -> bytes:
         """Return the tile without the hashes that records beyond ``size`` have added."""
-        stored = stored_tile(connection, level, index) or b""
-        return stored[: edge_length(size, level) * HASH_BYTES]
+        row = stored_row(connection, level, index)
+        if row is None or (needs_checksum and not row.is_intact):
+            return b""
+        return row.hashes[: edge_length(size, level) * HASH_BYTES]
 
     def last_leaf_hashes(start: int, stop: int) -> list[bytes]:
         stored = stored_tile(connection, 0, start // TILE_WIDTH)
@@ -160,7 +162,13 @@ def read_tree(connection: sqlite3.Connection, size: int) -> Tree:
             return []
         return _computed_leaf_hashes(connection, start, stop)
 
-    tree = restore_tree(size, tile=last_tile, leaf_hashes=last_leaf_hashes)
+    try:
+        tree = restore_tree(size, tile=last_tile, leaf_hashes=last_leaf_hashes)
+    except TreeDamagedError:
+        # The hashes that are needed may be right nevertheless. Then the node can start, and its scrub repairs the tile.
+        tree = restore_tree(size, tile=partial(last_tile, needs_checksum=False), leaf_hashes=last_leaf_hashes)
+        if end.size != size or tree.root() != end.root:
+            raise
     if end.size == size and tree.root() != end.root:
         _check_last_batches(connection, size)  # the better error: a node can repair a batch whose offset it knows
         raise DamagedError(

@@ -17,6 +17,7 @@ from replicad.log.check import check_batch
 from replicad.log.keyring import Keyring, TrustedKey
 from replicad.log.limits import MAX_INT64
 from replicad.log.tree import Tree
+from replicad.storage.bootstrap import mark_new_cluster
 from replicad.storage.salvage import emptying, rebuilding
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.sqlite.batches import checksum_of
@@ -24,7 +25,7 @@ from replicad.storage.sqlite.tree import tile_row
 from replicad.storage.store import Gap, ScrubStep
 from replicad.storage.verify import verify_directory
 from tests.storage_log import CLUSTER, NODE, LogMaker
-from tests.support.stored_blocks import edit_record, execute, stored_row
+from tests.support.stored_blocks import edit_record, execute, stored_block, stored_row, write_block
 
 BATCHES, RECORDS = 6, 50
 BAD = 2 * RECORDS  # where the third batch begins
@@ -439,6 +440,48 @@ def test_damaged_tiles_yield_no_tree(data_dir: Path) -> None:
     damage(data_dir, "UPDATE tiles SET hashes = ?, checksum = ?", wrong.hashes, wrong.checksum)
     with closing(opened(data_dir)) as store, pytest.raises(DamagedError, match="do not match the root"):
         store.tree_at(BATCHES * RECORDS)
+
+
+def test_the_signed_root_decides_about_a_last_tile_with_a_wrong_checksum(data_dir: Path) -> None:
+    log = filled(data_dir)
+    damage(data_dir, "UPDATE tiles SET checksum = checksum + 1")
+    with closing(opened(data_dir)) as store:
+        assert store.load().tree.root() == log.tree.root()
+        with pytest.raises(DamagedError, match="is damaged or missing"):
+            store.tree_at(log.size - 1)  # no root was signed for this size
+        fault = scrub_all(store).fault
+        assert fault is not None
+        assert fault.append is not None
+        store.replace(Gap(log.size - RECORDS, log.size, 1, None), [fault.append])
+        assert scrub_all(store).fault is None
+        damage(data_dir, "UPDATE tiles SET hashes = zeroblob(32)")
+        with pytest.raises(DamagedError, match="is damaged or missing"):
+            store.load()
+
+
+@pytest.mark.parametrize("step", [1, EVERYTHING])
+@pytest.mark.parametrize("length", [1, 64])
+@pytest.mark.parametrize("offset", [70, 100, 110, 299])
+def test_a_scrub_finds_a_forged_block_inside_another_and_a_copy_removes_it(
+    data_dir: Path, offset: int, length: int, step: int
+) -> None:
+    log = filled(data_dir)
+    file = data_dir / "log.db"
+    write_block(file, stored_block(file, offset).cut(offset, offset + length))
+    edit_record(file, offset, payloads=b"forged")
+    with closing(opened(data_dir)) as store:
+        fault = scrub_all(store, step=step).fault
+        assert fault is not None
+        gap = store.gap_at(fault.offset)
+        store.replace(gap, verified_batches(log, store, gap))
+    assert verify_directory(data_dir, cluster=CLUSTER, keyring=log.key.keyring).fault is None
+
+
+def test_a_log_that_has_lost_its_batches_cannot_begin_a_new_cluster(data_dir: Path) -> None:
+    filled(data_dir)
+    damage(data_dir, "DELETE FROM batches")
+    with pytest.raises(DataDirectoryError, match="already belongs to a log"):
+        mark_new_cluster(data_dir, cluster=CLUSTER, node=NODE)
 
 
 def test_a_repair_accepts_only_matching_batches(data_dir: Path) -> None:

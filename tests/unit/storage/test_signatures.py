@@ -11,11 +11,12 @@ import pytest
 
 from replicad.errors import DamagedError, DataDirectoryError
 from replicad.log.keyring import Keyring
-from replicad.storage.signatures import last_signed
+from replicad.storage.signatures import epoch_boundary_batches, last_signed
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.sqlite.database import database_path
 from replicad.storage.verify import verify_directory
 from tests.support.builders import CLUSTER, LogBuilder, node_key
+from tests.support.stored_blocks import execute
 
 FIRST, SECOND, THIRD = (node_key("n1", generation).key_id for generation in (1, 2, 3))
 
@@ -52,6 +53,23 @@ def test_each_key_ends_at_its_last_batch_even_if_keys_alternate(directory: Path)
     n2 = node_key("n2")
     assert last_signed(directory, cluster=CLUSTER, node="n2", keys=[n2]) == {n2.key_id: 5}
     assert last_signed(directory, cluster="other", node="n1", keys=keys) == {FIRST: 0, SECOND: 0, THIRD: 0}
+
+
+@pytest.mark.parametrize("offset", [0, 10, 11])
+@pytest.mark.parametrize(
+    "change", ["UPDATE batches SET signer = 'n3'", "UPDATE batches SET signature = zeroblob(64)", "DELETE FROM batches"]
+)
+def test_damage_does_not_make_a_key_end_earlier(directory: Path, change: str, offset: int) -> None:
+    execute(database_path(directory), f"{change} WHERE first_offset = ?", offset)
+    with pytest.raises(DamagedError):
+        last_signed(directory, cluster=CLUSTER, node="n1", keys=[node_key("n1", 3)])
+
+
+@pytest.mark.parametrize("statement", ["DELETE FROM ids", "UPDATE batches SET count = 9 WHERE first_offset = 11"])
+def test_damage_does_not_move_the_end_of_an_epoch(directory: Path, statement: str) -> None:
+    execute(database_path(directory), statement)
+    ends = {batch.epoch: end for batch, end in epoch_boundary_batches(directory, cluster=CLUSTER)}
+    assert ends == {1: 3, 2: 5, 3: 12}
 
 
 def test_a_directory_without_a_log_is_reported(tmp_path: Path) -> None:

@@ -28,6 +28,7 @@ TABLES = ("ids", "ids_copy")
 _LAST_ID = """SELECT CAST(id AS BLOB), "offset" FROM {table} WHERE id >= ? AND id < ? AND "offset" >= ? AND "offset" < ?
 ORDER BY id DESC LIMIT 1"""
 
+_STORE_IDS = "INSERT OR REPLACE INTO {table} SELECT key, value FROM json_each(?)"
 _DELETE_IDS = "DELETE FROM {table} WHERE id IN (SELECT value FROM json_each(?))"
 _DELETE_IDS_AT = 'DELETE FROM {table} WHERE "offset" >= ? AND "offset" < ?'
 
@@ -103,6 +104,12 @@ def _newest_begin(connection: sqlite3.Connection, table: str) -> int:
     if digits.isdigit() and int(digits) < offset:
         return int(digits)
     return 0  # the row is damaged
+
+
+def store(connection: sqlite3.Connection, offsets: dict[str, int]) -> None:
+    """Insert or replace these ids."""
+    for table in TABLES:
+        connection.execute(_STORE_IDS.format(table=table), (json.dumps(offsets),))
 
 
 def delete(connection: sqlite3.Connection, ids: Sequence[str]) -> None:

@@ -44,12 +44,14 @@ class WaitingEntries:
     Attributes:
         by_bucket: The joined entries of each bucket. Those with offsets from ``size`` on do not count.
         size: The log's size.
+        has_uncommitted: True from :meth:`add` until :meth:`committed`, and so for good if that append fails.
     """
 
     def __init__(self, connection: sqlite3.Connection, *, begin: int, size: int) -> None:
         """Restore the entries of a log with the offsets from ``begin`` up to ``size``. Raises DamagedError."""
         self.buckets = Buckets(connection)
         self.size = size
+        self.has_uncommitted = False
         self._schedule = self.buckets.schedule
         self.by_bucket = [bytearray() for _ in range(self._schedule.buckets)]
         self._hints_since_turn = b""  # joined, for the next row of the journal
@@ -92,6 +94,7 @@ class WaitingEntries:
 
         After its commit, call :meth:`committed`. If it fails, readers may go on, but the writer needs a new object.
         """
+        self.has_uncommitted = True
         change = IndexChange(new.end)
         turns = range(next_border(new.first_offset), new.end + 1, TURN_RECORDS)
         stored = self._entries_before(connection, turns, begin) if turns else {}
@@ -157,6 +160,7 @@ class WaitingEntries:
         self.size = change.size  # first, so that a reader who misses an entry here requires the row that has it
         for bucket, length in change.written_bytes.items():
             del self.by_bucket[bucket][:length]
+        self.has_uncommitted = False
 
 
 def stored_hints(connection: sqlite3.Connection, secret: bytes, start: int, stop: int) -> list[bytes]:

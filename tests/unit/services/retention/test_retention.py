@@ -188,6 +188,44 @@ def test_the_newer_record_of_an_id_is_found(store: Store) -> None:
     assert store.truncate(1 + 2 + 2).size == 5
 
 
+def log_with_a_reserved_id_twice() -> LogBuilder:
+    """Return a log with replicad:a at the offsets 1 and 6, replicad:b at 2, and a retain record for offset 3."""
+    log = log_of()
+    log.add_messages(messages("replicad:a", "replicad:b"))
+    log.add(2)
+    log.add_messages(Retain(3, 1, 0, LISTS.encode()).message())
+    log.add_messages(messages("replicad:a"))
+    return log
+
+
+@pytest.mark.parametrize("tables", [("ids",), ("ids_copy",), ("ids", "ids_copy")])
+@pytest.mark.parametrize("record_id", ["replicad:a", "replicad:b"])
+@pytest.mark.parametrize("statement", ["DELETE FROM {}", 'UPDATE {} SET "offset" = 0'])
+def test_a_lost_reserved_id_below_a_retain_record_is_found_and_repaired(
+    tmp_path: Path, statement: str, record_id: str, tables: tuple[str, ...]
+) -> None:
+    log = log_with_a_reserved_id_twice()
+    with closing(open_store(data := tmp_path / "data")) as store:
+        catch_up(store, log)
+    for table in tables:
+        change(data, statement.format(table) + " WHERE id = ?", record_id)
+    assert verified(data).fault is not None
+    with closing(open_store(data)) as store:
+        fault = store.scrub_step(store.tree_at(0), until=log.size, max_bytes=MAX_INT64).fault
+        assert fault is not None
+        assert fault.append is not None
+        store.replace(store.gap_at(fault.offset), [fault.append])
+    assert verified(data).fault is None
+
+
+def test_a_truncation_gives_a_reserved_id_back_to_its_older_record(tmp_path: Path) -> None:
+    with closing(open_store(data := tmp_path / "data")) as store:
+        store.append(log_with_a_reserved_id_twice().appends, commit_size=6)
+        store.truncate(6)
+        assert store.last_id("replicad:a", "replicad:b", size=6) == ("replicad:a", 1)
+    assert verified(data).fault is None
+
+
 def test_a_node_that_keeps_both_records_of_an_id_verifies_and_is_repaired(tmp_path: Path) -> None:
     log = log_of(2, 2)
     with closing(open_store(data := tmp_path / "data")) as store:
