@@ -49,7 +49,7 @@ def measure(env: Mapping[str, str], *arguments: str) -> tuple[float, int]:
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m benchmarks.archive", description=__doc__.split("\n\n")[1])
-    parser.add_argument("--records", type=int, default=1_000_000, help="default: 1000000; each needs 2 KB of disk")
+    parser.add_argument("--records", type=int, default=1_000_000, help="default: 1000000; each needs 0.5 KB of disk")
     parser.add_argument("--large", action="store_true", help="post payloads of 1 MiB instead; give fewer --records")
     parser.add_argument("--dir", type=Path, default=Path("/var/tmp"), help="for the data; default: /var/tmp")  # noqa: S108
     options = parser.parse_args()

@@ -145,7 +145,7 @@ def table(timings: Mapping[str, Timing]) -> str:
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m benchmarks.search", description=__doc__.split("\n\n")[1])
-    parser.add_argument("--records", type=int, default=1_000_000, help="default: 1000000; each needs 2 KB of disk")
+    parser.add_argument("--records", type=int, default=1_000_000, help="default: 1000000; each needs 1.5 KB of disk")
     parser.add_argument("--dir", type=Path, default=Path("/var/tmp"), help="for the data; default: /var/tmp")  # noqa: S108
     options = parser.parse_args()
     timings, (log_bytes, index_bytes) = measure(options.dir, options.records)
