@@ -56,8 +56,8 @@ def _newest_first(connection: sqlite3.Connection, begin: int) -> Iterator[Batch]
     for *values, checksum in connection.execute(_NEWEST_FIRST, (begin,)):
         head = _batch_of(tuple(values))
         if is_version_4:  # its checksum also covers the body
-            stored = version4.stored_batches(connection, head.first_offset, until=head.first_offset + 1)
-            is_intact = any(intact for _, intact in stored)
+            with closing(version4.stored_batches(connection, head.first_offset, until=head.first_offset + 1)) as stored:
+                is_intact = any(intact for _, intact in stored)
         else:
             is_intact = checksum == checksum_of(head)
         if not is_intact:
