@@ -248,7 +248,10 @@ class PromiseLostError(DamagedError):
     """The record of the node's promises and acknowledgements is lost, so its vote could contradict an earlier one."""
 
     def __init__(self, text: str) -> None:
-        super().__init__(f"{text}; start the node with an empty data directory: it gets the log from the other nodes")
+        super().__init__(
+            f"{text}; keep the files, which may be the only copy; if other nodes have the log, start the node with an "
+            "empty data directory: it gets the log from them; otherwise restore a backup"
+        )
 
 
 class TargetError(StorageError):

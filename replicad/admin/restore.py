@@ -71,7 +71,8 @@ def _require_stopped(config: Config) -> None:
                 raise CommandRefused(
                     f"Nothing was restored: {node_at[address]} answers at {address}",
                     exit_code=ExitCode.CONFIG,
-                    remedy="stop all nodes first; to replace a single node, start it with an empty data directory; "
+                    remedy="stop all nodes first; "
+                    "to replace one of several nodes, start it with an empty data directory; "
                     "for a test cluster, change all addresses under nodes",
                 )
 

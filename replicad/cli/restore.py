@@ -27,7 +27,8 @@ from replicad.storage.verify import VerificationReport
 
 _WARNING = """\
 Restore only after the loss of all nodes. Every node of the cluster must be stopped, and must get the same file.
-Records that are newer than the backup are lost. To replace a single node, start it with an empty data directory."""
+Records that are newer than the backup are lost.
+To replace one of several nodes, start it with an empty data directory."""
 _HOW_TO_PROVE = (
     "give the --policy of the backup's time, or a --checkpoint that covers it; if you know that nobody has changed the "
     "file, give --unproved"

@@ -32,10 +32,10 @@ from replicad.security.keyring import keyring_of
 from replicad.storage.verify import VerificationReport
 
 _ANOTHER_COPY = "use another copy of this backup, or another backup"
-_REBUILD = "use another copy of the directory; to repair a node's own log from the other nodes: replicad-cli rebuild"
+_REBUILD = "use another copy of the directory; to repair a node's own log: replicad-cli rebuild"
 _OTHER_POLICY = "check that the policy is the one of the checkpoint's time"
 _POLICY_CHECKS = ("origin", "signature", "quorum")  # an intact checkpoint fails these with the wrong policy
-_COMPARE = "do not change the directory; run `replicad-cli verify` on the other nodes and compare the results"
+_COMPARE = "do not change the directory; run `replicad-cli verify` on other nodes or a backup, and compare the results"
 
 
 @click.command(

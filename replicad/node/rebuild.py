@@ -24,7 +24,7 @@ from replicad.log.keyring import Keyring
 from replicad.log.limits import MAX_INT64
 from replicad.log.tree import Tree
 from replicad.storage.copying import LogCopy
-from replicad.storage.salvage import Salvaged, rebuilding
+from replicad.storage.salvage import Salvaged, Version4Salvaged, rebuilding
 from replicad.storage.store import Store
 
 # Calls to another node. Each takes the node's name first and the log id last: a log that was restored from a backup
@@ -36,6 +36,8 @@ End = Callable[[str, int], Awaitable[int]]
 FetchOfLog = Callable[[str, int, int, int], Awaitable[Sequence[Batch]]]
 #: Return the node's base, and the batch that follows it.
 BaseOf = Callable[[str, int], Awaitable[InstallBase]]
+
+_ALONE = "there is no other node; keep this log, and restore a backup, which lacks the records posted after it"
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,6 +79,8 @@ async def _master_size(config: Config, end: End, old: Salvaged) -> int:
 
     This node is stopped, so no majority can hold a record of it that the master lacks.
     """
+    if not _other_nodes(config):
+        raise DamagedError(f"the end of the log cannot be read here ({old.why}), and {_ALONE}")
     reasons = []
     for name in _other_nodes(config):
         try:
@@ -185,11 +189,14 @@ class _Rebuild:
             if self._take_local():
                 return
         why = "; ".join(reasons) or "no node has them committed"
-        if not is_committed:
+        if not _other_nodes(self._config):
+            why = _ALONE
+        elif not is_committed:
             why += "; start the other nodes, and promote one of them if this was the master"
-        raise DamagedError(
-            f"offsets {start} to {size - 1} are damaged here, and no other node can supply them now: {why}"
-        )
+        if isinstance(self._old, Version4Salvaged):
+            why += "; or keep all intact records by staying on release 0.4 (docs/operate/upgrade.md)"
+        last = min(self._old.next_after(start), size) - 1
+        raise DamagedError(f"offsets {start} to {last} are damaged here, and no other node can supply them now: {why}")
 
     async def _take_from_peers(self, start: int, end: int, reasons: list[str]) -> None:
         """Take batches from the first node that has any; add the other nodes' reasons to ``reasons``."""

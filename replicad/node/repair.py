@@ -72,7 +72,8 @@ def with_remedy(error: DamagedError) -> DamagedError:
     if isinstance(error, PromiseLostError):  # its text has its own remedy
         return error
     return DamagedError(
-        f"{error}; run `replicad-cli rebuild`: it rebuilds the log from its intact records and from other nodes"
+        f"{error}; run `replicad-cli rebuild`: it rebuilds the log from its intact records; damaged records need "
+        "another node that has them, or else a backup"
     )
 
 
@@ -117,6 +118,9 @@ async def repair_and_load(
             await asyncio.to_thread(store.replace, gap, appends)
         except (PeerError, DamagedError) as exc:
             text = f"{fault}; no other node can supply a copy now: {exc}"
+            if isinstance(exc, PeerError) and len(config.nodes) > 1:
+                remedy = "start the other nodes first, and then this one; if they all run, run `replicad-cli rebuild`"
+                raise DamagedError(f"{text}; {remedy}") from exc
             raise with_remedy(DamagedError(text, offset=offset)) from exc
         text = f"offsets {gap.start} to {gap.end - 1} are repaired from {source}"
         journal.warning("repaired", text, offset=gap.start, records=gap.end - gap.start)

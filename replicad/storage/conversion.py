@@ -53,7 +53,8 @@ def convert_log(data_dir: Path, *, cluster: str, node: str, on_progress: Progres
     """Replace a node's log of release 0.4 by one in the current format. After an error, the old log is intact.
 
     Raises:
-        DataDirectoryError: The directory is in use or of another node, the disk is too small, or the log is damaged.
+        DirectoryInUseError: Another program has locked the directory, or has the log open.
+        DataDirectoryError: The directory is of another node, the disk is too small, or the log is damaged.
             After this class, systemd does not restart the node, which would convert up to the same error for ever.
         PromiseLostError: The node's state cannot be read.
         DiskFailedError: The disk has failed.
@@ -69,7 +70,10 @@ def convert_log(data_dir: Path, *, cluster: str, node: str, on_progress: Progres
     except PromiseLostError:  # a DamagedError that has its own remedy
         raise
     except DamagedError as exc:
-        remedy = "run `replicad-cli rebuild`: it converts the intact records, and fetches the rest from other nodes"
+        remedy = (
+            "if records are damaged that no other node has, install 0.4 again, which serves the intact ones, and see "
+            "docs/operate/upgrade.md; otherwise run `replicad-cli rebuild`, which repairs and converts the log"
+        )
         raise DataDirectoryError(f"{failure}: {exc}; {remedy}") from exc
     except DiskFullError as exc:
         raise DataDirectoryError(f"{failure}: {exc}; free some space or enlarge the disk, and start the node") from exc

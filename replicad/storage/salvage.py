@@ -26,6 +26,7 @@ from replicad.storage.data_dir import open_log
 from replicad.storage.draft import draft_directory
 from replicad.storage.errors import translated
 from replicad.storage.lock import ANOTHER_INSTANCE_NAME, FORK_NAME, LOCK_NAME, DirectoryLock, Owner, set_owner
+from replicad.storage.openers import check_unopened, replacing
 from replicad.storage.sqlite import SqliteStore, database
 from replicad.storage.sqlite.database import sync_closed
 from replicad.storage.sqlite.reader import LogReader
@@ -34,7 +35,7 @@ from replicad.storage.sqlite.version4 import Version4Salvaged
 from replicad.storage.sqlite.version4_space import CONVERSION_DRAFT, is_version_4
 from replicad.storage.store import batch_at
 
-__all__ = ["OldLog", "Salvaged", "emptying", "locked", "rebuilding", "swap"]
+__all__ = ["OldLog", "Salvaged", "Version4Salvaged", "emptying", "locked", "rebuilding", "swap"]
 
 #: A log that is about to be replaced by an empty one.
 OldLog = LogReader
@@ -91,10 +92,14 @@ def emptying(data_dir: Path, *, cluster: str, node: str) -> Iterator[OldLog]:
 
 @contextmanager
 def locked(data_dir: Path) -> Iterator[None]:
-    """Lock the data directory. That may create the lock's file, which stays even if the block fails."""
+    """Lock the data directory to replace its log. That may create the lock's file, which stays even if the block fails.
+
+    Raises DirectoryInUseError, also if another program has the log open: :func:`swap` would refuse after all the work.
+    """
     with closing(DirectoryLock(data_dir)):
         with translated(f"write to {data_dir}"):
             _give_to_owner(data_dir / LOCK_NAME, of=database.database_path(data_dir))
+        check_unopened(database.database_path(data_dir))
         # The copy that an interrupted conversion has left must not outlast the log that the block replaces.
         shutil.rmtree(data_dir / CONVERSION_DRAFT, ignore_errors=True)
         yield
@@ -127,9 +132,12 @@ def _finish(old: Salvaged, store: SqliteStore) -> None:
 
 
 def swap(path: Path, rebuilt: Path, *, kept_as: str | None) -> None:
-    """Replace the old file by the new one in one step. With ``kept_as``, keep the old one under another name."""
+    """Replace the old file by the new one in one step. With ``kept_as``, keep the old one under another name.
+
+    Raises DataDirectoryError if another program has the old file open. This process must have closed it, too.
+    """
     sync_closed(rebuilt)
-    with translated(f"replace {path}"):
+    with translated(f"replace {path}"), replacing(path):
         _give_to_owner(rebuilt, of=path)
         if kept_as is not None:
             now_ms = time.time_ns() // 1_000_000

@@ -9,7 +9,7 @@ import signal
 import sqlite3
 import subprocess
 import sys
-from contextlib import closing
+from contextlib import ExitStack, closing
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -20,6 +20,7 @@ from replicad.errors import DamagedError, DataDirectoryError, DirectoryInUseErro
 from replicad.log.batch import Batch
 from replicad.log.keyring import Keyring, TrustedKey
 from replicad.log.state import Membership
+from replicad.storage import openers
 from replicad.storage.backup import back_up
 from replicad.storage.bootstrap import mark_new_cluster
 from replicad.storage.conversion import convert_log, is_converting, needs_conversion
@@ -149,7 +150,7 @@ def test_damage_stops_the_conversion_and_leaves_the_old_file(data_dir: Path, dam
     file = data_dir / "log.db"
     edit(file, DAMAGE[damage])
     content = file.read_bytes()
-    with pytest.raises(DataDirectoryError, match=r"was not converted.*run `replicad-cli rebuild`"):
+    with pytest.raises(DataDirectoryError, match=r"was not converted.*install 0.4 again.*run `replicad-cli rebuild`"):
         convert(data_dir)
     assert file.read_bytes() == content
     assert names_in(data_dir) == {"log.db", "lock"}
@@ -161,9 +162,17 @@ def test_a_log_that_is_in_use_or_of_another_node_or_without_its_promise_is_not_c
     with pytest.raises(DataDirectoryError, match="belongs to node 'node-1'"):
         convert_log(data_dir, cluster=CLUSTER, node="node-2")
     edit(data_dir / "log.db", "UPDATE state SET promised_epoch = 6")
-    with pytest.raises(PromiseLostError):
+    with pytest.raises(PromiseLostError, match=r"keep the files.*if other nodes have.*otherwise restore a backup"):
         convert(data_dir)
     assert needs_conversion(data_dir)
+
+
+def test_a_log_that_a_shell_opens_meanwhile_is_not_replaced(data_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(openers, "CLOSE_WAIT_S", 0)
+    with ExitStack() as shell, pytest.raises(DirectoryInUseError, match="another program has it open"):
+        convert(data_dir, on_progress=lambda *_: shell.enter_context(closing(sqlite3.connect(data_dir / "log.db"))))
+    assert needs_conversion(data_dir)
+    assert names_in(data_dir) == {"log.db", "lock"}
 
 
 def test_the_node_and_the_playbook_refuse_a_small_disk_alike(data_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -319,6 +328,7 @@ def test_real_nodes_convert_stop_rebuild_and_go_back(previous: Path, tmp_path: P
         old_cli.good("backup", *config, "--out", str(tmp_path / "old.backup"))
         cli.good("backup", *config, "--out", str(tmp_path / "new.backup"))
         assert "lets this node drop 0" in run(*config, "--check-config", env=env)[2]
+        assert "the next start converts it" in str(cli.run("doctor", *config, "--output", "json"))
 
         cluster.kill(second.name)
         with Daemon(second.config_file, env=env, command=[sys.executable, "-c", ENDLESS_NODE]) as daemon:

@@ -50,10 +50,14 @@ class Old:
         with closing(sqlite3.connect(self.data_dir / "log.db")) as database, database:
             assert database.execute("UPDATE batches SET count = 7 WHERE first_offset = ?", (offset,)).rowcount == 1
 
-    async def rebuilt(self, others: Others) -> Rebuilt:
+    async def rebuilt(self, others: Others, *, node_count: int = 2) -> Rebuilt:
         keyring = Keyring({name: [TrustedKey(self.log.key.key_id, self.log.key)] for name in (NODE, OTHER)})
         return await rebuild(
-            config(self.data_dir), keyring=keyring, fetch=others.batches, end=others.end, base_of=others.base
+            config(self.data_dir, node_count),
+            keyring=keyring,
+            fetch=others.batches,
+            end=others.end,
+            base_of=others.base,
         )
 
 
@@ -81,10 +85,10 @@ class Others:
         return self._appends[-1].batch.end
 
 
-def config(data_dir: Path) -> Config:
+def config(data_dir: Path, node_count: int = 2) -> Config:
     nodes = [
         {"name": name, "address": f"127.0.0.1:{port}", "public_key": vkey(name)}
-        for name, port in ((NODE, 5001), (OTHER, 5002))
+        for name, port in ((NODE, 5001), (OTHER, 5002))[:node_count]
     ]
     mapping = {"cluster": CLUSTER, "node": NODE, "role": "worker", "listen": "127.0.0.1:5001", "nodes": nodes}
     return parse({**mapping, "data_dir": str(data_dir), "key": "/dev/null"}, env={})
@@ -125,9 +129,16 @@ async def test_an_unreplicated_tail_is_kept(old: Old, others: Others) -> None:
 async def test_a_damaged_unreplicated_tail_fails_the_rebuild(old: Old) -> None:
     old.damage(COMMON)
     before = (old.data_dir / "log.db").read_bytes()
-    with pytest.raises(DamagedError, match=f"offsets {COMMON} to {COMMON + TAIL - 1} are damaged here, .* not reached"):
+    with pytest.raises(DamagedError, match=r"offsets 100 to 119 are damaged here, .* not reached"):
         await old.rebuilt(Others(None))
     assert (old.data_dir / "log.db").read_bytes() == before
+
+
+@pytest.mark.parametrize(("first", "last"), [(0, 49), (100, 119)])
+async def test_a_single_node_is_told_the_damaged_offsets_and_to_restore(old: Old, first: int, last: int) -> None:
+    old.damage(first)
+    with pytest.raises(DamagedError, match=f"offsets {first} to {last} are .*; keep this log, and restore [^;]*$"):
+        await old.rebuilt(Others(None), node_count=1)
 
 
 def damage_log_end(old: Old) -> None:
