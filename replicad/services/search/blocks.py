@@ -8,7 +8,7 @@ A block has a *row* of terms for each of its streams, and one for the records wi
 for each pattern that includes its stream. All terms of a search must be in one row, so the words of one stream never
 make a block a candidate for another.
 
-These blocks end where those of the store end, so that a search reads one stored block for each.
+No block crosses the end of a block of the store, so that a search reads one stored block for each.
 """
 
 from __future__ import annotations
@@ -17,6 +17,8 @@ import zlib
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cache
+from itertools import groupby
+from operator import attrgetter
 from typing import NamedTuple
 
 from replicad.config.tuning import Tuning
@@ -51,6 +53,8 @@ class IndexLimits:
 
     file_records: int = Tuning().index_file_records
     block_records: int = BLOCK_RECORDS  # a block ends at each multiple of this
+    #: Consecutive records of one author with this size share no block with those of others.
+    run_bytes: int = 4 << 10
     #: A larger payload is a candidate for every text, because FTS5 would hold all its words in memory.
     words_bytes: int = 2 << 20
     #: Stored blocks of this size in all are indexed at a time, but at least one.
@@ -184,15 +188,35 @@ def blocks_of(
             is_full = piece.end % limits.block_records == 0 or size_bytes >= BLOCK_BYTES
             if not is_full and (may_grow or encoded is not stored[-1]):
                 continue
-            block = join_blocks(pieces)
-            rows = [
-                _row(records, stream, limits, header_terms, with_words=with_words)
-                for stream, records in _by_stream(block).items()
-            ]
-        times = [stamp.time_ms for stamp in set(block.stamps)]
-        yield IndexBlock(block.first_offset, block.end, min(times), max(times), rows, block)
+            for block in _apart_from_large_records(join_blocks(pieces), limits):
+                rows = [
+                    _row(records, stream, limits, header_terms, with_words=with_words)
+                    for stream, records in _by_stream(block).items()
+                ]
+                times = [stamp.time_ms for stamp in set(block.stamps)]
+                yield IndexBlock(block.first_offset, block.end, min(times), max(times), rows, block)
         pieces = []
         size_bytes = 0
+
+
+def _apart_from_large_records(block: Block, limits: IndexLimits) -> Iterator[Block]:
+    """Yield the block in parts, so that each large run of one author's records is a part of its own.
+
+    A search tests all records of a block that has its terms. A writer must not be able to put a costly payload beside
+    each event of the others.
+    """
+    part_start = block.first_offset
+    run_start = block.first_offset
+    for _, stamps in groupby(block.stamps, key=attrgetter("author")):
+        run = block.cut(run_start, run_start + len(list(stamps)))
+        if run.size_bytes >= limits.run_bytes:
+            if part_start < run_start:
+                yield block.cut(part_start, run_start)
+            yield run
+            part_start = run.end
+        run_start = run.end
+    if part_start < block.end:
+        yield block.cut(part_start, block.end)
 
 
 class _Contents(NamedTuple):

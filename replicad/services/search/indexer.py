@@ -227,7 +227,11 @@ class Indexer:
         self._lacks_space = shutil.disk_usage(config.data_dir).free < FREE_BYTES + 2 * config.limits.disk_reserve
         if self._lacks_space:
             return False
+        records_before = self._index.records
+        began_s = time.thread_time()
         has_grown = self._index.extend(commit_size)
-        if not has_grown:
+        if has_grown:
+            self._lag.note_indexed(max(1, self._index.records - records_before), used_s=time.thread_time() - began_s)
+        else:
             self._idle_at = _IndexProgress(commit_size, self._index.records)
         return has_grown

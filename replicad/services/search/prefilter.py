@@ -33,14 +33,17 @@ _HAS_SHORT_ESCAPE = re.compile(rb'["\\/\x00-\x1f]').search  # JSON escapes all o
 class BlockBytes:
     """A block, with the borders of its ids, headers and payloads. Raises ValueError if it is malformed.
 
-    The records of other streams are emptied first, so that no later step can take longer because of their content.
+    The records of other streams, and those outside of ``offsets``, are emptied first. No later step can then take
+    longer because of their content.
 
     Attributes:
-        included: The indexes of the records in ``streams``.
+        included: The indexes of the records that are left.
     """
 
-    def __init__(self, block: EncodedBlock, streams: Streams = ALL_STREAMS) -> None:
+    def __init__(self, block: EncodedBlock, streams: Streams = ALL_STREAMS, offsets: range | None = None) -> None:
         self.included = _in_streams(block, streams)
+        if offsets is not None and not (block.first_offset in offsets and block.end - 1 in offsets):
+            self.included = [index for index in self.included if block.first_offset + index in offsets]
         if len(self.included) < block.count:
             block = block.only(self.included)
         self.block = block

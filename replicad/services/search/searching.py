@@ -174,7 +174,7 @@ class Searching:
                 break
             try:
                 with parsing_block(block.first_offset):
-                    block_bytes = BlockBytes(block, search.streams)
+                    block_bytes = BlockBytes(block, search.streams, search.candidates[0].offsets)
                 if search.can_take_long(block_bytes):
                     await in_thread(self._runtime, partial(search.test_block, block_bytes), share.principal)
                 else:

@@ -15,7 +15,9 @@ from unittest.mock import Mock, patch
 import pytest
 
 from replicad.config.tuning import Tuning
+from replicad.log.escapes import readings_of
 from replicad.net.quota import Quota, Share
+from replicad.query import text
 from replicad.query.event import MAX_CONTAINERS
 from replicad.query.filters import condition_of
 from replicad.services.search import indexer, tables, threads
@@ -78,6 +80,23 @@ async def test_the_work_on_a_large_record_ends_with_its_call(
             await count(log, query, scan=True)
         may_begin.set()
         assert isinstance(jobs[0].exception(), CancelledError)
+
+
+@pytest.mark.parametrize("sizes", [[70_000], [500] * 20], ids=["one", "many"])
+def test_a_search_does_not_test_the_large_records_that_another_author_puts_beside_its_matches(
+    log: SearchedLog, sizes: list[int]
+) -> None:
+    for _ in range(3):
+        log.add([(b"rare", {})])
+        log.add([(b"%41".ljust(size), {}) for size in sizes], author="hostile")
+    log.add(BLOCK)
+    log.build()
+    expected = [record.offset for record in log.records if record.payload == b"rare"]
+    with patch.object(text, "readings_of", wraps=readings_of) as decoded:
+        assert log.search(Filter(query="rare")) == expected
+        assert log.search(Filter(query="rare"), range(len(log.records))[::-1]) == expected[::-1]
+    assert {call.args[0] for call in decoded.call_args_list} == {b"rare"}
+    assert len(log.search(Filter(query="41"))) == 3 * len(sizes)
 
 
 def test_json_with_too_many_arrays_is_unparsed_but_brackets_in_strings_do_not_count(log: SearchedLog) -> None:

@@ -73,6 +73,16 @@ def test_an_index_that_is_built_again_is_no_problem(before: list[int]) -> None:
     assert minutes_with_problem([*before, *range(100 * MILLION, 0, -MILLION)]) == []
 
 
+@pytest.mark.parametrize(("records_per_s", "must_hurry"), [(10_000, False), (1, True)])
+def test_the_indexer_hurries_for_few_records_if_they_are_costly(records_per_s: int, must_hurry: bool) -> None:
+    lag = IndexLag(Tuning())
+    lag.note_indexed(10_000, used_s=1)
+    for second in range(45):
+        lag.note_indexed(records_per_s, used_s=1)
+        lag.observe(50, now=second, is_in_sync=True)
+    assert lag.must_hurry == must_hurry
+
+
 def test_a_growing_lag_is_no_problem_while_the_node_copies_the_log() -> None:
     assert minutes_with_problem(range(0, 100 * MILLION, MILLION), is_in_sync=False) == []
 
