@@ -1,8 +1,8 @@
-"""Post the lines of a stream in order, and know at any time which of them are in the log.
+"""Post the lines of a stream, and know at any time which of them are in the log.
 
 1. The client pulls messages from the input only as fast as the cluster answers, so little is read ahead.
 2. A message is *in flight* from then until its result arrives. Results arrive in the order of the messages, so they
-   always belong to the oldest messages in flight.
+   always belong to the oldest messages in flight. Offsets can be in another order, if a frame was sent again.
 3. If another writer has taken the id of a line, the line is posted under a new id, after the lines in flight.
 4. A line is *confirmed* when it and all earlier lines are in the log. The first error ends the run. The user can resume
    it at the first unconfirmed line; later lines may be in the log already, and are then duplicates.

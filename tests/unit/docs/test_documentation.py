@@ -116,7 +116,7 @@ def test_the_table_of_codes_matches_the_errors() -> None:
 
 def test_the_leaf_length_matches_the_formats_page() -> None:
     sizes = [row[0] for row in rows("docs/understand/formats.md", "bytes")]
-    fixed = sizes[: sizes.index("1-128")]
+    fixed = sizes[: sizes.index("1-193")]
     assert sum(int(size) for size in fixed) == LEAF_HEAD.size
     assert f"The head has {LEAF_HEAD.size} bytes" in (ROOT / "docs/understand/formats.md").read_text()
 
