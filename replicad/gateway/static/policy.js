@@ -1,0 +1,190 @@
+// Policies: the keys that a verifier trusts, and how many cosignatures it requires. There are four kinds of lines:
+//
+//   log KEY                  a key that may sign checkpoints in the name of the log
+//   witness NAME KEY         a key that may cosign; the witness is met if it has
+//   group NAME K NAME...     is met if K of these witnesses or groups are; K may be "any" or "all"
+//   quorum NAME              the witness or group that must be met, or "none"
+//
+// This must accept exactly what replicad/log/policy.py accepts. Sources: C2SP tlog-policy and tlog-cosignature.
+
+import { areEqual, fromBase64, isSigned, sha256, toBigInt, toHex, toUtf8 } from "./bytes.js";
+import { KEY_ID_BYTES, MAX_TEXT_BYTES, Refusal, splitOnce } from "./checkpoint.js";
+
+export const MAX_TIME_S = 253_402_300_799n; // the end of the year 9999
+
+const NO_QUORUM = "none";
+const MAX_LINES = 1000; // with keys and groups
+const MAX_KEY_CHARS = 512;
+const KEY_BYTES = 32;
+const LOG_KEY_TYPE = 0x01;
+const WITNESS_KEY_TYPE = 0x04;
+const TIME_BYTES = 8; // at the start of a cosignature
+const FIELD_PRIME = 2n ** 255n - 19n;
+const WORD = /[^\p{White_Space}\x1c-\x1f]+/gu; // as Python's str.split() finds it
+const PRINTABLE = /^[^\p{C}\p{Z}]+$/u;
+
+/** A policy cannot be used. That says nothing about a receipt. */
+export class InvalidPolicy extends Error {}
+
+/** Parse the bytes of a policy. Throws InvalidPolicy, which never quotes them: they may be a private key. */
+export async function parsePolicy(bytes) {
+  if (bytes.length > MAX_TEXT_BYTES) throw new InvalidPolicy(`the policy has more than ${MAX_TEXT_BYTES} bytes`);
+  const lines = new TextDecoder("utf-8", { ignoreBOM: true }).decode(bytes).split("\n");
+  const policy = { logs: [], witnesses: new Map(), groups: new Map(), members: new Set(), quorum: "" };
+  for (const [index, line] of lines.entries()) {
+    const words = line.match(WORD);
+    if (!words || words[0].startsWith("#")) continue;
+    try {
+      await addLine(policy, words);
+    } catch (error) {
+      if (!(error instanceof InvalidPolicy)) throw error;
+      throw new InvalidPolicy(`line ${index + 1} of the policy is invalid: ${error.message}`);
+    }
+  }
+  if (!policy.logs.length || !policy.quorum) throw new InvalidPolicy("the policy lacks a log or a quorum");
+  return policy;
+}
+
+async function addLine(policy, [kind, ...words]) {
+  const { logs, witnesses, groups } = policy;
+  if (logs.length + witnesses.size + groups.size >= MAX_LINES) {
+    throw new InvalidPolicy(`at most ${MAX_LINES} keys and groups are allowed`);
+  }
+  // The format allows a URL after a key.
+  if (kind === "log" && [1, 2].includes(words.length)) {
+    const [key] = words;
+    logs.push(await parseKey(key, LOG_KEY_TYPE, logs));
+  } else if (kind === "witness" && [2, 3].includes(words.length)) {
+    const [name, key] = words;
+    requireUnused(policy, name);
+    witnesses.set(name, await parseKey(key, WITNESS_KEY_TYPE, [...witnesses.values()]));
+  } else if (kind === "group" && words.length >= 3) {
+    addGroup(policy, words);
+  } else if (kind === "quorum" && words.length === 1 && !policy.quorum) {
+    const [name] = words;
+    if (name !== NO_QUORUM) requireDefined(policy, name);
+    policy.quorum = name;
+  } else {
+    throw new InvalidPolicy("expected a log, a witness, a group or one quorum");
+  }
+}
+
+function addGroup(policy, [name, count, ...members]) {
+  requireUnused(policy, name);
+  for (const member of members) {
+    requireDefined(policy, member); // so groups cannot form a cycle
+    // A member that occurred twice would let one cosignature count twice.
+    if (policy.members.has(member)) throw new InvalidPolicy("a name may be a member of one group only, and only once");
+    policy.members.add(member);
+  }
+  let needed = 0;
+  if (count === "any") needed = 1;
+  if (count === "all") needed = members.length;
+  if (/^[0-9]{1,4}$/.test(count)) needed = Number(count);
+  if (needed < 1 || needed > members.length) {
+    throw new InvalidPolicy(`a group must require any, all, or 1 to ${members.length} of its members`);
+  }
+  policy.groups.set(name, { needed, members });
+}
+
+const isDefined = (policy, name) => policy.witnesses.has(name) || policy.groups.has(name);
+
+function requireUnused(policy, name) {
+  if (name === NO_QUORUM || isDefined(policy, name)) throw new InvalidPolicy("its name is already defined");
+}
+
+function requireDefined(policy, name) {
+  if (!isDefined(policy, name)) throw new InvalidPolicy("it uses a name that no earlier line defines");
+}
+
+/** Parse NAME+ID+BASE64(type || key). The key must be none of the others, under whatever name. */
+async function parseKey(word, type, others) {
+  const [name, rest] = splitOnce(word, "+");
+  const [statedId, encoded] = splitOnce(rest, "+");
+  const typedKey = fromBase64(encoded);
+  if ([...word].length > MAX_KEY_CHARS || !PRINTABLE.test(name) || typedKey?.length !== 1 + KEY_BYTES) {
+    throw new InvalidPolicy("a public key must have the form NAME+HHHHHHHH+BASE64");
+  }
+  if (typedKey[0] !== type) throw new InvalidPolicy("the key has the wrong type");
+  const hash = await sha256(toUtf8(`${name}\n`), typedKey);
+  const keyId = hash.subarray(0, KEY_ID_BYTES);
+  if (toHex(keyId) !== statedId) throw new InvalidPolicy("a character of the key is missing or wrong");
+  const publicKey = typedKey.subarray(1);
+  if (hasSmallOrder(publicKey)) throw new InvalidPolicy("the key is weak: anybody can sign with it");
+  if (others.some((other) => areEqual(other.publicKey, publicKey))) {
+    throw new InvalidPolicy("an earlier line has the same public key");
+  }
+  return { name, keyId, publicKey };
+}
+
+/** Return whether a key is a point of order 1, 2, 4 or 8. replicad/log/public_key.py derives the formula. */
+function hasSmallOrder(publicKey) {
+  const y = toBigInt(publicKey.toReversed()) % 2n ** 255n;
+  const zeroForOrder8 = 121665n * y ** 4n - 121666n * (2n * y ** 2n - 1n);
+  return (y * (y ** 2n - 1n) * zeroForOrder8) % FIELD_PRIME === 0n;
+}
+
+/**
+ * Check the signatures of a checkpoint. Lines of unknown keys are ignored; a wrong line of a known key is an error.
+ * Return `cosigners`, a Map from nodes to their times in seconds since 1970, and the number of the policy's `nodes`.
+ * Throws Refusal.
+ */
+export async function verifyCheckpoint(checkpoint, policy) {
+  await checkLogSignature(checkpoint, policy);
+  const met = new Set();
+  const cosigners = new Map();
+  for (const [name, key] of policy.witnesses) {
+    for (const cosignature of signaturesBy(key, checkpoint)) {
+      cosigners.set(nodeOf(key), await verifiedTime(checkpoint, key, cosignature));
+      met.add(name);
+    }
+  }
+  for (const [name, { needed, members }] of policy.groups) {
+    if (members.filter((member) => met.has(member)).length >= needed) met.add(name);
+  }
+  if (policy.quorum !== NO_QUORUM && !met.has(policy.quorum)) {
+    const names = [...cosigners.keys()].join(", ") || "none";
+    const remedy = "use the policy of that time, or a receipt that was made while more nodes ran";
+    throw new Refusal("quorum", `too few nodes of the policy have signed (${names}); ${remedy}`);
+  }
+  const nodes = new Set([...policy.witnesses.values()].map(nodeOf));
+  return { cosigners, nodes: nodes.size };
+}
+
+async function checkLogSignature(checkpoint, policy) {
+  const keys = policy.logs.filter((key) => key.name === checkpoint.origin);
+  if (!keys.length) {
+    throw new Refusal("origin", "the receipt and the policy are of different logs; a restore also begins a new log");
+  }
+  if (!keys.some((key) => signaturesBy(key, checkpoint).length > 0)) {
+    throw new Refusal("signature", "no key of the policy has signed; if keys changed, use the policy of that time");
+  }
+  for (const key of keys) {
+    for (const signature of signaturesBy(key, checkpoint)) {
+      const isValid = await isSigned(checkpoint.text, { publicKey: key.publicKey, signature });
+      if (!isValid) throw new Refusal("signature", "the log's signature is wrong: the receipt was changed");
+    }
+  }
+}
+
+/** Check a cosignature, and return its time. Throws Refusal. */
+async function verifiedTime(checkpoint, { name, publicKey }, cosignature) {
+  const timeS = toBigInt(cosignature.subarray(0, TIME_BYTES));
+  const signature = cosignature.subarray(TIME_BYTES);
+  const isValid = await isSigned(`cosignature/v1\ntime ${timeS}\n${checkpoint.text}`, { publicKey, signature });
+  if (!isValid || timeS > MAX_TIME_S) {
+    throw new Refusal("cosignature", `the cosignature of ${name} is wrong: the receipt was changed`);
+  }
+  return timeS;
+}
+
+/** Return the signatures whose lines name this key. That does not show that they are valid. */
+function signaturesBy(key, checkpoint) {
+  const lines = checkpoint.signatures.filter(({ name, keyId }) => name === key.name && areEqual(keyId, key.keyId));
+  return lines.map((line) => line.value);
+}
+
+/** Return the node of a key with the name replicad/CLUSTER/NODE; for another witness, the key's whole name. */
+function nodeOf({ name }) {
+  return name.startsWith("replicad/") ? name.split("/").at(-1) : name;
+}

@@ -1,0 +1,172 @@
+// The proof in a record's view: get the receipt, check it against all that the view shows, and offer the files.
+
+import { Problem, getText } from "./api.js";
+import { fromBase64, fromUtf8, requireCryptography, toUtf8 } from "./bytes.js";
+import { MAX_TEXT_BYTES, Refusal } from "./checkpoint.js";
+import { Verdict, actionButton, fileChooser, fingerprintOf, quoted, readFile } from "./proof-view.js";
+import { ENCRYPTION_HEADER, verifyReceipt } from "./receipt.js";
+import { element, save } from "./text.js";
+
+const STREAM_OF_ID = /^[a-z0-9._-]{1,64}(?=:)/;
+const REASONS = new Map([
+  [403, "your token may not get this receipt"],
+  [410, "the log has dropped this record, so only an archive can give its receipt"],
+  [503, "a receipt needs the master and a majority of the nodes"],
+]);
+
+let ownPolicy = null; // the file that the reader has chosen; it applies to all records until the page is loaded again
+
+/** Fill a container with the proof of a record from /v1/records. `signal` ends its requests. */
+export function showProof(container, record, signal) {
+  const view = new ProofView(record, signal);
+  container.replaceChildren(view.element);
+  return view.check();
+}
+
+class ProofView {
+  #record;
+  #closed;
+  #checking = new AbortController();
+  #verdict = new Verdict();
+  #trust = element("p", "");
+  #fingerprint = element("p", "proof-note");
+  #again = actionButton("Check again", () => this.check());
+  #forget = actionButton("Use the gateway's policy", () => {
+    this.#again.focus(); // this button disappears
+    this.#usePolicy(null);
+  });
+  #downloads;
+
+  constructor(record, closed) {
+    this.#record = record;
+    this.#closed = closed;
+    this.#downloads = {
+      receipt: new Download("Receipt", `record-${record.offset}.tlog-proof`),
+      payload: new Download("Payload", `record-${record.offset}.bin`),
+      headers: new Download("Headers", `record-${record.offset}.headers.json`),
+      policy: new Download("Policy", "log.policy"),
+    };
+    const chooser = fileChooser("Use my own policy…", (file) => this.#usePolicy(readFile(file, MAX_TEXT_BYTES)));
+    const actions = element("div", "proof-actions", ...chooser, this.#forget, this.#again);
+    const verifier = element("a", "", "verify.html");
+    verifier.href = "verify.html";
+    verifier.download = "verify.html";
+    const buttons = Object.values(this.#downloads).map((download) => download.button);
+    this.element = element(
+      "div",
+      "proof",
+      element("h3", "", "Proof"),
+      ...this.#verdict.elements,
+      element("div", "proof-trust", this.#trust, this.#fingerprint, actions),
+      element("h4", "", "Download the evidence"),
+      element("div", "proof-actions proof-downloads", ...buttons, verifier),
+      element(
+        "p",
+        "proof-note",
+        "Anyone can check these files with verify.html, without a network. ",
+        "They must get the policy and verify.html from somebody whom they trust.",
+      ),
+    );
+  }
+
+  /** Check the record, and show the outcome unless a newer check has begun. */
+  async check() {
+    this.#checking.abort();
+    this.#checking = new AbortController();
+    const signal = AbortSignal.any([this.#closed, this.#checking.signal]);
+    this.#verdict.show("checking", "The nodes sign a receipt for this record.");
+    this.#trust.replaceChildren(...trustText());
+    this.#fingerprint.replaceChildren();
+    this.#forget.hidden = ownPolicy === null;
+    try {
+      // The files come first: a browser that cannot check them can still save them.
+      const evidence = await this.#collect(signal);
+      await requireCryptography();
+      const fingerprint = await fingerprintOf(evidence.policy);
+      signal.throwIfAborted();
+      this.#fingerprint.replaceChildren(...fingerprint);
+      const verified = await verifyReceipt(evidence);
+      requireSameRecord(this.#record, verified);
+      signal.throwIfAborted();
+      const policy = ownPolicy ? "your policy" : "the gateway's policy";
+      const sentence = `By ${policy}, the log has this record with exactly this id, author, time, headers and payload.`;
+      this.#verdict.showProved(verified, sentence);
+    } catch (error) {
+      if (!signal.aborted) this.#verdict.showError(explained(error));
+    }
+  }
+
+  #usePolicy(file) {
+    ownPolicy = file;
+    this.check();
+  }
+
+  /** Return the arguments for verifyReceipt(), and offer the same bytes for download. */
+  async #collect(signal) {
+    const { offset, headers } = this.#record;
+    const payload = fromBase64(this.#record.payload);
+    // verifyReceipt() would take null for "do not check".
+    if (payload === null || !headers) throw new Refusal("record", "the gateway has sent a malformed record");
+    this.#downloads.payload.offer(payload);
+    this.#downloads.headers.offer(`${JSON.stringify(headers, null, 2)}\n`);
+    this.#downloads.receipt.offer(null);
+    this.#downloads.policy.offer(null);
+    const [receipt, policy] = await Promise.all([
+      // With all voters, it also meets a stricter policy. The master waits at most two seconds for one that is down.
+      getText("v1/receipts", { offset, all_voters: true }, signal).then(toUtf8),
+      ownPolicy?.bytes ?? getText("v1/policy", {}, signal).then(toUtf8),
+    ]);
+    signal.throwIfAborted();
+    this.#downloads.receipt.offer(receipt);
+    this.#downloads.policy.offer(policy);
+    return { receipt, policy, payload, headers };
+  }
+}
+
+/** A button that saves a file, and is disabled while there is none. */
+class Download {
+  #content;
+
+  constructor(label, fileName) {
+    this.button = actionButton(label, () => save(fileName, [this.#content]));
+    this.button.title = `Download ${fileName}`;
+    this.offer(null);
+  }
+
+  offer(content) {
+    this.#content = content;
+    this.button.disabled = content === null;
+  }
+}
+
+/** Throw Refusal unless the receipt is that of this record. A true receipt of another one proves nothing here. */
+function requireSameRecord(record, { offset, epoch, id, author, time, headers, payload }) {
+  const encrypted = Object.hasOwn(headers, ENCRYPTION_HEADER);
+  // The gateway derives these fields, and the view shows its `text` in place of the payload.
+  const text = encrypted ? null : fromUtf8(payload);
+  const stream = STREAM_OF_ID.exec(id)?.[0] ?? "";
+  for (const [field, proved] of Object.entries({ offset, epoch, id, author, time, stream, encrypted, text })) {
+    if ((record[field] ?? null) !== proved) {
+      throw new Refusal("record", `the record that is shown differs from its receipt in the field "${field}"`);
+    }
+  }
+}
+
+function trustText() {
+  if (ownPolicy) {
+    return [
+      element("strong", "", "The policy is your file ", quoted(ownPolicy.name), ". "),
+      "This page still comes from the gateway. To rule out its operator, use a verify.html that you trust.",
+    ];
+  }
+  return [
+    element("strong", "", "This check proves nothing against the gateway's operator. "),
+    "The policy, which lists the keys to trust, comes from the same gateway as the record, and so does this page.",
+  ];
+}
+
+/** Return an error that says what a failed request means for the proof. */
+function explained(error) {
+  const reason = error instanceof Problem && REASONS.get(error.status);
+  return reason ? new Error(`${reason} (${error.message})`) : error;
+}
