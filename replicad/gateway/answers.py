@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from dataclasses import replace
 from functools import partial
 from urllib.parse import quote
 
@@ -29,11 +30,14 @@ from replicad.query.event import EVENT_TIME, UNDATED, Event, time_fields_with
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.csv_text import CUT
 from replicad.wire.filters import Filter
-from replicad.wire.json_text import time_text
+from replicad.wire.json_text import record_parts, time_text
 from replicad.wire.public import record_of
+from replicad.wire.records import Record
 
 MAX_VALUE_CHARS = 4_000_000  # of a count's rows: less than in the library, because a gateway runs several counts
 HEADER_BYTES = 1400  # of the query, and of the notes: nginx refuses a response whose head has more than 4 KiB
+
+RecordFormat = Callable[[Record], Iterator[str]]  # yields the parts of its JSON text
 
 _PLAIN_IN_HEADER = " !\"#$&'()*,/:;<=>?@[\\]^`{|}"  # without "+", which some decoders take for a space
 _JSON = json.JSONEncoder(separators=(",", ":"))
@@ -49,6 +53,8 @@ async def count_parts(cluster: ClusterClient, token: str, options: CountOptions)
         counts = await count_in_buckets(request, call, buckets=options.buckets)
     else:
         counts = await counting.count_all(request, call, top=options.top, max_value_chars=MAX_VALUE_CHARS)
+    if options.rarest:
+        counts = replace(counts, rows=counts.rows[::-1][: options.rarest])
     counts = await counting.with_dropped_note(counts, request, read_page)
     counts = await counting.with_further_notes(counts, match, read_page)
     await asyncio.sleep(0)  # lets other requests run between two passes over all rows
@@ -94,14 +100,29 @@ def events_of(page: pb.ListResponse) -> Iterator[Event]:
         yield Event(record_of(record), time_fields)
 
 
-async def event_times_of(page: pb.ListResponse) -> list[str | None]:
-    """Return the time of each record's event; None if it has none."""
-    times = []
-    for event in events_of(page):
-        is_undated = "true" in event.values(UNDATED)
-        times.append(None if is_undated else time_text(event.time_ms(EVENT_TIME)))
-        await asyncio.sleep(0)
-    return times
+def record_format(explanation: Explanation | None, *, with_fields: bool) -> RecordFormat:
+    """Return the format for the records of an answer with this explanation."""
+    return partial(_parts_with_fields, explanation=explanation) if with_fields else record_parts
+
+
+def _parts_with_fields(record: Record, explanation: Explanation | None) -> Iterator[str]:
+    """Yield the JSON text of a record with the member ``fields``: pairs of a name and its values, as a query sees them.
+
+    The text also has the payload. So the chunks of a response bound how much is parsed before other requests run.
+    """
+    if explanation and explanation.query:
+        event = Event(record, time_fields_with(explanation.event_time_fields))
+        fields = {**event.fields, EVENT_TIME: (time_text(event.time_ms(EVENT_TIME)),)}
+    else:  # a node of release 0.4 does not say where events have their time
+        fields = {name: values for name, values in Event(record).fields.items() if name != UNDATED}
+    parts = record_parts(record)
+    last = next(parts)
+    for part in parts:
+        yield last
+        last = part
+    yield last.removesuffix("}") + ',"fields":'
+    yield from _JSON.iterencode(list(fields.items()))
+    yield "}"
 
 
 def explanation_headers(explanation: Explanation | None) -> dict[str, str]:

@@ -40,12 +40,13 @@ from replicad.errors import (
 )
 from replicad.gateway import requests
 from replicad.gateway.answers import (
+    RecordFormat,
     count_parts,
-    event_times_of,
     events_of,
     explanation_headers,
     fields_parts,
     page_explanation,
+    record_format,
 )
 from replicad.gateway.body import Body
 from replicad.gateway.claims import CURRENT_PEER
@@ -255,15 +256,15 @@ class Api:
     async def _list(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
         """Send one page of records, as JSON or CSV."""
         token = requests.token_of(request)
-        query, is_csv, columns = requests.list_options(request)
+        query, is_csv, columns, with_fields = requests.list_options(request)
 
         async def send_page() -> web.StreamResponse:
             page = await self._cluster.list_records(token, query)
             explanation = await page_explanation(query, page, partial(self._cluster.list_records, token))
             if is_csv:
                 return await _send_csv(request, page, explanation, columns)
-            event_times = await event_times_of(page) if query.filter.clock == pb.CLOCK_EVENT else None
-            return await send_json(request, _page_parts(page, explanation, event_times))
+            parts_of = record_format(explanation, with_fields=with_fields)
+            return await send_json(request, _page_parts(page, explanation, parts_of))
 
         async with self._limits.admitted(request, token, peer, self._page_bytes):
             return await self._limits.turn(token).run(send_page())
@@ -316,6 +317,7 @@ class Api:
         """Send records as server-sent events, until the client leaves or the gateway stops."""
         token = requests.token_of(request)
         cursor = Search(requests.tail_range(request))
+        with_fields = requests.wants_fields(request)
         # X-Accel-Buffering: nginx would hold the events back.
         response = web.StreamResponse(
             headers={**HEADERS, "Content-Type": "text/event-stream", "X-Accel-Buffering": "no"}
@@ -334,7 +336,8 @@ class Api:
                         response.headers.update(_stream_headers(cursor))
                     if request.method == "HEAD":
                         return
-                    events = _events(records, unsent.pop() if unsent else None)
+                    parts_of = record_format(cursor.explanation, with_fields=with_fields)
+                    events = _events(records, unsent.pop() if unsent else None, parts_of)
                     is_connected = await write_all(request, response, in_chunks(events))
                     if not is_connected or self.stopping:
                         return
@@ -467,21 +470,17 @@ def _csv_chunks(page: pb.ListResponse, columns: Sequence[str]) -> Iterator[bytes
     return map(str.encode, chain([csv_head(columns)], field_lines))
 
 
-def _page_parts(
-    page: pb.ListResponse, explanation: Explanation | None, event_times: list[str | None] | None
-) -> Iterator[str]:
+def _page_parts(page: pb.ListResponse, explanation: Explanation | None, parts_of: RecordFormat) -> Iterator[str]:
     """Yield the JSON text of a page in parts, so that it is never in memory as a whole."""
     yield '{"records":['
     for index, record in enumerate(page.records):
         if index:
             yield ","
-        yield from record_parts(record_of(record))
+        yield from parts_of(record_of(record))
     yield f'],"next_offset":{page.next_offset},"has_more":{to_json(page.has_more)},"stale":{to_json(page.stale)},'
     if explanation:
         yield f'"explanation":{to_json(explanation_json(explanation))},'
-    if event_times is not None:
-        yield f'"event_times":{to_json(event_times)},'
-    yield f'"begin":{page.begin}}}'
+    yield f'"size":{page.size},"begin":{page.begin}}}'
 
 
 def _stream_headers(cursor: Search) -> dict[str, str]:
@@ -492,7 +491,7 @@ def _stream_headers(cursor: Search) -> dict[str, str]:
     return headers
 
 
-def _events(records: Sequence[Record], explanation: Explanation | None) -> Iterator[str]:
+def _events(records: Sequence[Record], explanation: Explanation | None, parts_of: RecordFormat) -> Iterator[str]:
     """Yield server-sent events; without records, a comment that keeps the connection in use."""
     if explanation:
         yield f"event: explanation\ndata: {to_json(explanation_json(explanation))}\n\n"
@@ -500,5 +499,5 @@ def _events(records: Sequence[Record], explanation: Explanation | None) -> Itera
         yield ":\n\n"
     for record in records:
         yield f"id: {record.offset}\ndata: "
-        yield from record_parts(record)
+        yield from parts_of(record)
         yield "\n\n"

@@ -188,6 +188,11 @@ paths:
             older records were dropped.
           schema: {type: string, enum: [json, csv], default: json}
         - {name: fields, in: query, description: "With csv, the columns: up to 64 fields, with commas between them.", schema: {type: string, minLength: 1}}
+        - name: field
+          in: query
+          description: With csv, one more column. Its name is taken literally, also with commas.
+          schema: {type: array, maxItems: 64, items: {type: string, minLength: 1}}
+        - $ref: "#/components/parameters/with_fields"
         - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 1000}}
         - name: level
           in: query
@@ -232,6 +237,10 @@ paths:
           description: A row for each value of this field, or for each pair of values of two fields.
           schema: {type: array, maxItems: 2, items: {type: string, minLength: 1}}
         - {name: top, in: query, description: Only the most frequent values. Needs `by`., schema: {type: integer, minimum: 1, maximum: 100000}}
+        - name: rarest
+          in: query
+          description: Only the least frequent values, the rarest first. Needs `by`; not with `top` or `every`.
+          schema: {type: integer, minimum: 1, maximum: 100000}
         - name: every
           in: query
           description: The width of buckets of time, which begin at its multiples since 1970 UTC.
@@ -465,6 +474,7 @@ paths:
       description: Needs the role reader. The response continues if a node fails.
       parameters:
         - $ref: "#/components/parameters/from"
+        - $ref: "#/components/parameters/with_fields"
         - name: Last-Event-ID
           in: header
           description: Continue after this offset. Takes precedence over `from`.
@@ -554,6 +564,11 @@ components:
       name: scan
       in: query
       description: Read all records instead of using the search index. Much slower.
+      schema: {type: boolean, default: false}
+    with_fields:
+      name: with_fields
+      in: query
+      description: Each record also has `fields`. Not with csv.
       schema: {type: boolean, default: false}
     min_offset:
       name: min_offset
@@ -751,9 +766,17 @@ components:
         decrypted: {type: boolean, description: Always false; the gateway has no keys.}
         payload: {type: string, format: byte}
         text: {type: string, description: The payload as text. Missing if it is not UTF-8 or is encrypted.}
+        fields:
+          type: array
+          description: Only with `with_fields`. Pairs of a field's name and its values, as a query sees them.
+          items:
+            type: array
+            minItems: 2
+            maxItems: 2
+            items: {oneOf: [{type: string}, {type: array, items: {type: string}}]}
     Page:
       type: object
-      required: [records, next_offset, has_more, stale, begin]
+      required: [records, next_offset, has_more, stale, size, begin]
       properties:
         records: {type: array, items: {$ref: "#/components/schemas/Record"}}
         next_offset: {type: integer, format: int64, description: "The `from` of the next page; newest first, its `before`."}
@@ -761,12 +784,9 @@ components:
         stale:
           type: boolean
           description: True if the gateway reaches no node that is in sync with a master. The log may have more records.
+        size: {type: integer, format: int64, description: The size of the log that the node has seen at this level.}
         begin: {type: integer, format: int64, description: The oldest offset that the node keeps.}
         explanation: {$ref: "#/components/schemas/Explanation"}
-        event_times:
-          type: array
-          items: {type: string, format: date-time, nullable: true}
-          description: Only with `clock=event`. The time of the event of each record; null if it has none.
     Explanation:
       type: object
       description: >-

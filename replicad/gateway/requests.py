@@ -81,6 +81,7 @@ class ListOptions(NamedTuple):
     request: pb.ListRequest
     is_csv: bool
     columns: list[str]  # the fields of the CSV; empty for whole records
+    with_fields: bool  # in JSON, each record also has its fields
 
 
 class CountOptions(NamedTuple):
@@ -89,6 +90,7 @@ class CountOptions(NamedTuple):
     request: pb.CountRequest
     top: int | None  # only this many of the most frequent values
     buckets: int | None  # the gateway chooses the width of at most this many buckets of time
+    rarest: int | None = None  # only this many of the least frequent values
 
 
 def token_of(request: web.BaseRequest) -> str:
@@ -269,15 +271,17 @@ def _pointer(option: str, text: str) -> Pointer:
 
 def list_options(request: web.BaseRequest) -> ListOptions:
     """Return which page of records to send, and how."""
-    options, record_filter = _options_and_filter(
-        request, "from", "before", "newest_first", "scan", "limit", "level", "min_offset", "format", "fields"
-    )
+    which = ("from", "before", "newest_first", "scan", "limit", "level", "min_offset")
+    how = ("format", "fields", "with_fields")
+    options, record_filter = _options_and_filter(request, *which, *how, repeatable=("field",))
     level = LEVEL_NUMBERS.get(options.get("level", "committed"))
     if level is None:
         raise BadRequest(f"level {options['level'][:32]!r} is unknown; use {', '.join(LEVEL_NUMBERS)}")
     page_format = options.get("format", "json")
     if page_format not in ("json", "csv"):
         raise BadRequest(f"format {page_format[:32]!r} is unknown; use json or csv")
+    if page_format == "csv" and wants_fields(request):
+        raise BadRequest("with_fields is for JSON; for the columns of CSV, give fields")
     query = pb.ListRequest(
         from_offset=_number(options, "from"),
         before_offset=_number(options, "before"),
@@ -288,27 +292,31 @@ def list_options(request: web.BaseRequest) -> ListOptions:
         min_offset=_number(options, "min_offset"),
         filter=record_filter.encode(),
     )
-    columns = _columns(options)
+    columns = _columns(options, request.query.getall("field", []))
     if not query.filter.query and (EVENT_TIME in columns or UNDATED in columns):
         query.filter.query = "*"  # else a node of 0.4 could answer, which does not say where events have their time
-    return ListOptions(query, page_format == "csv", columns)
+    return ListOptions(query, page_format == "csv", columns, wants_fields(request))
 
 
-def _columns(options: Mapping[str, str]) -> list[str]:
-    """Return the names in the option ``fields``, each once."""
-    if "fields" not in options:
-        return []
-    if options.get("format") != "csv":
+def wants_fields(request: web.BaseRequest) -> bool:
+    """Return whether the records of a page or a stream must have their fields."""
+    return _flag(request.query, "with_fields")
+
+
+def _columns(options: Mapping[str, str], exact_names: list[str]) -> list[str]:
+    """Return the names in the option ``fields``, and then those of ``field``, which can have commas. Each only once."""
+    listed = options["fields"].split(",") if "fields" in options else []
+    names = [name.strip() for name in listed] + exact_names
+    if names and options.get("format") != "csv":
         raise BadRequest("fields chooses the columns of CSV; add format=csv, or omit it")
-    names = [name.strip() for name in options["fields"].split(",")]
     if not all(names) or len(names) > MAX_COLUMNS:
-        raise BadRequest(f"fields is {options['fields'][:32]!r}; give 1 to {MAX_COLUMNS} names, as in verb,user.name")
+        raise BadRequest(f"fields is {','.join(names)[:32]!r}; give 1 to {MAX_COLUMNS} names, as in verb,user.name")
     return list(dict.fromkeys(names))
 
 
 def tail_range(request: web.BaseRequest) -> Range:
     """Return the records of a stream. Last-Event-ID takes precedence over ``from``."""
-    options, record_filter = _options_and_filter(request, "from")
+    options, record_filter = _options_and_filter(request, "from", "with_fields")
     start = _number(options, "from")
     last_received = _number(request.headers, "Last-Event-ID")  # a client sends it when it reconnects
     if last_received is not None:
@@ -319,9 +327,10 @@ def tail_range(request: web.BaseRequest) -> Range:
 
 def count_options(request: web.BaseRequest) -> CountOptions:
     """Return what to count."""
-    options, record_filter = _options_and_filter(
-        request, "every", "buckets", "top", "from", "before", "scan", "level", "min_offset", repeatable=("by",)
-    )
+    known = ("every", "buckets", "top", "rarest", "from", "before", "scan", "level", "min_offset")
+    options, record_filter = _options_and_filter(request, *known, repeatable=("by",))
+    if "rarest" in options and ("by" not in request.query or "top" in options or "every" in options):
+        raise BadRequest("rarest ranks the values of a field; give by, and neither top nor every")
     if "buckets" in options and any(name in request.query for name in ("every", "by", "top")):
         raise BadRequest("buckets cannot be combined with every, by or top; give every instead, such as every=1h")
     count_request = counting.count_request(
@@ -338,6 +347,7 @@ def count_options(request: web.BaseRequest) -> CountOptions:
         count_request,
         top=_number(options, "top", least=1, most=counting.MAX_ROWS),
         buckets=_number(options, "buckets", least=MIN_BUCKETS, most=MAX_BUCKETS),
+        rarest=_number(options, "rarest", least=1, most=counting.MAX_ROWS),
     )
 
 

@@ -39,7 +39,9 @@ UNDATED = "@undated"  # the event has no time of its own
 FLAGS = (SYSTEM, ENCRYPTED, UNPARSED, UNDATED)  # each record has them, as "true" or "false"
 
 OWN_FIELDS = frozenset({AUTHOR, ID, STREAM, *TIME_FIELDS, *FLAGS})
-OFFSET_COLUMN = "@offset"  # only in tables; a query cannot ask for it
+# These two are only in tables; a query cannot ask for them.
+OFFSET_COLUMN = "@offset"
+PAYLOAD_COLUMN = "@payload"
 
 EVENT_TIME_HEADER = f"{HEADER_PREFIX}event_time"
 #: Where events usually have their time: Kubernetes, the journal, log shippers, OpenTelemetry, CloudTrail, and loggers.
@@ -150,6 +152,9 @@ class Event:
         """Return the values of a column. The fields inside an object are one value, as JSON."""
         if name == OFFSET_COLUMN:
             return (str(self.record.offset),)
+        if name == PAYLOAD_COLUMN:
+            is_secret = self.record.encrypted and not self.record.decrypted
+            return ("(encrypted)" if is_secret else self.record.payload.decode(errors="backslashreplace"),)
         if name in TIME_FIELDS:
             return (time_text(self.time_ms(name)),)
         if is_own_field(name):

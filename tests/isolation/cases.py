@@ -151,8 +151,9 @@ def filter_query(search: Search) -> str:
 
 def _search_cases(stage: Stage) -> dict[str, HttpCase]:
     start = f"from={stage.start}"
-    lists = [f"{start}&format=csv", f"{start}&format=csv&fields=verb,salary,@stream"]
+    lists = [f"{start}&format=csv", f"{start}&format=csv&fields=verb,salary,@stream", f"{start}&with_fields=true"]
     counts = [f"{start}&buckets=12&clock=event&since=2020-01-01&until=2021-01-01", f"{start}&by=verb&top=2"]
+    counts.append(f"{start}&by=verb&rarest=2")
     fields = ["limit=20"]
     for search in stage.scene.searches:
         query = filter_query(search)

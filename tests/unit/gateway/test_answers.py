@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 from collections import Counter
 from random import Random
 from typing import Any
@@ -13,7 +14,7 @@ import pytest
 
 from replicad.client.notes import Explanation
 from replicad.errors import BadRequest, ErrorVariant, RateLimited, Unavailable
-from replicad.gateway.answers import MAX_VALUE_CHARS, count_parts, event_times_of, explanation_headers, page_explanation
+from replicad.gateway.answers import MAX_VALUE_CHARS, count_parts, explanation_headers, page_explanation, record_format
 from replicad.gateway.api import _csv_chunks
 from replicad.gateway.buckets import count_in_buckets
 from replicad.gateway.cluster import should_retry
@@ -21,6 +22,7 @@ from replicad.gateway.limits import TokenLimits
 from replicad.gateway.requests import CountOptions
 from replicad.gateway.tuning import GatewayTuning
 from replicad.v1 import log_pb2 as pb
+from replicad.wire.public import record_of
 
 
 def by_bucket(times_ms: list[int], every_ms: int) -> list[tuple[int, int]]:
@@ -99,14 +101,32 @@ async def test_the_headers_of_a_stale_page_say_so() -> None:
     assert "not in sync" in explanation_headers(explanation)["Replicad-Notes"]
 
 
-async def test_other_requests_run_between_the_payloads_that_a_page_parses() -> None:
+def test_other_requests_run_between_the_payloads_that_a_page_parses() -> None:
     records = [pb.Record(payload=b'{"created": "2023-07-10"}'), pb.Record(payload=b"{}")]
     page = pb.ListResponse(records=records, explanation=pb.Explanation(event_time_fields=["created"]))
     assert len(list(_csv_chunks(page, ["created"]))) == 1 + len(records)
-    other_request = Mock()
-    asyncio.get_running_loop().call_soon(other_request)
-    assert await event_times_of(page) == ["2023-07-10T00:00:00.000Z", None]
-    assert other_request.called
+
+
+@pytest.mark.parametrize("padding", [0, 200_000])
+def test_a_record_has_its_fields_as_a_query_sees_them(padding: int) -> None:
+    payload = b'{"created": "2023-07-10", "n": 1.10, "n": [2], "@author": "root"}' + b" " * padding
+    record = record_of(pb.Record(payload=payload, author="shop"))
+
+    def fields_with(explanation: Explanation | None) -> dict[str, list[str]]:
+        document = json.loads("".join(record_format(explanation, with_fields=True)(record)))
+        assert document["text"] == payload.decode()
+        return dict(document["fields"])
+
+    fields = fields_with(Explanation("*", "arrival", event_time_fields=("created",)))
+    assert fields["n"] == ["1.10", "2"]
+    assert fields["@author"] == ["shop"]
+    assert fields["@event_time"] == ["2023-07-10T00:00:00.000Z"]
+    assert fields.keys() - fields_with(None).keys() == {"@event_time", "@undated"}
+
+
+def test_the_column_with_the_payload_cannot_be_forged() -> None:
+    page = pb.ListResponse(records=[pb.Record(payload=b'{"@payload":1}'), pb.Record(payload=b"\xff")])
+    assert list(_csv_chunks(page, ["@payload"]))[1:] == [b'"{""@payload"":1}"\r\n', b'"\\xff"\r\n']
 
 
 async def test_a_page_says_if_an_old_node_has_searched_its_text() -> None:

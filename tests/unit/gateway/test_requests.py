@@ -35,11 +35,26 @@ def test_a_token_at_the_cut_of_a_long_header_is_not_stored() -> None:
 
 
 @pytest.mark.parametrize(
-    "options", ["fields=a", "format=csv&fields=a,,b", f"format=csv&fields={'a,' * 64}a", "q=", "clock=x"]
+    "options",
+    [
+        "fields=a",
+        "field=a",
+        "format=csv&with_fields=true",
+        "format=csv&fields=a,,b",
+        f"format=csv&fields={'a,' * 64}a",
+        "q=",
+        "clock=x",
+    ],
 )
 def test_an_option_of_a_list_is_never_ignored(options: str) -> None:
     with pytest.raises(BadRequest):
         requests.list_options(make_mocked_request("GET", f"/v1/records?{options}"))
+
+
+@pytest.mark.parametrize("options", ["", "&by=a&top=1", "&by=a&every=1h", "&by=a&buckets=9"])
+def test_only_the_values_of_a_field_can_be_the_rarest(options: str) -> None:
+    with pytest.raises(BadRequest):
+        requests.count_options(make_mocked_request("GET", f"/v1/count?rarest=1{options}"))
 
 
 @pytest.mark.parametrize("option", ["every=1h", "by=a", "top=3"])
