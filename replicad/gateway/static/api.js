@@ -3,11 +3,16 @@
 const RESPONSE_TIMEOUT_MS = 25_000; // the gateway gives up after 20 s
 const COUNT_TIMEOUT_MS = 35_000; // for a count, after 30 s
 const IDLE_TIMEOUT_MS = 15_000; // for a tail; the gateway sends a comment about once a second
+// A browser has six connections to a host. The status, the rows and a record must always find a free one.
+const PARALLEL_COUNTS = 2;
+const WRONG_CLOCK_MS = 5000; // the header Date has whole seconds, and takes time to arrive
 const TOKEN_KEY = `replicad token ${location.pathname}`;
 // In JSON text, a quote inside a string follows a backslash, so this matches only fields.
 const COUNTS = /([{,]"(?:offset|next_offset|before_offset|begin|size|commit_size|lag|epoch)":)(\d+)/g;
 
 let token = stored((storage) => storage.getItem(TOKEN_KEY));
+let gatewayAheadMs = 0;
+const runningCounts = new Set(); // of promises
 
 /**
  * An error of a call. `status` is that of the gateway's problem details; 0 if the gateway did not answer.
@@ -18,6 +23,11 @@ export class Problem extends Error {
     super(message);
     this.status = status;
     this.position = position;
+  }
+
+  /** Whether the request is invalid or forbidden, so that repeating it would not help. */
+  get isRefusal() {
+    return this.status === 400 || this.status === 403;
   }
 }
 
@@ -31,6 +41,9 @@ function stored(use) {
 }
 
 export const hasToken = () => Boolean(token);
+
+/** Return the time by the gateway's clock, in ms since 1970. That of the browser may be wrong. */
+export const gatewayNow = () => Date.now() + (Math.abs(gatewayAheadMs) > WRONG_CLOCK_MS ? gatewayAheadMs : 0);
 
 /** Use this token from now on; null forgets it. */
 export function setToken(value) {
@@ -47,16 +60,23 @@ export function parse(text) {
 /** Return the JSON of a path. Throws Problem. */
 export const get = (path, query, signal) => getText(path, query, signal, parse);
 
-/** The same for counts and fields, which may take longer. */
-export const getCounted = (path, query, signal) => getText(path, query, signal, parse, COUNT_TIMEOUT_MS);
+/** The same for counts and fields, which may take longer. Only a few run at a time. */
+export async function getCounted(path, query, signal) {
+  while (runningCounts.size >= PARALLEL_COUNTS) await Promise.race(runningCounts).catch(() => {});
+  const count = getText(path, query, signal, parse, COUNT_TIMEOUT_MS).finally(() => runningCounts.delete(count));
+  runningCounts.add(count);
+  return count;
+}
 
 /** Return the streams to which an answer is limited, with commas between them; "" if it covers all records. */
 export const streamsOf = (answer) => answer.explanation?.streams?.join(",") ?? "";
 const streamsIn = (headers) => headers.get("Replicad-Streams") ?? "";
 
 /** Return a page of CSV, its streams, and the offset for the next one or null. Throws Problem. */
-export const getCsv = (path, query, signal) =>
-  getText(path, query, signal, (text, headers) => ({ text, streams: streamsIn(headers), next: headers.get("Replicad-Next-Offset") }));
+export function getCsv(path, query, signal) {
+  const pageOf = (text, headers) => ({ text, streams: streamsIn(headers), next: headers.get("Replicad-Next-Offset") });
+  return getText(path, query, signal, pageOf);
+}
 
 /** Return the text of a path, after `convert`. Throws Problem. */
 export async function getText(path, query, signal, convert = String, timeoutMs = RESPONSE_TIMEOUT_MS) {
@@ -71,17 +91,18 @@ export async function getText(path, query, signal, convert = String, timeoutMs =
 }
 
 /**
- * Yield the records from an offset on, as lists of JSON texts; about once a second, an empty one. Throws Problem.
- * Before that, wait for `onOpen`, which gets the streams to which the records are limited.
+ * Yield the records of a query, as lists of JSON texts; about once a second, an empty one. Throws Problem.
+ * Before that, call `onOpen` with the streams to which the records are limited.
  */
-export async function* tail(from, signal, onOpen) {
+export async function* tail(query, signal, onOpen) {
   const end = new AbortController();
   let silence = setTimeout(() => end.abort(), RESPONSE_TIMEOUT_MS);
   try {
-    const response = await call("v1/stream", { from, include_system: true }, AbortSignal.any([signal, end.signal]));
-    await onOpen(streamsIn(response.headers));
+    const response = await call("v1/stream", query, AbortSignal.any([signal, end.signal]));
+    onOpen(streamsIn(response.headers));
     const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
-    for (let rest = "", part; !(part = await reader.read()).done; ) {
+    let rest = "";
+    for (let part = await reader.read(); !part.done; part = await reader.read()) {
       clearTimeout(silence);
       silence = setTimeout(() => end.abort(), IDLE_TIMEOUT_MS);
       const lines = part.value.split("\n");
@@ -107,6 +128,7 @@ async function call(path, query, signal) {
     redirect: "error",
     signal,
   });
+  if (response.headers.has("Date")) gatewayAheadMs = Date.parse(response.headers.get("Date")) - Date.now();
   if (response.ok) return response;
   if (response.headers.get("Content-Type")?.startsWith("application/problem+json")) {
     const { detail, position } = await response.json();

@@ -1,181 +1,180 @@
-// The chart of the matches over time, and their total. A click on a bar searches only its time.
+// The chart of the matches over time. Selecting bars searches only their time.
 //
-// Without a search, it is an *overview*: it begins with the records of the last day. Later it counts only the new
-// records and adds them, so a page that stays open has each record counted once. replicad's own records wait for the next
-// post: if reads are recorded, each count adds one, and the cluster would never come to rest.
+// A mouse or a finger drags over the bars. For the keyboard and a screen reader, the chart is one slider: the arrows
+// move its *cursor*, with Shift they leave the *anchor* behind, and Enter selects the bars between the two.
 
-import { getCounted, streamsOf } from "./api.js";
-import { endOfPosts } from "./live.js";
-import { goTo } from "./query.js";
-import { $, countText, element, numberText, setText, visible } from "./text.js";
+import { currentState, searchFor } from "./state.js";
+import { $, countText, element, numberText, setText } from "./text.js";
+import { DAY_MS, MINUTE_MS, aheadMs, isoText, timeText, wallText } from "./times.js";
 
-const BAR_PX = 8; // the least width
+const BAR_PX = 7; // the least width
 const MIN_BARS = 24;
-const OVERVIEW = [["since", "24h"], ["include_system", true]];
-const UPDATE_MS = 10_000; // between two updates of the overview
+const MAX_BARS = 200;
+const TICK_PX = 90; // the least distance of two labels
+// Each is a multiple of the one before, and beyond a day they double, as in gateway/buckets.py.
+const WIDTHS_MS = [1, 5, 15, 30, 60, 300, 900, 1800, 3600, 10_800, 21_600, 43_200, 86_400].map((s) => 1000 * s);
+const UNITS = [["day", DAY_MS], ["hour", 60 * MINUTE_MS], ["minute", MINUTE_MS], ["second", 1000]];
+const DAY_FORMAT = new Intl.DateTimeFormat("en-US", { month: "short", day: "numeric", timeZone: "UTC" });
 
-// `counts` is a Map by the start of each bucket. `size` is the offset after the counted records.
-// `mayLackOlder`: the counted records may reach back to those that retention has dropped.
-let shown = null; // { counts, everyMs, sinceMs, untilMs, size, streams, mayLackOlder }
-let isOverview = true;
-let logId = null;
-let logBegin = 0n; // the oldest kept offset, at the last update
-let loading = null; // the AbortController of the count that runs
-let countedAtMs = 0;
-let failures = 0; // of counts, in a row
+const plot = $("bars");
+let bars = []; // each is { startMs, sinceMs, untilMs, count }; the range can cut the first and the last one
+let everyMs = 0;
+let countedMs = 0;
+let cursor = null; // the index of a bar
+let anchor = null;
+let isDragging = false;
 
-const iso = (ms) => new Date(ms).toISOString().replace("T", " ").replace("Z", "");
-const timeText = (ms) => iso(ms).slice(0, shown.everyMs % 60_000 ? -".000".length : -":00.000".length);
-const bars = () => [...$("bars").children];
-const mostBars = () => Math.max(MIN_BARS, Math.floor($("bars").clientWidth / BAR_PX));
-const totalShown = () => [...shown.counts.values()].reduce((sum, count) => sum + count, 0);
-const bucketsOf = (answer) => answer.rows.map((row) => [Date.parse(row.time), row.count]);
+const clamped = (value, least, most) => Math.min(Math.max(value, least), most);
+const widerThan = (ms) => WIDTHS_MS.find((width) => width > ms) ?? 2 * ms;
+export const mostBars = () => clamped(Math.floor($("chart").clientWidth / BAR_PX), MIN_BARS, MAX_BARS);
 
-$("bars").addEventListener("click", ({ target }) => {
-  if (bars().includes(target)) goTo({ since: target.dataset.since, until: target.dataset.until });
+plot.addEventListener("pointerdown", (event) => {
+  if (event.button !== 0) return;
+  plot.setPointerCapture(event.pointerId);
+  select(barAt(event));
+  isDragging = true;
 });
-$("bars").addEventListener("keydown", (event) => {
-  const index = bars().indexOf(event.target);
-  const next = { ArrowLeft: index - 1, ArrowRight: index + 1, Home: 0, End: -1 }[event.key];
-  if (next === undefined) return;
+plot.addEventListener("pointermove", (event) => select(barAt(event), { extend: isDragging }));
+plot.addEventListener("pointerup", () => {
+  if (isDragging) zoom();
+});
+for (const name of ["pointerleave", "pointercancel", "blur"]) plot.addEventListener(name, unselect);
+plot.addEventListener("focus", () => {
+  if (cursor === null) select(0);
+});
+plot.addEventListener("keydown", (event) => {
+  if (event.altKey || event.metaKey) return; // with an arrow, this is the browser's Back
+  const next = { ArrowLeft: cursor - 1, ArrowRight: cursor + 1, Home: 0, End: bars.length - 1 }[event.key];
+  if (next !== undefined) select(next, { extend: event.shiftKey });
+  else if (event.key === "Enter" && cursor !== null) zoom();
+  else if (event.key === "Escape") unselect();
+  else return;
   event.preventDefault();
-  const bar = bars().at(next % bars().length);
-  [event.target.tabIndex, bar.tabIndex] = [-1, 0];
-  bar.focus();
 });
-for (const name of ["pointerover", "focusin"]) $("bars").addEventListener(name, ({ target }) => showNote(target));
-for (const name of ["pointerleave", "focusout"]) $("bars").addEventListener(name, () => showNote());
+addEventListener("resize", drawChart);
 
-/** Count the matches of these filters, or begin the overview. Return the answer; null if it failed or was replaced. */
-export async function loadChart(filters = OVERVIEW) {
-  loading?.abort();
-  const { signal } = (loading = new AbortController());
-  isOverview = filters === OVERVIEW;
-  showNoChart("Counting…");
-  try {
-    const answer = await getCounted("v1/count", [...filters, ["buckets", mostBars()]], signal);
-    const streams = streamsOf(answer);
-    const hasAllKept = answer.from_offset + answer.total >= answer.before_offset;
-    shown = {
-      counts: new Map(bucketsOf(answer)),
-      everyMs: answer.every_ms,
-      sinceMs: answer.since ? Date.parse(answer.since) : 0,
-      untilMs: answer.until ? Date.parse(answer.until) : Infinity,
-      size: answer.before_offset,
-      streams,
-      mayLackOlder: answer.from_offset > 0 && (hasAllKept || streams !== ""),
-    };
-    draw();
-    return answer;
-  } catch (error) {
-    if (!signal.aborted) showNoChart(`Not counted: ${visible(error.message)}.`);
-    return null;
-  } finally {
-    if (!signal.aborted) endLoading();
+/** Show the buckets of a count that was asked at this time; null removes the chart. */
+export function setChart(answer, askedMs = 0) {
+  bars = [];
+  countedMs = askedMs;
+  if (answer?.rows.length) fillBars(answer);
+  const most = Math.max(...bars.map((bar) => bar.count));
+  plot.replaceChildren(...bars.map(({ count }) => barElement(count, most)));
+  plot.hidden = !bars.length;
+  plot.ariaValueMax = bars.length;
+  setText($("chart-most"), bars.length ? numberText(most) : "");
+  setText($("chart-note"), "");
+  unselect();
+  drawChart();
+}
+
+/** Draw the parts that depend on the zone and on the width. */
+export function drawChart() {
+  $("ticks").replaceChildren(...(bars.length ? ticks(currentState().zone) : []));
+  showSelection();
+}
+
+/** Make bars for the whole range; without one, from the first match to the last. */
+function fillBars(answer) {
+  const sinceMs = answer.since ? Date.parse(answer.since) : 0;
+  const untilMs = answer.until ? Date.parse(answer.until) : Infinity;
+  let lastMs = Date.parse(answer.rows.at(-1).time);
+  if (answer.until) lastMs = untilMs - 1;
+  else if (answer.since) lastMs = Math.max(lastMs, countedMs);
+  const paddedMs = Math.max(0, lastMs - (MIN_BARS - 1) * answer.every_ms);
+  const firstMs = sinceMs || Math.min(Date.parse(answer.rows[0].time), paddedMs);
+
+  const indexOf = (ms) => Math.floor(ms / everyMs) - Math.floor(firstMs / everyMs);
+  everyMs = answer.every_ms;
+  while (indexOf(lastMs) >= mostBars()) everyMs = widerThan(everyMs);
+  for (let startMs = Math.floor(firstMs / everyMs) * everyMs; startMs <= lastMs; startMs += everyMs) {
+    const endMs = startMs + everyMs;
+    bars.push({ startMs, sinceMs: Math.max(startMs, sinceMs), untilMs: Math.min(endMs, untilMs), count: 0 });
   }
+  for (const row of answer.rows) bars[indexOf(Date.parse(row.time))].count += row.count;
 }
 
-/** Add the new records to the overview, now and then. `id` and `begin` are those of the log. */
-export async function updateOverview(id, begin) {
-  const isInUse = document.hidden || $("reading").hidden || $("chart").matches(":hover, :focus-within");
-  // A count that fails may have cost the nodes 30 s, so each failure doubles the pause.
-  const isDue = Date.now() - countedAtMs >= UPDATE_MS * 2 ** failures;
-  logId ??= id;
-  if (!isOverview || !isDue || isInUse || loading) return;
-  const isRestored = id !== logId;
-  // The overview counts every record from some offset on, so its total gives that offset, unless it has only some streams.
-  const showsDropped = shown && begin > logBegin && (shown.streams || begin > shown.size - BigInt(totalShown()));
-  logId = id;
-  logBegin = begin;
-  if (!shown || isRestored || showsDropped) await loadChart();
-  else if (endOfPosts() > shown.size) await countNewRecords();
+function barElement(count, most) {
+  const bar = element("div", count ? "has-matches" : "");
+  bar.style.setProperty("--part", count / most);
+  return bar;
 }
 
-async function countNewRecords() {
-  const { signal } = (loading = new AbortController());
-  try {
-    const query = { from: shown.size, min_offset: shown.size, buckets: mostBars(), include_system: true };
-    const answer = await getCounted("v1/count", query, signal);
-    if (streamsOf(answer) !== shown.streams) return await loadChart(); // those of the token have changed
-    add(answer);
-    draw();
-  } catch (error) {
-    if (!signal.aborted) showNoChart(`Not counted: ${visible(error.message)}.`);
-  } finally {
-    if (!signal.aborted) endLoading();
+/** Return labels at round times of the zone. */
+function ticks(zone) {
+  const { startMs } = bars[0];
+  const spanMs = bars.length * everyMs;
+  const widthPx = Math.max(plot.clientWidth, TICK_PX);
+  let stepMs = everyMs;
+  while ((widthPx * stepMs) / spanMs < TICK_PX) stepMs = widerThan(stepMs);
+  const labels = [];
+  const firstWallMs = Math.ceil((startMs + aheadMs(startMs, zone)) / stepMs) * stepMs;
+  // Steps below an hour pass evenly through a change of the clocks. Longer ones must stay at midnight.
+  const aheadAt = (wallMs) => aheadMs(stepMs > 60 * MINUTE_MS ? wallMs - aheadMs(wallMs, zone) : startMs, zone);
+  for (let wallMs = firstWallMs; wallMs <= firstWallMs + spanMs; wallMs += stepMs) {
+    const ms = wallMs - aheadAt(wallMs);
+    const part = (ms - startMs) / spanMs;
+    if (part < 0 || (1 - part) * widthPx < TICK_PX / 2) continue;
+    const label = element("span", "", tickText(ms, stepMs, zone));
+    label.style.setProperty("--part", part);
+    labels.push(label);
   }
+  return labels;
 }
 
-function endLoading() {
-  loading = null;
-  countedAtMs = Date.now();
-  failures = shown ? 0 : failures + 1;
+function tickText(ms, stepMs, zone) {
+  const [date, time] = wallText(ms, zone).split(" ");
+  if (stepMs > 16 * DAY_MS) return date;
+  if (time === "00:00:00.000") return DAY_FORMAT.format(ms + aheadMs(ms, zone));
+  return time.slice(0, stepMs < MINUTE_MS ? "00:00:00".length : "00:00".length);
 }
 
-/** Add the counts of later records, and widen the buckets until they fit. */
-function add(answer) {
-  const buckets = [...shown.counts, ...bucketsOf(answer)];
-  const starts = buckets.map(([startMs]) => startMs);
-  const spanMs = Math.max(...starts) - Math.min(...starts);
-  // Only a multiple of both widths splits no bucket.
-  let everyMs = shown.everyMs;
-  while (everyMs % answer.every_ms) everyMs += shown.everyMs;
-  while (spanMs / everyMs >= mostBars()) everyMs *= 2;
-  const counts = new Map();
-  for (const [ms, count] of buckets) {
-    const startMs = ms - (ms % everyMs);
-    counts.set(startMs, count + (counts.get(startMs) ?? 0));
-  }
-  Object.assign(shown, { counts, everyMs, size: answer.before_offset });
+function barAt({ clientX }) {
+  const { left, width } = plot.getBoundingClientRect();
+  return Math.floor((bars.length * (clientX - left)) / width);
 }
 
-/** Return the start of each bar: from the first match to the last, and earlier ones if these are few. */
-function barStarts() {
-  const { counts, everyMs, sinceMs } = shown;
-  if (!counts.size) return [];
-  const lastMs = Math.max(...counts.keys());
-  const paddedMs = Math.max(lastMs - (MIN_BARS - 1) * everyMs, sinceMs - (sinceMs % everyMs));
-  const firstMs = Math.min(paddedMs, ...counts.keys());
-  return Array.from({ length: (lastMs - firstMs) / everyMs + 1 }, (_, index) => firstMs + index * everyMs);
+function select(index, { extend = false } = {}) {
+  cursor = clamped(index, 0, bars.length - 1);
+  if (!extend || anchor === null) anchor = cursor;
+  showSelection();
 }
 
-function draw() {
-  const { counts, everyMs, sinceMs, untilMs } = shown;
-  const starts = barStarts();
-  const most = Math.max(...counts.values());
-  // The first and the last bucket can reach beyond the times of the search. That part is not counted.
-  const clipped = (ms) => Math.min(Math.max(ms, sinceMs), untilMs);
-  while (bars().length > starts.length) $("bars").lastElementChild.remove();
-  while (bars().length < starts.length) $("bars").append(Object.assign(element("button", ""), { tabIndex: -1 }));
-  bars().forEach((bar, index) => {
-    const startMs = starts[index];
-    const count = counts.get(startMs) ?? 0;
-    bar.dataset.since = iso(clipped(startMs));
-    bar.dataset.until = iso(clipped(startMs + everyMs));
-    bar.ariaLabel = `${timeText(clipped(startMs))}: ${countText(count, "record")}`;
-    bar.style.setProperty("--part", count / most);
-    bar.classList.toggle("has-matches", count > 0);
-  });
-  if (starts.length) {
-    if (!bars().some((bar) => bar.tabIndex === 0)) $("bars").lastElementChild.tabIndex = 0;
-    setText($("chart-since"), timeText(clipped(starts[0])));
-    setText($("chart-until"), timeText(clipped(starts.at(-1) + everyMs)));
-  }
-  showNote();
+function unselect() {
+  cursor = null;
+  anchor = null;
+  isDragging = false;
+  showSelection();
 }
 
-function showNoChart(why) {
-  shown = null;
-  for (const id of ["bars", "chart-since", "chart-until"]) $(id).replaceChildren();
-  setText($("chart-note"), why);
+function selectedBars() {
+  return cursor === null ? [] : bars.slice(Math.min(anchor, cursor), Math.max(anchor, cursor) + 1);
 }
 
-/** Show the count of this bar, or else the total. */
-function showNote(bar) {
-  if (!shown) return;
-  const total = totalShown();
-  const totalText = isOverview
-    ? `${countText(total, "record")} since ${timeText(shown.sinceMs)}${shown.mayLackOlder ? ", without dropped ones" : ""}`
-    : `${numberText(total)} ${total === 1 ? "match" : "matches"} in all`;
-  setText($("chart-note"), bars().includes(bar) ? bar.ariaLabel : totalText);
+function showSelection() {
+  if (!bars.length) return;
+  const { zone } = currentState();
+  const selected = selectedBars();
+  bars.forEach((bar, index) => plot.children[index].classList.toggle("is-selected", selected.includes(bar)));
+  const text = selected.length ? selectionText(selected, zone) : captionText(zone);
+  setText($("chart-note"), text);
+  plot.ariaValueNow = (cursor ?? 0) + 1;
+  plot.ariaValueText = text;
+}
+
+function selectionText(selected, zone) {
+  const count = selected.reduce((sum, bar) => sum + bar.count, 0);
+  const times = `${timeText(selected[0].sinceMs, zone)} to ${timeText(selected.at(-1).untilMs, zone)}`;
+  return `${times}: ${countText(count, "record")}`;
+}
+
+function captionText(zone) {
+  const [unit, unitMs] = UNITS.find(([, ms]) => everyMs >= ms);
+  const counted = timeText(countedMs, zone, { withMs: false });
+  return `Drag to zoom · ${countText(everyMs / unitMs, unit)} a bar · as of ${counted}`;
+}
+
+function zoom() {
+  const selected = selectedBars();
+  searchFor({ since: isoText(selected[0].sinceMs), until: isoText(selected.at(-1).untilMs) });
 }

@@ -7,9 +7,12 @@ const MARKS = { ok: "✓", warning: "!", critical: "✕", unknown: "?" };
 let last = null; // of the latest status: { committed, atMs, time }
 
 /** Return the highest commit size that a node reports. */
-export function committedOf(nodes) {
+function committedOf(nodes) {
   return nodes.reduce((most, { commit_size: size }) => (size > most ? size : most), 0n);
 }
+
+/** Return the size of the log in the latest status. */
+export const lastCommitted = () => last?.committed ?? 0n;
 
 /** Return the offset from which on all nodes have the records. */
 export function beginOf(nodes) {
@@ -47,8 +50,10 @@ export function showNoStatus(condition, headline, reason, remedy = "") {
 
 function showVerdict(condition, headline, reason, remedy) {
   $("verdict").dataset.condition = condition;
-  setText($("headline"), `${visible(headline)}:`);
+  $("condition").dataset.condition = condition;
+  for (const id of ["headline", "short-headline"]) setText($(id), visible(headline));
   setText($("reason"), `${visible(reason)}.`);
+  setText($("short-reason"), `: ${visible(reason)}.`);
   setText($("remedy"), remedy && `What to do: ${visible(remedy)}`);
   document.title = `${MARKS[condition]} ${visible(headline)} · ${$("cluster").textContent || "replicad"}`;
 }

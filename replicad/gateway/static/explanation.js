@@ -1,15 +1,17 @@
 // How the node has understood a search, or why it has not. These texts can quote what writers have sent.
 
-import { $, element, oneLine, setText } from "./text.js";
+import { goTo, searchFor } from "./state.js";
+import { $, element, oneLine, setText, visible } from "./text.js";
+import { button } from "./widgets.js";
 
 const CONTEXT_CHARS = 60; // of a query, on each side of its fault
-const CLOCKS = { arrival: "by the time of arrival", event: "by the time of the event" };
 // Bookmarks from release 0.4 have these. The node's remedy, author:x, would find what a sender claims.
 const OLD_TERM = /(?:^|\s)(?:author|id)=/;
 const OLD_TERM_REMEDY = ". For the record's own author or id, write @author: or @id:";
 
 // A note on a field that the newest records lack (client/notes.py). Each answer may have checked more of them.
 const DOUBT = /^the field .*? (?:has no value|is compared as .*?) in the newest /;
+const OTHER_CLOCK = /^there are matches .* use the clock '(event|arrival)'$/;
 
 const subjectOf = (note) => note.match(DOUBT)?.[0] ?? note;
 const notesBySource = new Map();
@@ -17,23 +19,25 @@ const notesBySource = new Map();
 /** Remove the explanation and the fault of the search before. */
 export function clearExplanation() {
   notesBySource.clear();
+  $("notes").replaceChildren();
+  setText($("failure"), "");
   showScope("");
   $("explanation").hidden = true;
   $("query-fault").hidden = true;
-  $("filters").elements.q.ariaInvalid = null;
+  $("query").ariaInvalid = null;
 }
 
-/** Show the canonical query and the clock of an answer. */
-export function showUnderstood({ query, clock }) {
+/** Show the canonical query of an answer. */
+export function showUnderstood(query) {
   setText($("canonical"), oneLine(query));
-  setText($("clock"), CLOCKS[clock]);
-  $("explanation").hidden = false;
+  $("explanation").hidden = !query;
 }
 
 /** Say to which streams the shown records and counts are limited; see streamsOf() in api.js. */
 export function showScope(streams) {
   const noun = /[,*]/.test(streams) ? "streams" : "stream";
-  setText($("scope"), streams && `Only records of the ${noun} ${oneLine(streams.replaceAll(",", ", "))} are shown and counted.`);
+  const names = oneLine(streams.replaceAll(",", ", "));
+  setText($("scope"), streams && `Only records of the ${noun} ${names} are shown and counted.`);
 }
 
 /** Join the notes of two pages. A doubt on a field stays only if both have it: the other page may show the field. */
@@ -43,15 +47,39 @@ export function joinedNotes(earlier, later) {
   return [...new Set([...kept, ...later.filter((note) => !DOUBT.test(note))])];
 }
 
-/** Replace the notes of one source: "rows", "chart" or "values". A note of several sources is shown once. */
+/** Replace the notes of one source, such as "rows" or "chart". A note of several sources is shown once. */
 export function showNotes(source, notes) {
   notesBySource.set(source, notes);
   const different = new Map([...notesBySource.values()].flat().map((note) => [subjectOf(note), note]));
-  $("notes").replaceChildren(...[...different.values()].map((note) => element("li", "", oneLine(note))));
+  const texts = [...different.values()].map(oneLine);
+  const shown = [...$("notes").children].map((item) => item.firstChild.textContent);
+  if (texts.join("\n") !== shown.join("\n")) $("notes").replaceChildren(...texts.map(noteItem));
 }
 
-/** Show why a query is invalid, mark the place, and put the cursor there. */
-export function showFault(query, { message, position }) {
+function noteItem(note) {
+  const item = element("li", "", note);
+  const clock = note.match(OTHER_CLOCK)?.[1];
+  if (clock) item.append(" ", button("link", () => searchFor({ clock }), "Switch the clock"));
+  return item;
+}
+
+/** Show why the records for this query and these streams could not be read. */
+export function showFailure(error, { q, stream }) {
+  if (error.status === 403 && !q && !stream) {
+    // Nothing but its role can keep a token from reading its own streams.
+    $("reading").hidden = true;
+    $("no-records").hidden = false;
+    goTo({ tab: "cluster" }, { replace: true });
+  } else if (error.position === undefined) {
+    const what = { 400: "is invalid", 403: "is not allowed" }[error.status] ?? "failed";
+    setText($("failure"), `The search ${what}: ${visible(error.message)}.`);
+  } else {
+    showFault(q, error);
+  }
+}
+
+/** Show why a query is invalid, mark the place, and select it in the box. */
+function showFault(query, { message, position }) {
   const characters = [...query]; // the position counts code points, and a string counts units of UTF-16
   const index = position - 1;
   const part = (start, end) => characters.slice(Math.max(0, start), end).join("");
@@ -64,10 +92,10 @@ export function showFault(query, { message, position }) {
     index + CONTEXT_CHARS < characters.length ? "…" : "",
   );
   $("query-fault").hidden = false;
-  const box = $("filters").elements.q;
+  const box = $("query");
   if (box.value !== query) return; // the reader is typing already
   const cursor = part(0, index).length;
   box.ariaInvalid = true;
   box.focus();
-  box.setSelectionRange(cursor, cursor);
+  box.setSelectionRange(cursor, part(0, position).length);
 }

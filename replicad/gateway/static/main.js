@@ -1,9 +1,11 @@
-// Sign in and out, and ask for the status once a second.
+// Sign in and out, and ask for the status once a second. To learn how the page works, read state.js and records.js.
 
 import { get, hasToken, setToken } from "./api.js";
-import { beginOf, committedOf, showNoStatus, showStatus } from "./cluster.js";
+import { beginOf, showNoStatus, showStatus } from "./cluster.js";
 import { followLog, stopFollowing } from "./live.js";
-import { followUrl, noteLog } from "./search.js";
+import { showRecords } from "./records.js";
+import { followState, goTo } from "./state.js";
+import { showTab } from "./tabs.js";
 import { $, setText } from "./text.js";
 
 const POLL_MS = 1000;
@@ -15,6 +17,7 @@ const REFUSALS = {
 };
 
 let isSignedIn = false;
+let logId = null;
 let answeredMs = 0;
 let hasProblem = false; // the page shows why there is no status
 
@@ -46,17 +49,24 @@ async function watch() {
     clearTimeout(stale);
     answeredMs = Date.now();
     if (answer.status in REFUSALS) return isSignedIn ? signOut(answer.status) : askForToken(REFUSALS[answer.status]);
-    showBoard();
     hasProblem = answer instanceof Error;
     if (hasProblem) {
       showProblem(answer);
     } else {
       showStatus(answer);
-      followLog(answer.log_id, beginOf(answer.nodes), committedOf(answer.nodes));
-      noteLog(answer.log_id, beginOf(answer.nodes), committedOf(answer.nodes));
+      noteLog(answer.log_id);
+      followLog(beginOf(answer.nodes));
     }
+    showBoard();
     await new Promise((resolve) => setTimeout(resolve, POLL_MS));
   }
+}
+
+/** Search again if the cluster has another log, as after a restore: offsets then mean other records. */
+function noteLog(id) {
+  if (!id) return;
+  if (logId && id !== logId) goTo({ record: "", around: "" }, { replace: true, isNewSearch: true });
+  logId = id;
 }
 
 function showWaiting() {
@@ -83,11 +93,15 @@ function showProblem({ status, message }) {
 function showBoard() {
   if (isSignedIn) return;
   const hadForm = !$("sign-in").hidden;
-  isSignedIn = $("sign-in").hidden = true;
-  $("board").hidden = $("sign-out").hidden = false;
+  isSignedIn = true;
+  $("sign-in").hidden = true;
+  for (const id of ["board", "tabs", "condition", "sign-out"]) $(id).hidden = false;
   $("token").value = "";
-  if (hadForm) $("verdict").focus();
-  followUrl();
+  if (hadForm) $("condition").focus();
+  followState((state, isNewSearch) => {
+    showTab(state);
+    showRecords(state, isNewSearch);
+  });
 }
 
 function askForToken(refusal) {

@@ -1,6 +1,7 @@
 // What to mark in the results. The marks only help the eye: the node decides which records match.
 
-import { tokensOf } from "./query.js";
+import { tokensOf, unquoted } from "./query.js";
+import { isOwnField } from "./sources.js";
 
 const UNSPACED = String.raw`[\p{sc=Han}\p{sc=Hiragana}\p{sc=Katakana}\p{sc=Thai}]`; // each character is a word
 const WORD = /[\p{L}\p{N}][\p{L}\p{M}\p{N}]*/gu;
@@ -12,8 +13,6 @@ const TERM = /^(?:(?<field>(?:\\.|[^\\":])+):)?(?<value>.*)$/s;
 const MAX_TERMS = 16; // a larger pattern makes the page slow
 const MAX_WORDS = 32; // of a term
 const RANGE = /^[<>[]/;
-
-const unquoted = (text) => text.replace(/\\(.)|"/gs, "$1");
 
 /** Return the terms of a canonical query that are not negated, as { field, value }, with their quotes. */
 function wantedTerms(query) {
@@ -29,24 +28,36 @@ function wantedTerms(query) {
 }
 
 /** Return the pattern for the words of a term; "" if there is nothing to mark. */
-function patternOf({ field, value }) {
+function patternOf({ value }) {
   const words = value.match(WORD)?.slice(0, MAX_WORDS);
-  if (!words || field?.startsWith("@") || RANGE.test(value)) return "";
-  const name = field?.match(WORD)?.at(-1);
-  const afterName = name ? `(?<=${name}${BETWEEN_WORDS})` : ""; // the same value in another field is no match
-  const start = value.startsWith("*") ? "" : WORD_START + afterName;
+  if (!words || RANGE.test(value)) return "";
+  const start = value.startsWith("*") ? "" : WORD_START;
   const end = value.endsWith("*") ? "" : WORD_END;
   return start + words.join(BETWEEN_WORDS) + end;
 }
 
-/** Return the marks for a canonical query: a pattern of its words and values, or null, and a test for headers. */
+function patternOfAll(terms) {
+  const pattern = terms.map(patternOf).filter(Boolean).slice(0, MAX_TERMS).join("|");
+  return pattern ? new RegExp(pattern, "giu") : null;
+}
+
+/** Return the marks for a canonical query. A word is marked everywhere, and a value only in its field. */
 export function marksOf(query) {
   const terms = wantedTerms(query);
-  const pattern = terms.map(patternOf).filter(Boolean).slice(0, MAX_TERMS).join("|");
-  const pairs = terms.filter(({ field }) => field).map(({ field, value }) => [unquoted(field), unquoted(value)]);
+  const fieldOf = (term) => term.field && unquoted(term.field).replace(/^@header\./, "");
+  const words = terms.filter((term) => !term.field);
+  const ofWords = patternOfAll(words);
+  const byField = new Map();
+  for (const name of new Set(terms.map(fieldOf).filter(Boolean))) {
+    byField.set(name, patternOfAll([...terms.filter((term) => fieldOf(term) === name), ...words]));
+  }
   return {
-    words: pattern ? new RegExp(pattern, "giu") : null,
-    hasHeader: (key, text) => pairs.some(([field, value]) => value === text && [key, `@header.${key}`].includes(field)),
+    /** Return the pattern for the values of a field, or without one for a payload; null if nothing is marked. */
+    patternFor(name = "") {
+      return isOwnField(name) ? null : (byField.get(name) ?? ofWords);
+    },
+    /** Return whether the query names this field, or one of its words is in the field's text. */
+    isIn: (name, text) => byField.has(name) || (ofWords !== null && text.search(ofWords) >= 0),
   };
 }
 

@@ -1,146 +1,171 @@
-// One record: as a row of a table, and in full. Everything in a record is untrusted.
+// One record in full, with its proof. Everything in a record is untrusted.
 
-import { Problem, get, getText } from "./api.js";
-import { NO_MARKS } from "./marks.js";
-import { indented, marked, preview } from "./payload.js";
-import { conditionOf, goTo, narrow } from "./query.js";
-import { $, countText, element, hexDump, oneLine, save, setText, visible } from "./text.js";
+import { Problem, get } from "./api.js";
+import { entryOf } from "./cells.js";
+import { lastCommitted } from "./cluster.js";
+import { indented, kindOf, marked } from "./payload.js";
+import { showProof } from "./proof.js";
+import { filterButtons } from "./query.js";
+import { isOwnField } from "./sources.js";
+import { currentState, goTo, urlOf } from "./state.js";
+import { columnButton, tableEntries, tableMarks } from "./table.js";
+import { $, countText, element, hexDump, oneLine, setText, visible } from "./text.js";
+import { timeText } from "./times.js";
+import { keepingFocus, remark } from "./widgets.js";
 
-const ROW_HEADERS = 6;
-const HEADER_CHARS = 48; // in a row
-const FIRST_PART = 4096; // characters or bytes of a payload that are shown at first: the layout of 1 MiB takes seconds
+// The layout of 1 MiB takes seconds. So a payload is shown in parts, and the list of fields has limits.
+const FIRST_PART = 4096; // characters or bytes
+const MAX_FIELDS = 200;
+const MAX_VALUES = 10; // of a field
+const VALUE_CHARS = 1000;
 
+const dialog = $("record");
 let loading = new AbortController();
-let currentMarks = NO_MARKS; // for the record that is opened
+let openOffset = "";
+let shown = null; // the record, once it is loaded
+let seenEnd = 0n; // the offset after the newest record that was open
 
-const timeText = (time) => time.replace("T", " ").replace("Z", "");
-const kindOf = (record) => (record.encrypted ? "encrypted" : record.text === undefined ? "binary" : "text");
+dialog.addEventListener("close", () => {
+  if (!dialog.open && openOffset) goTo({ record: "" });
+});
+dialog.addEventListener("mousedown", ({ clientX }) => {
+  if (clientX < dialog.getBoundingClientRect().left) dialog.close();
+});
+$("record-newer").addEventListener("click", () => step(-1));
+$("record-older").addEventListener("click", () => step(1));
+$("record-around").addEventListener("click", () => {
+  const system = currentState().system || shown.stream === "replicad";
+  goTo({ around: openOffset, record: "", live: false, system });
+});
+$("record-link").addEventListener("click", copyLink);
 
-/** Mark these matches in records that are opened from now on. */
-export function setMarks(marks) {
-  currentMarks = marks;
+/** Return the parameter that makes a node wait for a record; none if the log may not have it, as in a wrong link. */
+export function minOffsetFor(offset) {
+  const exists = offset < lastCommitted() || offset < seenEnd || offset <= tableEntries()[0]?.offset;
+  return exists ? { min_offset: offset } : {};
 }
 
-/** Return a button that narrows the search by calling `apply`. */
-function filterButton(className, apply, ...children) {
-  const button = element("button", className, ...children);
-  button.title = "Show only such records";
-  button.addEventListener("click", (event) => {
-    event.stopPropagation();
-    $("record").close();
-    apply();
-  });
-  return button;
+/** Follow the state: open, change or close the record. */
+export function showOpenRecord(state) {
+  const offset = state.tab ? "" : state.record;
+  if (offset !== openOffset) {
+    openOffset = offset;
+    shown = null;
+    loading.abort();
+    if (offset) load(BigInt(offset));
+  }
+  if (!offset) dialog.close();
+  else if (!dialog.open) dialog.showModal();
+  if (shown) showFacts(shown);
 }
 
-const isolated = (text) => element("bdi", "", oneLine(text));
-const authorButton = (name) => filterButton("link", () => narrow(conditionOf("@author", name)), isolated(name));
-const streamButton = (stream) => filterButton("link stream", () => goTo({ stream }), stream);
-
-function headerButton([key, value], marks, chars = Infinity) {
-  const short = (text) => isolated(text.length > chars ? `${text.slice(0, chars)}…` : text);
-  const className = marks.hasHeader(key, value) ? "header is-match" : "header";
-  return filterButton(className, () => narrow(conditionOf(`@header.${key}`, value)), short(key), ":", short(value));
+/** Return the entry that is so many rows below the open record, if the table has both. */
+function neighbour(rows) {
+  const index = tableEntries().findIndex((entry) => String(entry.offset) === openOffset);
+  return index < 0 ? undefined : tableEntries()[index + rows];
 }
 
-/** Return the row of a record. It keeps only a part of the payload. `time` is null for an event without one. */
-export function rowOf(record, marks = NO_MARKS, time = record.time) {
-  const { offset, payload } = record;
-  const open = element("button", "link", String(offset));
-  open.setAttribute("aria-label", `Open record ${offset}`);
-  const size = (payload.length / 4) * 3 - (payload.slice(-2).split("=").length - 1);
-  const isSystem = record.id.startsWith("replicad:");
-  const empty = isSystem ? oneLine(record.id) : "empty";
-  const text = record.text
-    ? element("div", "payload", ...preview(record.text, marks.words))
-    : element("div", "payload remark", size ? `${kindOf(record)}, ${countText(size, "byte")}` : empty);
-  const headers = Object.entries(record.headers).slice(0, ROW_HEADERS).map((each) => headerButton(each, marks, HEADER_CHARS));
-  const author = authorButton(record.author);
-  const stream = record.stream && !isSystem ? element("div", "hint", "in ", streamButton(record.stream)) : "";
-  const row = element(
-    "tr",
-    isSystem ? "system" : "",
-    element("td", "offset", open),
-    time ? element("td", "time", timeText(time)) : element("td", "time remark", `arrived ${timeText(record.time)}`),
-    element("td", "author", author, stream),
-    element("td", "content", text, element("div", "headers", ...headers)),
-  );
-  // The keyboard reaches these in the opened record.
-  for (const button of row.querySelectorAll(".author button, .headers button")) button.tabIndex = -1;
-  row.dataset.offset = offset;
-  return row;
+function step(rows) {
+  const entry = neighbour(rows);
+  if (entry) goTo({ record: String(entry.offset) }, { replace: true });
 }
 
-/** Give a table its head, and open the record of a row that is clicked. */
-export function setUpTable(body) {
-  body.before($("columns").content.cloneNode(true));
-  body.addEventListener("click", ({ target }) => {
-    const row = target.closest("tr");
-    if (!row || (!target.closest("button") && !getSelection().isCollapsed)) return;
-    row.querySelector("button").focus(); // the dialog returns the focus there
-    openRecord(row.dataset.offset);
-  });
-}
-
-async function openRecord(offset) {
-  loading.abort();
-  const { signal } = (loading = new AbortController());
-  setText($("record-title"), `Record ${offset}`);
-  setText($("record-state"), "Loading…");
-  $("record-body").hidden = true;
-  $("record").showModal();
+async function copyLink(event) {
+  event.preventDefault();
+  const { href } = $("record-link");
   try {
-    const query = { from: offset, before: BigInt(offset) + 1n, min_offset: offset, limit: 1, include_system: true };
-    const [record] = (await get("v1/records", query, signal)).records;
-    if (!record) throw new Problem(0, "the token no longer has its stream");
-    showRecord(record);
-  } catch (error) {
-    if (!signal.aborted) setText($("record-state"), `Cannot read the record: ${visible(error.message)}`);
+    await navigator.clipboard.writeText(href);
+    setText($("record-state"), "The link is copied.");
+  } catch {
+    setText($("record-state"), `Copy this link: ${href}`); // without HTTPS, a page has no clipboard
   }
 }
 
-function showRecord(record) {
-  const headers = Object.entries(record.headers).map((each) => headerButton(each, currentMarks));
-  const fields = {
-    Id: [isolated(record.id)],
-    Stream: [record.stream ? streamButton(record.stream) : element("span", "remark", "none")],
-    Arrived: [`${timeText(record.time)} UTC`],
-    Author: [authorButton(record.author)],
-    Epoch: [String(record.epoch)],
-    Headers: headers.length ? headers : [element("span", "remark", "none")],
-  };
-  $("record-fields").replaceChildren(
-    ...Object.entries(fields).flatMap(([name, parts]) => [element("dt", "", name), element("dd", "", ...parts)]),
-  );
+async function load(offset) {
+  loading = new AbortController();
+  const { signal } = loading;
+  setText($("record-title"), `Record ${offset}`);
+  setText($("record-state"), "Loading…");
+  $("record-link").href = urlOf({ record: String(offset) });
+  $("record-body").hidden = true;
+  $("record-around").disabled = true;
+  try {
+    const range = { from: offset, before: offset + 1n, ...minOffsetFor(offset) };
+    const page = await get("v1/records", { ...range, limit: 1, include_system: true, with_fields: true }, signal);
+    if (!page.records.length) throw new Problem(0, "the node does not have it, or the token may not read its stream");
+    if (offset >= seenEnd) seenEnd = offset + 1n;
+    showRecord(page.records[0], signal);
+  } catch (error) {
+    if (!signal.aborted) setText($("record-state"), `Cannot read the record: ${visible(error.message)}.`);
+  }
+}
+
+function showRecord(record, signal) {
+  shown = record;
+  showFacts(record);
   const json = record.text ? indented(record.text) : null;
   const bytes = Uint8Array.from(atob(record.payload), (character) => character.charCodeAt(0));
   setText($("payload-kind"), `${json ? "JSON, indented here" : kindOf(record)}, ${countText(bytes.length, "byte")}`);
-  URL.revokeObjectURL($("download").href);
-  $("download").href = URL.createObjectURL(new Blob([bytes], { type: "application/octet-stream" }));
-  $("download").download = `record-${record.offset}.bin`;
   setText($("record-state"), record.encrypted ? "The writer has encrypted the payload; the gateway has no keys." : "");
-  $("receipt").onclick = () => downloadReceipt(record.offset, loading.signal);
-  $("record-body").hidden = false;
   showPayload(json ?? record.text, bytes, FIRST_PART);
+  // Unlike `disabled`, this lets the button keep the focus.
+  $("record-newer").ariaDisabled = !neighbour(-1);
+  $("record-older").ariaDisabled = !neighbour(1);
+  $("record-around").disabled = false;
+  $("record-body").hidden = false;
+  showProof($("proof"), record, signal);
 }
 
-async function downloadReceipt(offset, signal) {
-  setText($("record-state"), "Waiting for the nodes to cosign…");
-  try {
-    const name = `record-${offset}.tlog-proof`;
-    save(name, [await getText("v1/receipts", { offset, all_voters: true }, signal)]);
-    setText($("record-state"), `Saved ${name}. Check it with: replicad-cli verify-receipt`);
-  } catch (error) {
-    if (!signal.aborted) setText($("record-state"), `Cannot get a receipt: ${visible(error.message)}`);
+/** Show what the node knows about a record apart from what its sender claims. */
+function showFacts(record) {
+  const { fields, arrivalMs, eventMs } = entryOf(record);
+  const { zone } = currentState();
+  const time = (ms) => timeText(ms, zone) + (zone ? "" : " UTC");
+  const facts = [
+    plainLine("Arrived", `${time(arrivalMs)}, in epoch ${record.epoch}`),
+    fieldLine("@author", fields, "Author"),
+    fieldLine("@id", fields, "Id"),
+    record.stream ? fieldLine("@stream", fields, "Stream") : "",
+  ];
+  // A header is also a field without the prefix. It needs two lines only if the payload has other values.
+  const isOnlyHeader = (name) => fields.has(`@header.${name}`) && fields.get(name).length === 1;
+  const isRepeated = (key) => !isOwnField(key) && isOnlyHeader(key);
+  const headers = Object.keys(record.headers).filter((key) => !isRepeated(key)).map((key) => `@header.${key}`);
+  const names = [...headers, ...[...fields.keys()].filter((name) => !isOwnField(name))];
+  const claims = names.slice(0, MAX_FIELDS).map((name) => fieldLine(name, fields, name, isOnlyHeader(name)));
+  if (eventMs !== null) claims.unshift(plainLine("Happened", time(eventMs)));
+  if (names.length > MAX_FIELDS) claims.push(plainLine("…", remark(countText(names.length - MAX_FIELDS, "more field"))));
+  if (fields.get("@unparsed")[0] === "true") claims.push(plainLine("…", remark("the payload may have further fields")));
+  $("record-claims").hidden = !claims.length;
+  keepingFocus(dialog, () => {
+    $("record-facts").replaceChildren(...facts);
+    $("record-fields").replaceChildren(...claims);
+  });
+}
+
+function plainLine(title, content) {
+  return element("div", "", element("dt", "", title), element("dd", "", element("span", "value", content)));
+}
+
+function fieldLine(name, fields, title, isHeader = false) {
+  const values = fields.get(name);
+  const term = element("dt", "", element("bdi", "", oneLine(title)), isHeader ? remark(" header") : "");
+  const lines = values.slice(0, MAX_VALUES).map((value) => {
+    const parts = value ? marked(value.slice(0, VALUE_CHARS), tableMarks().patternFor(name)) : [remark("empty")];
+    const text = element("bdi", "value", ...parts, value.length > VALUE_CHARS ? remark(" (cut)") : "");
+    return element("dd", "", text, ...filterButtons(name, value, { withNewSearch: true }), columnButton(name));
+  });
+  if (values.length > MAX_VALUES) {
+    lines.push(element("dd", "", remark(countText(values.length - MAX_VALUES, "more value"))));
   }
+  return element("div", "", term, ...lines);
 }
 
 function showPayload(text, bytes, length) {
   const isText = text !== undefined;
   $("payload").classList.toggle("binary", !isText);
-  const width = innerWidth < 720 ? 8 : 16;
-  const parts = isText ? marked(text.slice(0, length), currentMarks.words) : [hexDump(bytes.subarray(0, length), width)];
-  $("payload").replaceChildren(...parts);
+  if (isText) $("payload").replaceChildren(...marked(text.slice(0, length), tableMarks().patternFor()));
+  else $("payload").replaceChildren(hexDump(bytes.subarray(0, length), innerWidth < 720 ? 8 : 16));
   const isWhole = length >= (text ?? bytes).length;
   if (isWhole && document.activeElement === $("payload-more")) $("payload").focus();
   $("payload-more").hidden = isWhole;

@@ -1,0 +1,66 @@
+// The records that arrived before and after one record, whatever the query and the time range are.
+
+import { showFailure, showNotes, showScope } from "./explanation.js";
+import { Question } from "./question.js";
+import { minOffsetFor } from "./record.js";
+import { goTo } from "./state.js";
+import { addRecords, isTableFull } from "./table.js";
+import { $, setText } from "./text.js";
+
+const ROWS = 25; // that are loaded at a time on each side
+
+$("around-end").addEventListener("click", () => goTo({ around: "" }));
+
+/** Show the neighbours of the record `state.around`, until the signal ends that. */
+export async function showAround(state, signal) {
+  const offset = BigInt(state.around);
+  const filters = { q: "", stream: state.stream, system: state.system };
+  const question = new Question(filters, signal);
+  const older = { button: $("older"), areNewer: false, next: offset + 1n, hasMore: true, isLoading: false };
+  const newer = { ...older, button: $("newer"), areNewer: true };
+
+  /** Load more on one side, and return whether that has succeeded. */
+  async function load(side, rows) {
+    if (side.isLoading) return false;
+    side.isLoading = true;
+    setText($("failure"), "");
+    try {
+      await loadSide(question, side, rows);
+      return true;
+    } catch (error) {
+      if (!signal.aborted) showFailure(error, filters);
+      return false;
+    } finally {
+      side.isLoading = false;
+    }
+  }
+
+  setText($("around-title"), `Around record ${offset}`);
+  setText($("older"), "Load older records");
+  for (const side of [older, newer]) side.button.addEventListener("click", () => load(side, ROWS), { signal });
+  if (!(await load(older, ROWS + 1)) || !(await load(newer, ROWS))) return;
+  const row = $("rows").querySelector("[aria-current]");
+  if (row) row.scrollIntoView({ block: "center" });
+  else showNotes("around", [`record ${offset} is not among the records of these streams`]);
+}
+
+async function loadSide(question, side, rows) {
+  let limit = rows;
+  while (side.hasMore && limit) {
+    const position = side.areNewer ? { from: side.next, newest_first: false } : { before: side.next };
+    const wait = question.size === null ? minOffsetFor(side.next - 1n) : {};
+    const page = await question.page({ ...position, ...wait, limit });
+    addRecords(side.areNewer ? page.records.toReversed() : page.records, { areNewer: side.areNewer });
+    showScope(question.streams);
+    showNotes("rows", page.explanation?.notes ?? []);
+    side.next = page.next_offset;
+    side.hasMore = page.has_more;
+    limit -= page.records.length;
+    if (!side.areNewer && !side.hasMore && page.begin) {
+      setText($("rows-state"), `Records below offset ${page.begin} were dropped.`);
+    }
+  }
+  const isAtEnd = !side.hasMore || isTableFull();
+  if (isAtEnd && document.activeElement === side.button) $("scroller").focus({ preventScroll: true });
+  side.button.hidden = isAtEnd;
+}

@@ -1,0 +1,79 @@
+// What the table shows of a record. Everything in a record is untrusted.
+
+import { excerpt, kindOf } from "./payload.js";
+import { isOwnField, messageField, tellingFields } from "./sources.js";
+import { countText, element } from "./text.js";
+import { timeText } from "./times.js";
+import { remark, shortLine } from "./widgets.js";
+
+const SUMMARY_CHARS = 300;
+
+/** Return what the table keeps of a record: its *entry*. `eventMs` is null if the event has no time. */
+export function entryOf(record) {
+  const { offset, text, payload } = record;
+  const fields = new Map(record.fields);
+  const isDated = fields.get("@undated")?.[0] === "false";
+  const padding = payload.slice(-2).split("=").length - 1; // of base64
+  return {
+    offset,
+    text,
+    fields,
+    kind: kindOf(record),
+    bytes: (payload.length / 4) * 3 - padding,
+    arrivalMs: Date.parse(record.time),
+    eventMs: isDated ? Date.parse(fields.get("@event_time")[0]) : null,
+  };
+}
+
+/** Return the cell with the time of an entry. */
+export function timeCell({ arrivalMs, eventMs }, { clock, zone }) {
+  const ms = clock === "event" ? eventMs : arrivalMs;
+  if (ms !== null) return element("td", "time", timeText(ms, zone));
+  const cell = element("td", "time remark", `${timeText(arrivalMs, zone, { withMs: false })}*`);
+  cell.title = "The time of arrival: this event has no time of its own";
+  return cell;
+}
+
+/** Return the texts and elements for a field. As in CSV, an object has the fields inside it. */
+export function fieldParts({ fields }, name, marks) {
+  const inside = isOwnField(name) ? [] : [...fields.keys()].filter((other) => other.startsWith(`${name}.`));
+  const parts = fields.has(name) ? valueParts(fields, name, marks) : [];
+  return [...parts, ...pairParts(fields, inside, marks)];
+}
+
+/** Return the texts and elements for what these columns do not show: the message, matches, then other fields. */
+export function summaryParts(entry, columns, marks) {
+  const { fields } = entry;
+  const names = [...fields.keys()].filter((name) => !isOwnField(name));
+  const message = messageField(fields);
+  const matching = names.filter((name) => marks.isIn(name, fields.get(name).join(", ")));
+  const others = [...new Set([...matching, ...tellingFields(fields)])];
+  const pairs = pairParts(fields, others.filter((name) => name !== message && !columns.includes(name)), marks);
+  const lead = message && !columns.includes(message) ? valueParts(fields, message, marks) : [];
+  const hasOnlyHeaders = names.every((name) => fields.has(`@header.${name}`));
+  return hasOnlyHeaders ? [payloadPart(entry, marks), " ", ...lead, ...pairs] : [...lead, ...pairs];
+}
+
+function payloadPart({ text, kind, bytes, fields }, marks) {
+  if (kind === "text" && text) return element("bdi", "payload", ...excerpt(text, marks.patternFor()));
+  const empty = fields.get("@system")[0] === "true" ? shortLine(fields.get("@id")[0]) : "empty";
+  return element("span", "payload remark", bytes ? `${kind}, ${countText(bytes, "byte")}` : empty);
+}
+
+function valueParts(fields, name, marks) {
+  const text = fields.get(name).join(", ");
+  return [text ? element("bdi", "", ...excerpt(text, marks.patternFor(name))) : remark("empty")];
+}
+
+function pairParts(fields, names, marks) {
+  const parts = [];
+  let chars = 0;
+  for (const name of names) {
+    if (chars > SUMMARY_CHARS) return [...parts, " …"];
+    const label = element("bdi", "name", `${shortLine(name)}:`);
+    const pair = element("span", "pair", " ", label, " ", ...valueParts(fields, name, marks));
+    parts.push(pair);
+    chars += pair.textContent.length;
+  }
+  return parts;
+}

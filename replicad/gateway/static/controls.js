@@ -1,0 +1,117 @@
+// The bar above the records: the query, the menus for time and streams, and the switch for live records.
+
+import { currentState, goTo, searchFor } from "./state.js";
+import { $, oneLine, setText } from "./text.js";
+import { ageMs, isoText, parseTime, timeText, zoneName } from "./times.js";
+import { button } from "./widgets.js";
+
+const PRESETS = new Map([
+  ["15m", "Last 15 minutes"],
+  ["1h", "Last hour"],
+  ["24h", "Last 24 hours"],
+  ["7d", "Last 7 days"],
+  ["30d", "Last 30 days"],
+  ["90d", "Last 90 days"],
+  ["365d", "Last 365 days"],
+  ["", "All time"],
+]);
+// A chosen value can have line breaks, which an input drops. It shows these symbols instead.
+const BREAK_SYMBOLS = [["\n", "␊"], ["\r", "␍"]];
+
+const menus = [...document.querySelectorAll(".menu")];
+
+for (const [since, label] of PRESETS) $("presets").append(button("", () => submit({ since, until: "" }), label));
+setText($("zone").options[1], `Local: ${zoneName("local")}`);
+onSubmit($("query-form"), () => submit({}));
+onSubmit($("range-form"), submitRange);
+onSubmit($("streams-form"), () => submit({ stream: $("stream").value.trim(), system: $("system").checked }));
+$("clock").addEventListener("change", () => goTo({ q: typedQuery(), clock: $("clock").value }));
+$("zone").addEventListener("change", () => goTo({ zone: $("zone").value }));
+$("live").addEventListener("click", () => submit({ live: !currentState().live, since: "", until: "" }));
+for (const name of ["pointerdown", "focusin"]) document.addEventListener(name, ({ target }) => closeMenus(target));
+document.addEventListener("keydown", ({ key }) => {
+  if (key === "Escape") closeMenus();
+});
+
+/** Put a query into its box. */
+export function showQuery(query) {
+  $("query").value = BREAK_SYMBOLS.reduce((text, [character, symbol]) => text.replaceAll(character, symbol), query);
+}
+
+/** Show a state in all controls but the query's box, where the reader may be typing. */
+export function showControls(state) {
+  $("since").value = boundText(state.since, state.zone);
+  $("until").value = boundText(state.until, state.zone);
+  $("clock").value = state.clock || "arrival";
+  $("zone").value = state.zone;
+  $("stream").value = state.stream;
+  $("system").checked = state.system;
+  $("live").ariaPressed = state.live;
+  setText($("range-fault"), "");
+  setText($("range-label"), oneLine(rangeText(state)));
+  setText($("clock-label"), `${$("clock").value}, ${state.zone || "UTC"}`);
+  setText($("streams-label"), oneLine(state.stream || "All streams") + (state.system ? " + replicad" : ""));
+}
+
+function onSubmit(form, act) {
+  form.addEventListener("submit", (event) => {
+    event.preventDefault();
+    act();
+  });
+}
+
+function submit(changes) {
+  closeMenus();
+  searchFor({ q: typedQuery(), ...changes });
+}
+
+function typedQuery() {
+  let query = $("query").value;
+  for (const [character, symbol] of BREAK_SYMBOLS) {
+    if (currentState().q.includes(character)) query = query.replaceAll(symbol, character);
+  }
+  return query.trim() ? query : "";
+}
+
+/** Search in the typed times. The URL gets them in UTC, so that a link means the same in each zone. */
+function submitRange() {
+  const { zone } = currentState();
+  const range = {};
+  for (const name of ["since", "until"]) {
+    const text = $(name).value.trim();
+    const ms = parseTime(text, zone);
+    if (text && ms === null && ageMs(text) === null) {
+      const remedy = "Write 2027-01-31 12:00, or an age such as 2h or 7d.";
+      setText($("range-fault"), `“${oneLine(text)}” is not a time in ${zoneName(zone)}. ${remedy}`);
+      $(name).focus();
+      return;
+    }
+    range[name] = ms === null ? text : isoText(ms);
+  }
+  submit(range);
+}
+
+/** Close the menus, except the one that has this element. */
+function closeMenus(used = null) {
+  for (const menu of menus) {
+    if (!menu.open || menu.contains(used)) continue;
+    const hadFocus = menu.contains(document.activeElement);
+    menu.open = false;
+    if (hadFocus) menu.querySelector("summary").focus();
+  }
+}
+
+function boundText(bound, zone) {
+  const ms = parseTime(bound, "");
+  return ms === null ? bound : timeText(ms, zone);
+}
+
+function rangeText({ since, until, zone }) {
+  if (!until && PRESETS.has(since)) return PRESETS.get(since);
+  const [start, end] = [since, until].map((bound) => {
+    if (ageMs(bound)) return `${bound.replace(" ago", "")} ago`;
+    return boundText(bound, zone).replace(/( \d\d:\d\d):00(?!\.)/, "$1");
+  });
+  if (!until) return `Since ${start}`;
+  return since ? `${start} → ${end}` : `Before ${end}`;
+}

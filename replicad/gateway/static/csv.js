@@ -1,0 +1,50 @@
+// Save all matches, not only the loaded ones, with the columns of the table. The gateway writes the cells.
+
+import { currentState } from "./state.js";
+import { currentColumns } from "./table.js";
+import { $, countText, numberText, save, setText, visible } from "./text.js";
+
+const MAX_CHARS = 100 << 20; // the whole file is in memory
+const BYTE_ORDER_MARK = "\ufeff";
+
+let offered = null; // the question
+let downloading = null; // an AbortController
+
+$("csv").addEventListener("click", () => (downloading ? downloading.abort() : download(offered)));
+
+/** Let the button save the matches of this question; null disables it. */
+export function offerCsv(question) {
+  offered = question;
+  $("csv").disabled = !question;
+  setText($("csv-state"), "");
+}
+
+async function download(question) {
+  downloading = new AbortController();
+  const signal = question.signalWith(downloading.signal);
+  const columns = ["@offset", currentState().clock === "event" ? "@event_time" : "@time", ...currentColumns()];
+  const parts = [];
+  let before = question.size;
+  let chars = 0;
+  let count = 0;
+  setText($("csv-state"), "");
+  try {
+    while (before !== null && chars < MAX_CHARS) {
+      setText($("csv"), `Stop (${numberText(count)})`);
+      const page = await question.csv({ field: columns, before }, signal);
+      const lines = page.text.slice(page.text.indexOf("\n") + 1);
+      parts.push(parts.length ? lines : BYTE_ORDER_MARK + page.text); // reading has removed the mark
+      before = page.next;
+      chars += lines.length;
+      count += lines.split("\n").length - 1;
+    }
+    const name = before === null ? "records.csv" : "records-incomplete.csv";
+    const rest = before === null ? "" : ", only the newest. For the others, choose shorter time ranges";
+    save(name, parts);
+    setText($("csv-state"), `Saved ${name} with ${countText(count, "record")}${rest}.`);
+  } catch (error) {
+    if (!signal.aborted) setText($("csv-state"), `The download failed: ${visible(error.message)}.`);
+  }
+  downloading = null;
+  setText($("csv"), "Download CSV");
+}

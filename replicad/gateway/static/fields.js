@@ -1,0 +1,138 @@
+// The list of fields. An open one shows its most frequent or its rarest values among all matches.
+//
+// Names and values are untrusted.
+
+import { rememberField } from "./completion.js";
+import { showNotes } from "./explanation.js";
+import { filterButtons } from "./query.js";
+import { SUMMARY, isOwnField } from "./sources.js";
+import { currentState, goTo, toggled } from "./state.js";
+import { columnButton, currentColumns, tableEntries } from "./table.js";
+import { $, countText, element, numberText, setText, visible } from "./text.js";
+import { button, keepingFocus, remark, shortLine } from "./widgets.js";
+
+const VALUES = 10;
+const SAMPLE = 500; // the fields of this many of the newest matches are listed, and those of the rows
+const MAX_LISTED = 200; // a longer list makes the page slow
+const ALWAYS_LISTED = ["@author", "@stream"];
+
+let question = null;
+let sampled = [];
+let problem = "";
+let drawn = ""; // what the list shows; drawing it again would drop a click that has begun
+const panels = new Map(); // for each open field: { element, isRare, counting }
+
+$("field-filter").addEventListener("input", showFields);
+$("reset-columns").addEventListener("click", () => {
+  $("field-filter").focus();
+  goTo({ column: [] });
+});
+$("fields-toggle").addEventListener("click", () => {
+  $("fields-toggle").ariaExpanded = $("fields").classList.toggle("is-expanded");
+});
+
+/** List and count for this question from now on; null removes the numbers of the one before. */
+export async function setFieldsQuestion(newQuestion) {
+  question = newQuestion;
+  problem = "";
+  for (const name of panels.keys()) closePanel(name);
+  showFields();
+  if (!question) return;
+  try {
+    sampled = (await question.fields(SAMPLE)).map((field) => field.name);
+    for (const name of sampled) rememberField(name, []);
+  } catch (error) {
+    if (newQuestion.signal.aborted) return;
+    sampled = [];
+    problem = `Only the fields of the rows are listed: ${visible(error.message)}.`;
+  }
+  showFields();
+}
+
+/** Follow the state and the table. */
+export function showFields() {
+  const state = currentState();
+  updatePanels(state);
+  const typed = $("field-filter").value.trim().toLowerCase();
+  const isWanted = (name) => name.toLowerCase().includes(typed);
+  const columns = currentColumns().filter((name) => name !== SUMMARY && isWanted(name));
+  const others = knownFields(state).filter((name) => !columns.includes(name) && isWanted(name));
+  const listed = others.filter((name, index) => index < MAX_LISTED || state.by.includes(name));
+  const unlisted = others.length - listed.length;
+  setText($("fields-state"), unlisted ? `${countText(unlisted, "more field")}: type a part of the name.` : problem);
+  $("reset-columns").hidden = !state.column.length;
+  const content = JSON.stringify([columns, listed, state.by]);
+  if (content === drawn) return;
+  drawn = content;
+  keepingFocus($("fields"), () => {
+    $("column-fields").replaceChildren(...columns.map((name) => fieldItem(name, state)));
+    $("other-fields").replaceChildren(...listed.map((name) => fieldItem(name, state)));
+  });
+}
+
+function knownFields(state) {
+  const names = new Set([...sampled, ...tableEntries().flatMap((entry) => [...entry.fields.keys()])]);
+  const ofSenders = [...names].filter((name) => name && !isOwnField(name)).sort();
+  return [...new Set([...ofSenders, ...ALWAYS_LISTED, ...state.by])];
+}
+
+function fieldItem(name, state) {
+  const open = button("field-name", () => toggleField(name), element("bdi", "", shortLine(name)));
+  open.ariaLabel = `Values of ${shortLine(name)}`;
+  open.title = open.ariaLabel;
+  open.ariaExpanded = state.by.includes(name);
+  return element("li", "", element("div", "field-head", open, columnButton(name)), panels.get(name)?.element ?? "");
+}
+
+function toggleField(name) {
+  const { by, rare } = currentState();
+  goTo({ by: toggled(by, name), rare: rare.filter((other) => other !== name) }, { replace: true });
+}
+
+function updatePanels({ by, rare }) {
+  for (const [name, panel] of panels) {
+    if (!by.includes(name) || panel.isRare !== rare.includes(name)) closePanel(name);
+  }
+  for (const name of by) {
+    if (question && !panels.has(name)) openPanel(name, rare.includes(name));
+  }
+}
+
+function closePanel(name) {
+  panels.get(name).counting.abort();
+  panels.delete(name);
+  showNotes(`values of ${name}`, []);
+  drawn = "";
+}
+
+async function openPanel(name, isRare) {
+  const state = element("span", "hint", "Counting…");
+  state.role = "status";
+  const order = button("rare", () => goTo({ rare: toggled(currentState().rare, name) }, { replace: true }), "Rarest");
+  order.ariaLabel = `Rarest values of ${shortLine(name)}`;
+  order.ariaPressed = isRare;
+  const list = element("ul", "values");
+  const counting = new AbortController();
+  panels.set(name, { element: element("div", "top", element("div", "bar", state, order), list), isRare, counting });
+  drawn = "";
+  const signal = question.signalWith(counting.signal);
+  try {
+    const answer = await question.count({ by: name, [isRare ? "rarest" : "top"]: VALUES }, signal);
+    const part = answer.rows.length < answer.distinct ? `${isRare ? "Rarest" : "Top"} ${VALUES} of ` : "";
+    setText(state, part + countText(answer.distinct, "value"));
+    list.append(...answer.rows.map((row) => valueItem(name, row, answer.total)));
+    rememberField(name, answer.rows.map((row) => row.values[0]));
+    showNotes(`values of ${name}`, answer.explanation.notes);
+  } catch (error) {
+    if (!signal.aborted) setText(state, `Not counted: ${visible(error.message)}.`);
+  }
+}
+
+function valueItem(name, { values: [value], count }, total) {
+  const withoutText = value === null ? "absent, or an object" : "empty";
+  const label = element("bdi", "value", value ? shortLine(value) : remark(withoutText));
+  const share = element("span", "share", label, " ", element("span", "", numberText(count)));
+  share.title = `${label.textContent}: ${((100 * count) / total).toPrecision(3)} % of the matches`;
+  share.style.setProperty("--part", count / total);
+  return element("li", "", share, ...filterButtons(name, value));
+}

@@ -1,0 +1,130 @@
+// Which fields tell the most about a record: the default columns, and the order in its summary.
+//
+// `fields` is a Map from each name to its values. The gateway supplies it, so the page and a query see the same.
+// Any writer can make a record look like one of a source. That only changes which of its fields come first.
+
+export const SUMMARY = "@payload"; // the column with what the others do not show; in CSV it has the whole payload
+
+const MOST = 0.6; // this part of the records must have a source or a field for it to get columns
+const MIN_COLUMNS = 4; // for unknown JSON, if it has so many fields
+const MAX_COLUMNS = 6;
+const CELL_CHARS = 60; // a longer value needs the room of the summary
+const MESSAGES = ["MESSAGE", "message", "body", "msg"]; // of journald, syslog-ng, OpenTelemetry and many loggers
+
+const hasAll = (...names) => (fields) => names.every((name) => fields.has(name));
+
+// `details` selects the fields for the summary.
+const SOURCES = [
+  {
+    name: "replicad",
+    fits: (fields) => fields.get("@system")[0] === "true",
+    columns: ["@author", "event", "by"],
+    details: /^(?!replicad:|token$)/,
+  },
+  {
+    name: "journal",
+    fits: (fields) => fields.has("__CURSOR") || fields.has("__REALTIME_TIMESTAMP"),
+    columns: ["_HOSTNAME", "_SYSTEMD_UNIT", "SYSLOG_IDENTIFIER", "PRIORITY"],
+    details: /^MESSAGE$/,
+  },
+  {
+    name: "Kubernetes",
+    fits: hasAll("auditID", "verb"),
+    columns: ["user.username", "verb", "objectRef.resource", "objectRef.name", "responseStatus.code"],
+    details: /^(?:impersonatedUser\.username|objectRef\.(?:namespace|subresource)|sourceIPs|requestURI|stage)$/,
+  },
+  {
+    name: "CloudTrail",
+    fits: hasAll("eventSource", "eventName"),
+    columns: ["userIdentity.arn", "eventName", "errorCode", "sourceIPAddress"],
+    details: /^(?:errorMessage|responseElements\.ConsoleLogin|requestParameters\.|eventSource|userIdentity\.invokedBy)/,
+  },
+  {
+    name: "OpenTelemetry",
+    fits: (fields) => fields.has("resource.service.name") || fields.has("severity_number"),
+    columns: ["resource.service.name", "severity_text"],
+    details: /^(?:body|attributes)\.|^event_name$/,
+  },
+  { name: "Python logging", fits: hasAll("@header.logger", "@header.level"), columns: ["level", "logger"], details: /^/ },
+];
+const UNKNOWN = { columns: [], details: /^/ };
+
+// What an audit asks of an event. These match the end of a name, in lower case and with spaces between its words.
+const WHO = /\b(?:user|username|actor|principal|account|subject|who)(?: name| id| email)?$/;
+const WHAT = /\b(?:action|event|verb|operation|op|method|activity)(?: name| type)?$|^(?:type|kind)$/;
+const RESULT = /\b(?:outcome|result|status|success|succeeded|ok|failed|allowed|decision|error)(?: code)?$/;
+const TARGET = /\b(?:target|object|resource|path|url|uri)(?: name| id)?$/;
+const WHERE = /\b(?:ip|ips|addr|address|src|host|hostname)$/;
+const LEVEL = /\b(?:level|severity)$/;
+const WHY = /\b(?:details?|reason|description|error message)$/;
+const ROLES = [WHO, WHAT, RESULT, TARGET, WHERE, LEVEL];
+const RESULT_VALUE = /^(?:success|succeeded|ok|fail|failed|failure|denied|deny|allow|allowed|accepted|rejected)$/i;
+const BOOKKEEPING = /\b(?:time|timestamp|ts|uuid)$|^(?:event |request |trace |span )?id$/;
+const OWN_FIELD = /^@(?:header\.|(?:author|id|stream|time|event_time|system|encrypted|unparsed|undated)$)/;
+
+/** Return whether the node has set this field. */
+export const isOwnField = (name) => OWN_FIELD.test(name);
+
+/** Return whether a field can be a column. In CSV, two names mean something else. */
+export const canBeColumn = (name) => !["", "@offset", SUMMARY].includes(name);
+
+/** Return the name of the field with a record's message, if it has one. */
+export const messageField = (fields) => MESSAGES.find((name) => fields.get(name)?.[0]);
+
+const sourceOf = (fields) => SOURCES.find((source) => source.fits(fields)) ?? UNKNOWN;
+const wordsOf = (name) => name.replace(/([a-z])([A-Z])/g, "$1 $2").replace(/[._-]+/g, " ").toLowerCase();
+
+function roleOf(name, values) {
+  const words = wordsOf(name);
+  const role = [BOOKKEEPING, WHY, ...ROLES].find((pattern) => pattern.test(words));
+  return role ?? (values.some((value) => RESULT_VALUE.test(value)) ? RESULT : null);
+}
+
+/** Return the names for a record's summary, the most telling first. */
+export function tellingFields(fields) {
+  const source = sourceOf(fields);
+  const details = [...fields.keys()].filter((name) => !isOwnField(name) && source.details.test(name));
+  const roles = new Map(details.map((name) => [name, roleOf(name, fields.get(name))]));
+  const ranked = [...ROLES, WHY, null].flatMap((role) => details.filter((name) => roles.get(name) === role));
+  const names = [...source.columns.filter((name) => fields.has(name)), ...ranked];
+  return names.length ? names : details;
+}
+
+/** Return the default columns for records with these fields. */
+export function defaultColumns(sample) {
+  const sources = sample.map(sourceOf);
+  const usual = SOURCES.find((source) => sources.filter((other) => other === source).length > MOST * sample.length);
+  const columns = usual?.columns ?? guessedColumns(sample);
+  const streams = new Set(sample.map((fields) => fields.get("@stream")?.[0]));
+  return [...(streams.size > 1 ? ["@stream"] : []), ...(columns.length ? columns : ["@author"]), SUMMARY];
+}
+
+/** Return a field for each of the ROLES. If that is not enough, add those that divide the records into few groups. */
+function guessedColumns(sample) {
+  const candidates = commonFields(sample).sort((first, second) => first.groups - second.groups);
+  const chosen = ROLES.map((role) => candidates.find((field) => field.role === role)).filter(Boolean);
+  const hasResult = chosen.some((field) => field.role === RESULT);
+  const others = candidates.filter((field) => !chosen.includes(field));
+  const room = Math.max(0, (hasResult ? MIN_COLUMNS : MAX_COLUMNS) - chosen.length);
+  return [...chosen, ...others.slice(0, room)].map((field) => field.name);
+}
+
+/** Return the short fields that most records have, as { name, role, groups }. */
+function commonFields(sample) {
+  const valuesByName = new Map();
+  for (const fields of sample) {
+    for (const [name, [value]] of fields) {
+      if (!valuesByName.has(name)) valuesByName.set(name, []);
+      if (value.length <= CELL_CHARS) valuesByName.get(name).push(value);
+    }
+  }
+  const common = [];
+  for (const [name, values] of valuesByName) {
+    if (values.length <= MOST * sample.length) continue;
+    const role = roleOf(name, values);
+    if (isOwnField(name) || !canBeColumn(name) || MESSAGES.includes(name) || role === BOOKKEEPING) continue;
+    const different = new Set(values).size;
+    common.push({ name, role, groups: different > 1 ? different : sample.length + 1 }); // a constant tells the least
+  }
+  return common;
+}

@@ -1,0 +1,163 @@
+// The table of records, newest first. The matches, the live records and the neighbours of a record all use it.
+
+import { entryOf, fieldParts, summaryParts, timeCell } from "./cells.js";
+import { rememberField } from "./completion.js";
+import { NO_MARKS } from "./marks.js";
+import { filterButtons } from "./query.js";
+import { SUMMARY, canBeColumn, defaultColumns } from "./sources.js";
+import { MAX_COLUMNS, currentState, goTo } from "./state.js";
+import { $, element } from "./text.js";
+import { button, iconButton, keepingFocus, shortLine } from "./widgets.js";
+
+const SAMPLE = 50; // the first entries decide on the default columns; later ones must not move what is being read
+const MAX_ROWS = 2000; // a longer table makes the page slow
+const MAX_BYTES = 64 << 20; // of the payloads in it
+
+const body = $("rows");
+const cellActions = element("span", "actions"); // in the cell under the mouse; the opened record has them for all
+let entries = [];
+let defaults = defaultColumns([]);
+let marks = NO_MARKS;
+let drawnLayout = "";
+
+export const tableEntries = () => entries;
+export const tableMarks = () => marks;
+
+body.addEventListener("click", ({ target }) => {
+  const row = target.closest("tr");
+  if (!row || target.closest("button") || !getSelection().isCollapsed) return;
+  row.querySelector("button").focus(); // the dialog returns the focus there
+  goTo({ record: row.dataset.offset });
+});
+body.addEventListener("keydown", (event) => {
+  const row = event.target.closest("tr");
+  const next = { ArrowDown: row.nextElementSibling, ArrowUp: row.previousElementSibling }[event.key];
+  if (!next) return;
+  event.preventDefault();
+  next.querySelector("button").focus();
+});
+body.addEventListener("pointerover", offerFilters);
+
+export function isTableFull() {
+  return entries.length >= MAX_ROWS || entries.reduce((sum, entry) => sum + entry.bytes, 0) >= MAX_BYTES;
+}
+
+/** Return the columns after the offset and the time. */
+export function currentColumns() {
+  const chosen = currentState().column.filter((name) => name === SUMMARY || canBeColumn(name));
+  return chosen.length ? chosen : defaults;
+}
+
+/** Return the button that adds or removes the column of a field; "" if it cannot have one. */
+export function columnButton(name) {
+  if (!canBeColumn(name)) return "";
+  const control = iconButton("column", `Column ${shortLine(name)}`, () => toggleColumn(name));
+  control.ariaPressed = currentColumns().includes(name);
+  return control;
+}
+
+export function clearTable() {
+  entries = [];
+  marks = NO_MARKS;
+  keepingFocus($("scroller"), () => body.replaceChildren());
+}
+
+/** Mark these matches in the rows that are added from now on. */
+export function setMarks(newMarks) {
+  marks = newMarks;
+}
+
+/** Add records, given newest first, below the others or else above them. Only the first `keep` rows stay. */
+export function addRecords(records, { areNewer = false, keep = Infinity } = {}) {
+  if (!records.length) return;
+  const added = records.map(entryOf);
+  for (const { fields } of added) fields.forEach((values, name) => rememberField(name, values));
+  const hadSample = entries.length >= SAMPLE;
+  entries = (areNewer ? [...added, ...entries] : [...entries, ...added]).slice(0, keep);
+  if (!hadSample) defaults = defaultColumns(entries.map((entry) => entry.fields));
+  if (layout() !== drawnLayout) return showTable();
+  if (areNewer) body.prepend(...rowsOf(added));
+  else body.append(...rowsOf(added));
+  while (body.rows.length > keep) body.lastElementChild.remove();
+}
+
+/** Follow the state: draw the table again if its columns or its times have changed, and mark the open record. */
+export function showTable() {
+  const state = currentState();
+  if (layout() !== drawnLayout) {
+    drawnLayout = layout();
+    const time = `${state.clock === "event" ? "Happened" : "Arrived"} (${state.zone || "UTC"})`;
+    const fixed = [element("th", "", "Record"), element("th", "clock", time)];
+    keepingFocus($("scroller"), () => {
+      $("titles").replaceChildren(...fixed, ...currentColumns().map(titleCell));
+      body.replaceChildren(...rowsOf(entries));
+    });
+  }
+  for (const row of body.rows) row.classList.toggle("is-open", row.dataset.offset === state.record);
+}
+
+function layout() {
+  const { clock, zone } = currentState();
+  return JSON.stringify([clock, zone, currentColumns()]);
+}
+
+function toggleColumn(name) {
+  const columns = currentColumns();
+  if (columns.includes(name)) {
+    const others = columns.filter((other) => other !== name);
+    goTo({ column: others.length ? others : [SUMMARY] });
+  } else if (columns.length < MAX_COLUMNS) {
+    const place = columns.at(-1) === SUMMARY ? -1 : columns.length;
+    goTo({ column: columns.toSpliced(place, 0, name) });
+  }
+}
+
+function titleCell(name, index, columns) {
+  const title = name === SUMMARY ? "Summary" : shortLine(name);
+  const moveLeft = () => goTo({ column: columns.toSpliced(index - 1, 2, name, columns[index - 1]) });
+  const actions = element("span", "actions");
+  if (index > 0) actions.append(iconButton("left", `Move ${title} to the left`, moveLeft));
+  actions.append(iconButton("remove", `Remove the column ${title}`, () => toggleColumn(name)));
+  return element("th", name === SUMMARY ? "summary" : "field", element("bdi", "", title), actions);
+}
+
+function rowsOf(someEntries) {
+  const state = currentState();
+  const columns = currentColumns();
+  return someEntries.map((entry) => {
+    const offset = String(entry.offset);
+    const open = button("link", () => goTo({ record: offset }), offset);
+    open.ariaLabel = `Open record ${offset}`;
+    const row = element("tr", "", element("td", "offset", open), timeCell(entry, state), ...cellsOf(entry, columns));
+    row.dataset.offset = offset;
+    if (offset === state.around) row.ariaCurrent = true;
+    return row;
+  });
+}
+
+function cellsOf(entry, columns) {
+  const cells = columns.map((name) => {
+    if (name === SUMMARY) return element("td", "summary", ...summaryParts(entry, columns, marks));
+    const cell = element("td", "field", ...fieldParts(entry, name, marks));
+    cell.dataset.field = name;
+    cell.dataset.title = shortLine(name); // a phone has no row of titles
+    return cell;
+  });
+  // The summary of a record from another source takes the room of its empty cells. Its look says that it is no field.
+  const isForeign = columns.length > 1 && cells.every((cell) => cell.matches(".summary, :empty"));
+  if (!isForeign || !columns.includes(SUMMARY)) return cells;
+  const summary = cells[columns.indexOf(SUMMARY)];
+  summary.colSpan = columns.length;
+  return [summary];
+}
+
+function offerFilters({ target, pointerType }) {
+  const cell = target.closest("td.field");
+  if (pointerType !== "mouse" || !cell || cell.contains(cellActions)) return;
+  const { field } = cell.dataset;
+  const values = entries[cell.parentElement.sectionRowIndex].fields.get(field);
+  if (values?.length !== 1) return;
+  cellActions.replaceChildren(...filterButtons(field, values[0]));
+  for (const control of cellActions.children) control.tabIndex = -1;
+  cell.append(cellActions);
+}

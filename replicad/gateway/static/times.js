@@ -1,0 +1,53 @@
+// Read and write times. A `zone` is "local" for that of the browser, or "" for UTC.
+
+export const MINUTE_MS = 60_000;
+export const DAY_MS = 86_400_000;
+const UNITS_MS = { ms: 1, s: 1000, m: MINUTE_MS, h: 60 * MINUTE_MS, d: DAY_MS, w: 7 * DAY_MS };
+const AGE = /^-?(\d+(?:\.\d+)?) ?(ms|[smhdw])(?: ago)?$/; // as in config/units.py
+const TIME = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d)(:\d\d(?:\.\d{1,3})?)?)? ?(Z|[+-]\d\d:\d\d)?$/;
+
+export const zoneName = (zone) => (zone ? Intl.DateTimeFormat().resolvedOptions().timeZone : "UTC");
+
+/** Return a time as the URL and the gateway have it. */
+export const isoText = (ms) => new Date(ms).toISOString().replace(".000Z", "Z");
+
+/** Return by how much the clocks of a zone are ahead of UTC at this time. */
+export const aheadMs = (ms, zone) => (zone ? -new Date(ms).getTimezoneOffset() * MINUTE_MS : 0);
+
+/** Return what a calendar and a clock in the zone show, as "2027-01-31 12:00:00.000". */
+export const wallText = (ms, zone) => new Date(ms + aheadMs(ms, zone)).toISOString().replace("T", " ").slice(0, -1);
+
+/** Return a time for people. A local one has its offset, because an hour occurs twice when summer time ends. */
+export function timeText(ms, zone, { withMs = ms % 1000 !== 0 } = {}) {
+  if (Number.isNaN(ms)) return "after the year 9999"; // from a wrong clock; the record must still be shown
+  const text = withMs ? wallText(ms, zone) : wallText(ms, zone).slice(0, -".000".length);
+  if (!zone) return text;
+  const ahead = aheadMs(ms, zone);
+  return `${text} ${ahead < 0 ? "-" : "+"}${wallText(Math.abs(ahead), "").slice(11, 16)}`;
+}
+
+/** Return the length of an age such as "7d" or "now"; null for any other text. */
+export function ageMs(text) {
+  const match = (text === "now" ? "0s" : text).match(AGE);
+  return match && Math.round(match[1] * UNITS_MS[match[2]]);
+}
+
+/** Return the time in a text, which is in `zone` unless it has an offset; null if there is no such time. */
+export function parseTime(text, zone) {
+  const match = text.match(TIME);
+  if (!match) return null;
+  const [, date, minute = "00:00", seconds = "", offset] = match;
+  const wall = `${date}T${minute}${seconds}`;
+  const wallZone = offset ? "" : zone;
+  const wallMs = Date.parse(wallZone ? wall : `${wall}Z`);
+  // Date moves 30 February, and the hour that summer time skips, to another time.
+  if (Number.isNaN(wallMs) || !wallText(wallMs, wallZone).startsWith(`${date} ${minute}`)) return null;
+  const ms = offset ? Date.parse(wall + offset) : wallMs;
+  return Number.isNaN(ms) ? null : ms;
+}
+
+/** Return the time that an age means now. Any other text stays, and the gateway reads or refuses it. */
+export function resolved(text, nowMs) {
+  const age = ageMs(text);
+  return age === null ? text : isoText(Math.max(0, nowMs - age));
+}
