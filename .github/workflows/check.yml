@@ -1,0 +1,52 @@
+# The quick checks. They need neither root nor the history of the repository. .ci/run runs more.
+name: Check
+
+on:
+  pull_request:
+  push:
+    branches: [main]
+  workflow_call: # from release.yml
+
+permissions:
+  contents: read
+
+concurrency:
+  group: check-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  check:
+    name: make check, Python ${{ matrix.python }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    strategy:
+      fail-fast: false
+      matrix:
+        # The newest skips the comparison of the generated protobuf code, because our protoc has no wheel for it.
+        python: ["3.11", "3.15"]
+    steps:
+      - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@a309ff8b426b58ec0e2a45f0e869d46889d02405 # v6.2.0
+        with:
+          python-version: ${{ matrix.python }}
+      - run: make --keep-going check
+
+  docs:
+    name: make docs
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@a309ff8b426b58ec0e2a45f0e869d46889d02405 # v6.2.0
+        with:
+          python-version: "3.11"
+      - run: make docs
+      - uses: actions/upload-artifact@b7c566a772e6b6bfb58ed0dc250532a479d7789f # v6.0.0
+        with:
+          name: docs
+          path: build/docs
+          if-no-files-found: error

@@ -1,0 +1,66 @@
+# Build the files of a tagged release, and attach them to a draft. A maintainer publishes it.
+name: Release
+
+on:
+  push:
+    tags: ["v[0-9]*"]
+
+permissions:
+  contents: read
+
+jobs:
+  check:
+    uses: ./.github/workflows/check.yml
+
+  build:
+    name: make release
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    # The build needs root on Debian, whose apt has the keys of Debian's archive.
+    container:
+      image: debian:12
+      # mmdebstrap and buildah mount file systems. buildah's overlays are in /tmp, which must not be an overlay itself.
+      options: --privileged --volume /tmp
+    steps:
+      # Without git, the checkout would have no .git, and the build reads the commit. It installs its other tools itself.
+      - name: Install git, make and Python
+        run: |
+          apt-get update
+          apt-get install --yes --no-install-recommends ca-certificates debian-archive-keyring git gpg make python3-venv
+      - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
+        with:
+          persist-credentials: false
+      - name: Let root use the checkout, which belongs to the runner's user
+        run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - name: Check that this tag has the version of the commit
+        run: test "$GITHUB_REF_NAME" = "v$(packaging/check-release.sh)"
+      - run: make release
+      - uses: actions/upload-artifact@b7c566a772e6b6bfb58ed0dc250532a479d7789f # v6.0.0
+        with:
+          name: dist
+          path: dist
+          if-no-files-found: error
+
+  # Only this job may write, and it runs no code of the project or of its dependencies.
+  attach:
+    name: Attach the files to a draft release
+    needs: [check, build]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@37930b1c2abaa49bbe596cd826c3c89aef350131 # v7.0.0
+        with:
+          name: dist
+      - run: sha256sum --check SHA256SUMS
+      - name: Pack the apt repository, because a release has no directories
+        run: tar --create --gzip --remove-files --file apt.tar.gz apt
+      - name: Create the draft
+        env:
+          GH_TOKEN: ${{ github.token }}
+          GH_REPO: ${{ github.repository }}
+          NOTES: >-
+            CHANGELOG.md lists the changes. The Debian packages are in apt.tar.gz.
+            Unpack it before you run `sha256sum --check SHA256SUMS`.
+        run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --title "$GITHUB_REF_NAME" --notes "$NOTES" ./*
