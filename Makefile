@@ -5,6 +5,8 @@ VENV ?= .venv
 DEBIAN_VENV ?= .venv-debian
 ANSIBLE_VENV ?= .venv-ansible
 RELEASE_VENV ?= .venv-release
+DOCS_VENV ?= .venv-docs
+ACTIONLINT_ENV ?= .venv-actionlint
 # The Debian releases that packages are tested on.
 RELEASES ?= bookworm trixie
 # The Python of `make test-portability`: the newest for which the pinned grpcio has a wheel.
@@ -29,6 +31,8 @@ RUN_READY := $(VENV)/.ready-to-run
 DEBIAN_READY := $(DEBIAN_VENV)/.ready
 ANSIBLE_READY := $(ANSIBLE_VENV)/.ready
 RELEASE_READY := $(RELEASE_VENV)/.ready
+DOCS_READY := $(DOCS_VENV)/.ready
+ACTIONLINT_READY := $(ACTIONLINT_ENV)/.ready
 
 # The parts of `make test-release`. With `make test` and `make test-cluster`, they run every test.
 RELEASE_TESTS := test-thorough test-fuzz test-faults test-sources test-archive test-debian test-hosts test-containers test-dist test-molecule
@@ -42,7 +46,7 @@ ONE_HOST_TESTS := tests/packaging/test_[abcg]_*.py
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help run check format format-check lint lint-ansible types proto check-proto man deb dist release molecule
+.PHONY: help run check format format-check lint lint-ansible lint-workflows types proto check-proto man docs deb dist release molecule
 .PHONY: test test-portability test-cluster test-deb test-programs test-release $(RELEASE_TESTS) bench sim faults fuzz audit lock clean
 
 help:  ## show this list
@@ -69,6 +73,15 @@ $(ANSIBLE_READY): requirements/ansible.txt scripts/make_venv.sh
 
 $(RELEASE_READY): requirements/release.txt scripts/make_venv.sh
 	@PYTHON="$(PYTHON)" scripts/make_venv.sh $(RELEASE_VENV) --requirement requirements/release.txt
+	@touch $@
+
+$(DOCS_READY): requirements/docs.txt scripts/make_venv.sh
+	@PYTHON="$(PYTHON)" scripts/make_venv.sh $(DOCS_VENV) --requirement requirements/docs.txt
+	@touch $@
+
+$(ACTIONLINT_READY): requirements/actionlint.conda.txt
+	@rm -rf $(ACTIONLINT_ENV)
+	micromamba create --quiet --yes --prefix "$(abspath $(ACTIONLINT_ENV))" --channel conda-forge --file $<
 	@touch $@
 
 run: $(RUN_READY)  ## start three nodes, and send, find, prove and archive sample events; Ctrl-C stops them
@@ -158,6 +171,9 @@ proto: $(READY)  ## generate the Python modules from proto/
 man: $(READY)  ## generate the man pages in build/man
 	$(PY) scripts/generate_man.py build/man
 
+docs: $(DOCS_READY)  ## build the documentation as a site in build/docs; a warning or a broken link fails
+	$(DOCS_VENV)/bin/python -m scripts.docs_site
+
 check-proto: $(READY)  ## check that the generated code is up to date
 	$(PY) scripts/generate_proto.py --check
 
@@ -181,6 +197,10 @@ lint-ansible: $(ANSIBLE_READY)  ## run yamllint and ansible-lint
 	cd ansible && PATH="$(abspath $(ANSIBLE_VENV))/bin:$$PATH" yamllint --strict . ../.config
 	cd ansible && PATH="$(abspath $(ANSIBLE_VENV))/bin:$$PATH" ansible-lint --offline
 
+# actionlint checks the scripts in the workflows only if shellcheck is on PATH.
+lint-workflows: $(ACTIONLINT_READY)  ## check the workflows for GitHub with actionlint; needs micromamba
+	PATH="$(abspath $(ACTIONLINT_ENV))/bin:$$PATH" actionlint .github/workflows/*.yml
+
 bench: $(READY)  ## run the benchmarks on a cluster of three nodes (ARGS=--help for options)
 	$(PY) -m benchmarks $(ARGS)
 
@@ -201,5 +221,6 @@ lock:  ## update requirements/*.txt to the newest compatible releases
 	PYTHON="$(PYTHON)" scripts/lock.sh
 
 clean:  ## remove all build products and environments
-	rm -rf $(VENV) $(DEBIAN_VENV) $(ANSIBLE_VENV) $(RELEASE_VENV) build dist .mypy_cache .ruff_cache .pytest_cache .hypothesis
+	rm -rf $(VENV) $(DEBIAN_VENV) $(ANSIBLE_VENV) $(RELEASE_VENV) $(DOCS_VENV) $(ACTIONLINT_ENV)
+	rm -rf build dist .mypy_cache .ruff_cache .pytest_cache .hypothesis
 	find replicad tests scripts benchmarks -name __pycache__ -type d -prune -exec rm -rf {} +

@@ -28,12 +28,19 @@ from typing import Any, ClassVar
 
 
 class Applied(StrEnum):
-    """Whether the message of a failed post is in the log."""
+    """Whether the message of a failed post is in the log.
 
-    NO = "no"  # it is not in the log, and this post will not add it
-    YES = "yes"  # it is in the master's log, but the write concern was not met in time
-    UNKNOWN = "unknown"  # call outcome(id), or post the message again with the same id
-    NOT_A_POST = "-"  # the call that has failed was no post
+    Attributes:
+        NO: It is not in the log, and this post will not add it.
+        YES: It is in the master's log, but the write concern was not met in time.
+        UNKNOWN: Call ``outcome(id)``, or post the message again with the same id.
+        NOT_A_POST: The call that has failed was no post.
+    """
+
+    NO = "no"
+    YES = "yes"
+    UNKNOWN = "unknown"
+    NOT_A_POST = "-"
 
 
 class ExitCode(IntEnum):
@@ -318,7 +325,7 @@ class ServiceError(ReplicadError):
         master_address: Its HOST:PORT, or "".
         retry_after_s: How many seconds to wait before a retry, or None.
         id: The id of the posted message; "" if it has none yet.
-        variant: The stable name of a special case of the class (see :class:`ErrorVariant`), or "".
+        variant: The stable name of a special case of the class (see ``ErrorVariant``), or "".
     """
 
     code: ClassVar[int] = 500

@@ -16,8 +16,9 @@ if ! "$work/venv/bin/python" -m pip install --quiet pip-audit 2>"$work/errors"; 
     echo "audit: SKIPPED the check for vulnerabilities: cannot install pip-audit; check the network" >&2
     exit 75
 fi
+sort --unique requirements/{dev,docs}.txt >"$work/pins.txt" # pip-audit refuses a package that is listed twice
 status=0
-timeout 120 "$work/venv/bin/pip-audit" --requirement requirements/dev.txt --no-deps --disable-pip --format json \
+timeout 120 "$work/venv/bin/pip-audit" --requirement "$work/pins.txt" --no-deps --disable-pip --format json \
     --output "$work/report.json" 2>"$work/errors" || status=$?
 if [ ! -s "$work/report.json" ]; then
     echo "audit: SKIPPED the check for vulnerabilities: no answer from the database; check the network" >&2

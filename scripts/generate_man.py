@@ -21,24 +21,20 @@ from replicad import __version__
 from replicad.cli.errors import EXIT_CODES
 from replicad.cli.main import PROGRAM, cli
 from replicad.config.model import Config
-from replicad.config.sections import Section, Sections, keys_of, path_text, walk_keys
-from replicad.config.units import DURATION_UNITS, SIZE_UNITS
+from replicad.config.sections import Section, Sections, keys_of, walk_keys
 from replicad.daemon import command
 from replicad.dev import commands as dev
 from replicad.errors import ExitCode
 from replicad.files import DEFAULT_CONFIG
 from replicad.gateway import command as gateway
 from replicad.process.events import EVENTS
+from scripts import reference
 from scripts.roff import Page, bold, italic, text
 
 DAEMON_EXIT_CODES = (ExitCode.OK, ExitCode.FAILED, ExitCode.USAGE, ExitCode.CONFIG, ExitCode.STORAGE)
 
 ENVIRONMENT = {
-    "PORT": "The port to listen on; overrides the port in listen of the configuration.",
-    "MACHINE_ID": "The name of this node; overrides node in the configuration.",
-    "AUTH_TOKEN": "A single token for all clients and nodes, the same on all nodes.",
-    "CREDENTIALS_DIRECTORY": "Set by systemd. The directory may contain the signing key, node.key, and the"
-    " TLS key, tls.key.",
+    **reference.CONFIG_ENVIRONMENT,
     "NOTIFY_SOCKET, WATCHDOG_USEC, JOURNAL_STREAM": "Set by systemd; see sd_notify(3) and systemd.exec(5).",
 }
 
@@ -93,9 +89,9 @@ def daemon_page() -> str:
     )
     page.prose("`replicad dev` runs a whole cluster on this machine, for trying it out; see `replicad dev --help`.")
     page.section("OPTIONS")
-    click_options(page, command.command)
+    click_options(page, reference.program_context(command.command))
     page.subsection("replicad dev")
-    click_options(page, dev.dev)
+    click_options(page, reference.program_context(dev.dev))
     page.section("SIGNALS")
     page.tagged(
         bold("SIGTERM, SIGINT"),
@@ -132,11 +128,7 @@ def daemon_page() -> str:
     exit_status(page, dict(sorted(({code: EXIT_CODES[code] for code in DAEMON_EXIT_CODES} | retried).items())))
     page.prose("A node also exits with 3 if it was removed from the cluster, or if another instance of it runs.")
     page.section("EVENTS")
-    page.prose(
-        "The log has one line for each event. Events marked with * can repeat often. The log has the first 10 with the"
-        " same peer and reason, then one every 10 minutes; its field left_out is the number of events left out before"
-        " it. The number below an event is its MESSAGE_ID in the journal."
-    )
+    page.prose(reference.EVENTS_INTRODUCTION)
     for event, kind in EVENTS.items():
         page.tagged(f"{bold(event)}{' *' if kind.repeats else ''}", f"{text(kind.meaning)}\n.br\n{kind.message_id}")
     see_also(page, "replicad.yaml(5)", "replicad-cli(1)", "journalctl(1)", "systemctl(1)")
@@ -151,18 +143,8 @@ def config_page() -> str:
     page.section("SYNOPSIS")
     page.paragraph(italic(DEFAULT_CONFIG))
     page.section("DESCRIPTION")
-    page.prose(
-        "The file contains a YAML mapping. Keys without a default are required. `replicad --config FILE --check-config`"
-        " reports all errors with their lines and remedies."
-    )
-    page.prose(
-        f"Durations are written like 500ms, 5s, 2m or 1h ({', '.join(DURATION_UNITS)}), or as a number of seconds;"
-        f" sizes like 512KiB or 1MiB ({', '.join(SIZE_UNITS)}), or as a number of bytes."
-    )
-    page.prose(
-        "`systemctl reload replicad` (SIGHUP) applies changes of keys with `Reload: yes`. Changes of other keys need a"
-        " restart."
-    )
+    for paragraph in reference.CONFIG_INTRODUCTION:
+        page.prose(paragraph)
     for heading, paths in (("KEYS", top_keys()), *sections()):
         if heading == "KEYS":
             page.section(heading)
@@ -171,8 +153,8 @@ def config_page() -> str:
         for path in paths:
             describe_key(page, path)
     page.section("ENVIRONMENT")
-    for name in ("PORT", "MACHINE_ID", "AUTH_TOKEN", "CREDENTIALS_DIRECTORY"):
-        page.tagged(bold(name), text(ENVIRONMENT[name]))
+    for name, meaning in reference.CONFIG_ENVIRONMENT.items():
+        page.tagged(bold(name), text(meaning))
     page.section("EXAMPLES")
     page.prose(
         "A cluster of one node; run `replicad-cli init` before its first start. More examples are in"
@@ -194,7 +176,7 @@ def top_keys() -> list[tuple[str | int, ...]]:
 def sections() -> Iterator[tuple[str, list[tuple[str | int, ...]]]]:
     """Yield each section's heading and the paths of its keys."""
     for path, key in walk_keys(Config):
-        name = path_text(path).replace("[0]", "[]")
+        name = reference.key_name(path)
         match key.kind:
             case Section(of=of):
                 yield f"Keys of {name}", [(*path, inner.name) for inner in keys_of(of)]
@@ -204,13 +186,8 @@ def sections() -> Iterator[tuple[str, list[tuple[str | int, ...]]]]:
 
 def describe_key(page: Page, path: tuple[str | int, ...]) -> None:
     key = dict(walk_keys(Config))[path]
-    kind = key.kind
-    facts = {"Value": kind.form()}
-    if not isinstance(kind, Section):
-        facts["Default"] = "none, required" if key.required else kind.show(key.default)
-        facts["Reload"] = "yes" if kind.live else "needs a restart"
-    line = ". ".join(f"{name}: {fact}" for name, fact in facts.items())
-    page.tagged(bold(path_text(path).replace("[0]", "[]")), f"{text(kind.doc)}\n.br\n{text(line)}.")
+    line = ". ".join(f"{name}: {fact}" for name, fact in reference.key_facts(key).items())
+    page.tagged(bold(reference.key_name(path)), f"{text(key.kind.doc)}\n.br\n{text(line)}.")
 
 
 # --- replicad-cli(1) --------------------------------------------------------------------------------------------------
@@ -218,69 +195,44 @@ def describe_key(page: Page, path: tuple[str | int, ...]) -> None:
 
 def cli_page() -> str:
     page = begin("replicad-cli", 1, "post and read messages, and manage a replicad cluster")
-    root = click.Context(cli, info_name=PROGRAM, **cli.context_settings)
+    root = reference.program_context(cli)
     page.section("SYNOPSIS")
-    page.synopsis(PROGRAM, " ".join(cli.collect_usage_pieces(root)))
+    page.synopsis(PROGRAM, reference.usage(root))
     page.section("DESCRIPTION")
     help_text(page, cli)
     page.section("OPTIONS")
-    click_options(page, cli, root)
+    click_options(page, root)
     page.section("COMMANDS")
-    for name in cli.list_commands(root):
-        command = cli.get_command(root, name)
-        if command is not None:
-            describe_command(page, command, root)
+    for context in reference.subcommands(root):
+        describe_command(page, context)
     exit_status(page, {int(code): meaning for code, meaning in EXIT_CODES.items()})
-    blocks(page, cli, but=("Exit codes",))
+    for note in reference.notes(cli):
+        if note.literal and note.prose != "Exit codes:":
+            page.section(note.prose.removesuffix(":").upper())
+            page.literal(note.literal)
     see_also(page, "replicad(8)", "replicad.yaml(5)")
     return page.content()
 
 
-def describe_command(page: Page, command: click.Command, parent: click.Context) -> None:
-    context = click.Context(command, info_name=command.name, parent=parent)
-    usage = " ".join(command.collect_usage_pieces(context))
+def describe_command(page: Page, context: click.Context) -> None:
     page.subsection(context.command_path.removeprefix(f"{PROGRAM} "))
-    page.synopsis(context.command_path, usage)
-    help_text(page, command)
-    click_options(page, command, context)
-    blocks(page, command)
-    if isinstance(command, click.Group):
-        for name in command.list_commands(context):
-            inner = command.get_command(context, name)
-            if inner is not None:
-                describe_command(page, inner, context)
+    page.synopsis(context.command_path, reference.usage(context))
+    help_text(page, context.command)
+    click_options(page, context)
+    for note in reference.notes(context.command):
+        page.prose(note.prose)
+        if note.literal:
+            page.literal(note.literal)
 
 
-def click_options(page: Page, command: click.Command, context: click.Context | None = None) -> None:
-    context = context or click.Context(command, help_option_names=["-h", "--help"])
-    for parameter in command.get_params(context):
-        record = None if isinstance(parameter, click.Argument) else parameter.get_help_record(context)
-        if record is not None:  # arguments are described in the text
-            option, effect = record
-            page.tagged(bold(option), text(re.sub(r"\s+\[(.*)\]$", r" (\1)", effect)))
+def click_options(page: Page, context: click.Context) -> None:
+    for option, effect in reference.options(context).items():
+        page.tagged(bold(option), text(effect))
 
 
 def help_text(page: Page, command: click.Command) -> None:
-    for paragraph in (command.help or "").split("\n\n"):
-        page.prose(" ".join(paragraph.split()))
-
-
-def blocks(page: Page, command: click.Command, *, but: tuple[str, ...] = ()) -> None:
-    """Add the paragraphs after the options: as sections for the program, else as literal text."""
-    for block in (command.epilog or "").split("\b\n")[1:]:
-        heading, _, body = block.strip("\n").partition("\n")
-        title = heading.removesuffix(":")
-        if title in but:
-            continue
-        if not (heading.endswith(":") and body):
-            for paragraph in re.split(r"\n(?=\S)", block.strip()) if command is not cli else ():
-                page.prose(" ".join(paragraph.split()))
-        elif command is cli:
-            page.section(title.upper())
-            page.literal(body)
-        else:
-            page.prose(heading)
-            page.literal(body)
+    for paragraph in reference.description(command):
+        page.prose(paragraph)
 
 
 # --- replicad-gateway(8) ----------------------------------------------------------------------------------------------
@@ -297,7 +249,7 @@ def gateway_page() -> str:
         " if no node answers. replicad(8) lists its log events."
     )
     page.section("OPTIONS")
-    click_options(page, gateway.command)
+    click_options(page, reference.program_context(gateway.command))
     page.section("FILES")
     page.tagged(italic("/etc/default/replicad-gateway"), text("The environment variables of the service."))
     page.tagged(italic("/usr/share/doc/replicad-gateway/docs/operate/gateway.md"), text("How to set up the service."))

@@ -89,7 +89,7 @@ class Checkpoint:
         return Signature(self.origin, make_verifier(self.origin, public_key).key_id, sign(self.text.encode()))
 
     def cosign(self, key: Verifier, sign: Sign, *, time_s: int) -> Signature:
-        """Return a cosignature with this key, which comes from :func:`cosigner_key`."""
+        """Return a cosignature with this key, which comes from ``cosigner_key``."""
         value = time_s.to_bytes(TIME_BYTES, "big") + sign(self._bytes_to_cosign(time_s))
         return Signature(key.name, key.key_id, value)
 

@@ -143,13 +143,15 @@ def test_every_decision_is_in_the_list_of_decisions() -> None:
     assert decisions == set(re.findall(r"\((\d{4}-[^)]+)\)", (ROOT / "docs/understand/adr/README.md").read_text()))
 
 
-@pytest.mark.parametrize("file", ["requirements/dev.txt", "requirements/test.txt"])
+@pytest.mark.parametrize("file", ["requirements/dev.txt", "requirements/docs.txt", "requirements/test.txt"])
 def test_every_requirement_is_pinned(file: str) -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())
     groups = project["dependency-groups"]
     wanted = [*groups["test"]]
     if file == "requirements/dev.txt":
         wanted += [*project["project"]["dependencies"], *(item for item in groups["dev"] if isinstance(item, str))]
+    if file == "requirements/docs.txt":
+        wanted = [*project["project"]["dependencies"], *groups["docs"]]
     pins = [line for line in (ROOT / file).read_text().splitlines() if not line.startswith("#")]
     assert all(re.fullmatch(r"[A-Za-z0-9._-]+==[A-Za-z0-9.]+(; [a-z_]+ .+)?", pin) for pin in pins)
     pinned = {(_name(pin), Requirement(pin).marker): Requirement(pin) for pin in pins}

@@ -1,0 +1,264 @@
+"""Generate the pages about commands, configuration keys, log events and the Python API.
+
+The pages are in MyST, the Markdown of Sphinx. Most functions yield the blocks of a page.
+"""
+
+from __future__ import annotations
+
+import inspect
+import re
+import textwrap
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from types import UnionType
+
+import click
+
+import replicad.client
+import replicad.logging
+from replicad.archive import command as archive
+from replicad.cli.main import SECTIONS, cli
+from replicad.config.model import Config
+from replicad.config.principals import TokensFile
+from replicad.config.sections import Section, Sections, walk_keys
+from replicad.daemon import command as daemon
+from replicad.dev import commands as dev
+from replicad.files import DEFAULT_CONFIG
+from replicad.gateway import command as gateway
+from replicad.process.events import EVENTS
+from scripts import reference
+from scripts.docs_site.sources import INDEX, Pages
+
+Blocks = Iterator[str]
+
+DIRECTORY = Path("docs/reference")
+MARKER = "<!-- make docs lists the generated references here -->"
+_TABLE = """\
+| subject | page |
+|---|---|
+| the commands that post, read, prove and operate | [replicad-cli](reference/replicad-cli/README.md) |
+| the options of the daemon, and of a cluster for development | [replicad](reference/replicad.md) |
+| the options of the HTTP gateway | [replicad-gateway](reference/replicad-gateway.md) |
+| the commands of the archiver | [replicad-archive](reference/replicad-archive.md) |
+| the keys of a node, with their defaults | [Configuration keys](reference/configuration.md) |
+| the tokens file, and the settings of the other services | [Other configuration files](reference/other-files.md) |
+| what the programs write to the journal | [Log events](reference/events.md) |
+| the classes, functions and errors of the library | [Python API](reference/python/README.md) |
+"""
+_SYSTEMD = Path(__file__).resolve().parents[2] / "packaging/systemd"
+
+
+def add_to(written: Pages) -> Pages:
+    """Return the written and the generated pages. The index lists the generated ones in place of MARKER."""
+    blocks_by_name = {
+        **_cli_pages(),
+        "replicad.md": _program_page(daemon.command, dev.dev, dev.start),
+        "replicad-gateway.md": _program_page(gateway.command),
+        "replicad-archive.md": _program_page(archive.program),
+        "configuration.md": _configuration_page(),
+        "other-files.md": _other_files_page(),
+        "events.md": _events_page(),
+        **_python_pages(),
+    }
+    generated = {DIRECTORY / name: "\n\n".join(blocks) + "\n" for name, blocks in blocks_by_name.items()}
+    return written | generated | {INDEX: written[INDEX].replace(MARKER, _TABLE)}
+
+
+# --- commands ---------------------------------------------------------------------------------------------------------
+
+
+def _cli_pages() -> dict[str, Blocks]:
+    root = reference.program_context(cli)
+    pages = {"replicad-cli/README.md": _cli_overview(root)}
+    for context in reference.subcommands(root):
+        if context.parent is root:
+            pages[f"replicad-cli/{context.info_name}.md"] = _command_page(context)
+    return pages
+
+
+def _cli_overview(root: click.Context) -> Blocks:
+    yield from _synopsis(root, heading="#")
+    for title, commands in SECTIONS.items():
+        yield f"## {title}"
+        yield "\n".join(f"- [`{name}`]({name}.md): {prose(entry.summary)}" for name, entry in commands.items())
+    yield "## Options, environment and exit codes"
+    yield from _options_and_notes(root)
+
+
+def _program_page(program: click.Command, *further_commands: click.Command) -> Blocks:
+    """Describe a program. ``further_commands`` are those that it calls without a group of click."""
+    yield from _command_page(reference.program_context(program))
+    for command in further_commands:
+        yield from _command(reference.program_context(command), heading="##")
+
+
+def _command_page(context: click.Context) -> Blocks:
+    yield from _command(context, heading="#")
+    for inner in reference.subcommands(context):
+        yield from _command(inner, heading="##")
+
+
+def _command(context: click.Context, *, heading: str) -> Blocks:
+    yield from _synopsis(context, heading=heading)
+    yield from _options_and_notes(context)
+
+
+def _synopsis(context: click.Context, *, heading: str) -> Blocks:
+    yield _search_entry(context.command_path.removeprefix(f"{cli.name} "))
+    yield f"{heading} {context.command_path}"
+    yield _fenced("text", f"{context.command_path} {reference.usage(context)}")
+    yield from map(prose, reference.description(context.command))
+
+
+def _options_and_notes(context: click.Context) -> Blocks:
+    yield from _definitions(reference.options(context))
+    for note in reference.notes(context.command):
+        yield prose(note.prose)
+        if note.literal:
+            language = "sh" if note.prose.startswith("Example") else "text"
+            yield _fenced(language, textwrap.dedent(note.literal))
+
+
+# --- configuration and log events -------------------------------------------------------------------------------------
+
+
+def _configuration_page() -> Blocks:
+    yield "# Configuration keys"
+    yield f"A node reads `{DEFAULT_CONFIG}`. Here is [an example](../../packaging/examples/replicad.yaml)."
+    yield from map(prose, reference.CONFIG_INTRODUCTION)
+    groups: dict[str, list[str]] = {"General keys": []}
+    for path, key in walk_keys(Config):
+        is_general = len(path) == 1 and not isinstance(key.kind, Section | Sections)
+        title = "General keys" if is_general else f"Keys of `{path[0]}`"
+        groups.setdefault(title, []).append(_key(reference.key_name(path), key.kind.doc, reference.key_facts(key)))
+    for title, keys in groups.items():
+        yield f"## {title}"
+        yield from keys
+    yield "## Environment"
+    yield from _definitions(reference.CONFIG_ENVIRONMENT)
+
+
+def _other_files_page() -> Blocks:
+    yield "# Other configuration files"
+    yield "## The tokens file"
+    yield (
+        "[`replicad-cli tokens`](replicad-cli/tokens.md) edits this YAML file, and a reload applies all its keys."
+        " See [Access](../operate/access.md), and [an example](../../packaging/examples/tokens.yaml)."
+    )
+    for path, key in walk_keys(TokensFile):
+        # In the code, these defaults only stand for "not set". The descriptions say what that means.
+        facts = {"Value": key.kind.form(), "Required": "yes" if key.required else "no"}
+        yield _key(reference.key_name(path), key.kind.doc, facts)
+    for file in sorted(_SYSTEMD.glob("*.default")):
+        yield f"## /etc/default/{file.stem}"
+        yield _fenced("text", file.read_text(encoding="utf-8"))
+
+
+def _key(name: str, meaning: str, facts: Mapping[str, str]) -> str:
+    fields = "\n".join(f":{label}: {prose(fact)}" for label, fact in facts.items())
+    return _fenced(f"{{confval}} {name}", f"{prose(meaning)}\n\n{fields}")
+
+
+def _events_page() -> Blocks:
+    yield "# Log events"
+    yield prose(reference.EVENTS_INTRODUCTION)
+    for event, kind in EVENTS.items():
+        mark = r" \*" if kind.repeats else ""
+        yield f"## `{event}`{mark}"
+        yield f"{prose(kind.meaning)}\\\n`{kind.message_id}`"
+
+
+# --- the Python API ---------------------------------------------------------------------------------------------------
+
+
+def public_names() -> dict[str, object]:
+    """Return the classes and functions of the public API by their full names."""
+    modules = (replicad.client, replicad.logging)
+    return {f"{module.__name__}.{name}": getattr(module, name) for module in modules for name in module.__all__}
+
+
+def _python_pages() -> dict[str, Blocks]:
+    titles = {
+        "client.md": "The blocking client",
+        "asyncio.md": "The client for asyncio",
+        "types.md": "Records, results and proofs",
+        "errors.md": "Errors",
+        "logging.md": "The logging handler",
+    }
+    pages = {f"python/{file}": _python_page(file, title) for file, title in titles.items()}
+    return pages | {"python/README.md": _python_overview(titles)}
+
+
+def _python_overview(titles: Mapping[str, str]) -> Blocks:
+    yield "# Python API"
+    yield _fenced("{eval-rst}", ".. automodule:: replicad.client\n   :no-members:")
+    yield "For an introduction, see [Python](../../use/python.md)."
+    for file, title in titles.items():
+        names = ", ".join(f"{{py:obj}}`~{name}`" for name in _names_on(file))
+        yield f"[{title}]({file})\n: {names}"
+
+
+def _python_page(file: str, title: str) -> Blocks:
+    yield f"# {title}"
+    for name, value in _names_on(file).items():
+        if _is_error(value):
+            # "()" hides the arguments: programs catch errors, and do not create them.
+            directive = f".. autoexception:: {name}()\n   :show-inheritance:"
+        elif inspect.isclass(value):
+            directive = f".. autoclass:: {name}"
+        elif isinstance(value, UnionType):
+            alternatives = " | ".join(alternative.__name__ for alternative in value.__args__)
+            module, _, alias = name.rpartition(".")
+            directive = f".. py:type:: {alias}\n   :module: {module}\n   :canonical: {alternatives}"
+        else:
+            directive = f".. autofunction:: {name}"
+        yield _fenced("{eval-rst}", directive)
+
+
+def _names_on(file: str) -> dict[str, object]:
+    return {name: value for name, value in public_names().items() if _page_of(name, value) == file}
+
+
+def _page_of(name: str, value: object) -> str:
+    if name.startswith("replicad.logging."):
+        return "logging.md"
+    if name.startswith("replicad.client.Async"):
+        return "asyncio.md"
+    if value in (replicad.client.Client, replicad.client.Subscription):
+        return "client.md"
+    if _is_error(value) or value is replicad.client.Applied:
+        return "errors.md"
+    return "types.md"
+
+
+def _is_error(value: object) -> bool:
+    return inspect.isclass(value) and issubclass(value, Exception)
+
+
+# --- Markdown ---------------------------------------------------------------------------------------------------------
+
+
+def prose(plain: str) -> str:
+    """Return a text of the help as Markdown. `Code` stays code, an --option becomes code, and the rest is escaped."""
+
+    def replace(match: re.Match[str]) -> str:
+        if match["option"]:
+            return f"`{match['option']}`"
+        return match["code"] or f"\\{match['markup']}"
+
+    return re.sub(r"(?P<code>`[^`]+`)|(?P<option>\B--[a-z][a-z0-9-]*)|(?P<markup>[\\*_<>\[\]&#])", replace, plain)
+
+
+def _definitions(meanings: Mapping[str, str]) -> Blocks:
+    for term, meaning in meanings.items():
+        yield f"`{term}`\n: {prose(meaning)}"
+
+
+def _search_entry(name: str) -> str:
+    """Return a main entry for the index, which makes the next heading the first result of a search for ``name``."""
+    return _fenced(f"{{index}} ! {name}", "")
+
+
+def _fenced(kind: str, content: str) -> str:
+    """Return code in the language ``kind``, or a directive of Sphinx if ``kind`` begins with its name in braces."""
+    return f"```{kind}\n{content.rstrip()}\n```"

@@ -1,0 +1,156 @@
+"""Turn the Markdown of the repository into sources for Sphinx.
+
+All paths are relative to the top of the repository, and the site has the same directories.
+
+The navigation comes from links. Each heading of docs/README.md is a group with the pages that are linked below it.
+A README.md among these pages gets the remaining pages that it links to in and below its own directory.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+Pages = dict[Path, str]  # the Markdown of each page
+
+HOME = Path("README.md")
+INDEX = Path("docs/README.md")
+_PATTERNS = ("*.md", "docs/**/*.md", "benchmarks/*.md", "ansible/*.md", "ansible/*/*.md", "ansible/roles/*/*.md")
+_PICTURES = (".png", ".svg")
+_LANGUAGES = {".json": "json", ".proto": "protobuf", ".py": "python", ".sh": "sh", ".yaml": "yaml", ".yml": "yaml"}
+
+# The first alternative consumes code, in which `table[name](argument)` is no link. A target with a colon is a URL.
+_CODE_OR_LINK = re.compile(
+    r"(?P<ticks>`+).*?(?P=ticks)|\[(?P<text>[^\[\]]*)\]\((?P<target>[^):#\s]+)(?P<anchor>#[^)]*)?\)", re.DOTALL
+)
+
+
+class Link(NamedTuple):
+    """A link to a file of the repository."""
+
+    text: str
+    file: Path
+    has_anchor: bool
+
+
+def written_pages(root: Path) -> Pages:
+    """Return the pages of the repository."""
+    files = sorted(file for pattern in _PATTERNS for file in root.glob(pattern) if not file.is_symlink())
+    return {file.relative_to(root): file.read_text(encoding="utf-8") for file in files}
+
+
+def write(pages: Pages, *, root: Path, out: Path) -> list[str]:
+    """Write the pages to ``out``, with the files below ``root`` that they link to. Return the problems."""
+    navigation = Navigation(pages)
+    problems = [f"{page} is not in the navigation; link to it in {INDEX}" for page in sorted(navigation.unlisted)]
+    for page, markdown in pages.items():
+        _save(out / _site_path(page), _with_site_links(page, markdown) + navigation.toctrees.get(page, ""))
+        for file in {link.file for link in _links(page, markdown)} - pages.keys():
+            if (root / file).is_file():
+                _add_file(file, root=root, out=out)
+            else:
+                problems.append(f"{page} links to {file}, which is not a file")
+    return problems
+
+
+class Navigation:
+    """Gives each page one place in the sidebar.
+
+    Attributes:
+        toctrees: The directives of Sphinx to append to a page, which list the pages below it.
+        unlisted: The pages that have no place.
+    """
+
+    def __init__(self, pages: Pages) -> None:
+        self._pages = pages
+        self.unlisted = pages.keys() - {HOME, INDEX}
+        self.toctrees = {HOME: _toctree(["Overview <self>", f"All pages by task </{_site_path(INDEX)}>"])}
+        self._list_index()
+        for page in sorted(pages.keys() - self.unlisted - {HOME, INDEX}):
+            if page.name == "README.md":
+                self._list_directory(page)
+
+    def _list_index(self) -> None:
+        index = self._pages[INDEX]
+        whole_pages = {link.file for link in _links(INDEX, index) if not link.has_anchor}
+        for section in re.split(r"^(?=## )", index, flags=re.MULTILINE):
+            entries = []
+            for link in _links(INDEX, section):
+                # A link to a part of a page, such as the glossary, does not decide the page's name and place.
+                is_shortcut = link.has_anchor and link.file in whole_pages
+                if link.file in self.unlisted and not is_shortcut:
+                    self.unlisted.remove(link.file)
+                    entries.append(f"{link.text} </{_site_path(link.file)}>")
+            heading = re.match(r"## (.*)", section)
+            self.toctrees[HOME] += _toctree(entries, caption=heading[1] if heading else "")
+
+    def _list_directory(self, readme: Path) -> None:
+        entries = []
+        for link in _links(readme, self._pages[readme]):
+            if link.file in self.unlisted and link.file.is_relative_to(readme.parent):
+                self.unlisted.remove(link.file)
+                entries.append(f"/{_site_path(link.file)}")
+        self.toctrees[readme] = _toctree(entries)
+
+
+def _toctree(entries: list[str], *, caption: str = "") -> str:
+    if not entries:
+        return ""
+    options = [":hidden:", f':caption: "{caption}"'] if caption else [":hidden:"]
+    return "\n".join(["", "```{toctree}", *options, "", *entries, "```", ""])
+
+
+def _links(page: Path, markdown: str) -> Iterator[Link]:
+    for match in _CODE_OR_LINK.finditer(markdown):
+        if match["target"]:
+            plain_text = " ".join(match["text"].replace("`", "").split())
+            yield Link(plain_text, _resolve(page, match["target"]), has_anchor=bool(match["anchor"]))
+
+
+def _resolve(page: Path, target: str) -> Path:
+    return Path(os.path.normpath(page.parent / target))
+
+
+def _site_path(file: Path) -> Path:
+    """Return the page or picture that stands for a file of the repository."""
+    if file.name == "README.md":
+        return file.with_name("index.md")
+    if file.suffix in (".md", *_PICTURES):
+        return file
+    # Web servers often hide names that begin with a dot, such as .github.
+    return Path("files", f"{file}.md".removeprefix("."))
+
+
+def _with_site_links(page: Path, markdown: str) -> str:
+    def replace(match: re.Match[str]) -> str:
+        if not match["target"]:
+            return match[0]
+        target = _site_path(_resolve(page, match["target"]))
+        return f"[{match['text']}](/{target}{match['anchor'] or ''})"
+
+    return _CODE_OR_LINK.sub(replace, markdown)
+
+
+def _add_file(file: Path, *, root: Path, out: Path) -> None:
+    """Copy a linked file. Unless it is a picture, also write a page that shows it and offers it for download."""
+    (out / file).parent.mkdir(parents=True, exist_ok=True)
+    shutil.copyfile(root / file, out / file)
+    if _site_path(file) == file:
+        return
+    language = _LANGUAGES.get(file.suffix, "text")
+    blocks = [
+        "---\norphan: true\n---",
+        f"# `{file}`",
+        f"{{download}}`Download {file.name} </{file}>`",
+        f"```{{literalinclude}} /{file}\n:language: {language}\n```\n",
+    ]
+    _save(out / _site_path(file), "\n\n".join(blocks))
+
+
+def _save(file: Path, text: str) -> None:
+    file.parent.mkdir(parents=True, exist_ok=True)
+    file.write_text(text, encoding="utf-8")
