@@ -9,7 +9,7 @@ The *content* of a block is everything except the salts, which are random:
 1. the lengths of all ids, of all encoded headers, and of all payloads (u32, little-endian);
 2. all ids, then all headers, then all payloads. Similar texts are neighbors, so they compress well, and one
    ``bytes.find`` searches a whole column;
-3. *runs* of records with the same stamp, until they cover the block: the number of records (u16), the leaf version
+3. *runs* of records with the same arrival, until they cover the block: the number of records (u16), the leaf version
    (u8), the epoch and the time (u64), the author's length (u8), all big-endian; then the author.
 """
 
@@ -45,8 +45,8 @@ _RUN = struct.Struct(">HBQQB")
 _MAX_LEAF_ID_BYTES = 255  # a leaf has one byte for the length
 
 
-class Stamp(NamedTuple):
-    """What the master adds to a message. Neighboring records often have the same stamp."""
+class Arrival(NamedTuple):
+    """When and from whom the master received a record. Neighboring records often have the same arrival."""
 
     version: int  # of the leaf
     epoch: int
@@ -62,7 +62,7 @@ class Block:
     ids: Sequence[bytes]  # in ASCII
     headers: Sequence[bytes]  # encoded
     payloads: Sequence[bytes]
-    stamps: Sequence[Stamp]
+    arrivals: Sequence[Arrival]
     salts: bytes
 
     @property
@@ -84,7 +84,7 @@ class Block:
             self.ids[first:last],
             self.headers[first:last],
             self.payloads[first:last],
-            self.stamps[first:last],
+            self.arrivals[first:last],
             self.salts[SALT_BYTES * first : SALT_BYTES * last],
         )
 
@@ -92,9 +92,11 @@ class Block:
         """Return the block with its columns joined. It must have fewer than 65,536 records."""
         values = [*self.ids, *self.headers, *self.payloads]
         parts = [struct.pack(f"<{len(values)}I", *map(len, values)), *values]
-        for stamp, run in groupby(self.stamps):
-            parts.append(_RUN.pack(len(list(run)), stamp.version, stamp.epoch, stamp.time_ms, len(stamp.author)))
-            parts.append(stamp.author)
+        for arrival, run in groupby(self.arrivals):
+            parts.append(
+                _RUN.pack(len(list(run)), arrival.version, arrival.epoch, arrival.time_ms, len(arrival.author))
+            )
+            parts.append(arrival.author)
         return EncodedBlock(self.first_offset, len(self.ids), self.salts, b"".join(parts))
 
     def records(self) -> Records:
@@ -102,8 +104,10 @@ class Block:
         leaves = []
         offset = self.first_offset
         salt_at = 0
-        for record_id, headers, payload, stamp in zip(self.ids, self.headers, self.payloads, self.stamps, strict=True):
-            version, epoch, time_ms, author = stamp
+        for record_id, headers, payload, arrival in zip(
+            self.ids, self.headers, self.payloads, self.arrivals, strict=True
+        ):
+            version, epoch, time_ms, author = arrival
             salt = self.salts[salt_at : salt_at + SALT_BYTES]
             head = LEAF_HEAD.pack(
                 version,
@@ -169,21 +173,21 @@ class EncodedBlock:
         runs = content[borders[-1] :]
         return EncodedBlock(self.first_offset, self.count, self.salts, b"".join([head, *values, runs]))
 
-    def stamps(self, runs_at: int) -> list[Stamp]:
-        """Return the stamp of each record. ``runs_at`` is the last of the :meth:`borders`."""
+    def arrivals(self, runs_at: int) -> list[Arrival]:
+        """Return the arrival of each record. ``runs_at`` is the last of the :meth:`borders`."""
         content = self.content
-        stamps: list[Stamp] = []
+        arrivals: list[Arrival] = []
         at = runs_at
-        while len(stamps) < self.count and at + _RUN.size <= len(content):
+        while len(arrivals) < self.count and at + _RUN.size <= len(content):
             count, version, epoch, time_ms, author_length = _RUN.unpack_from(content, at)
             if version not in LEAF_VERSIONS or not count:
                 raise ValueError(f"a block has a run of {count} records with leaf version {version}")
             author_at = at + _RUN.size
             at = author_at + author_length
-            stamps += [Stamp(version, epoch, time_ms, content[author_at:at])] * count
-        if len(stamps) != self.count or at != len(content):
+            arrivals += [Arrival(version, epoch, time_ms, content[author_at:at])] * count
+        if len(arrivals) != self.count or at != len(content):
             raise ValueError(f"the runs of a block do not cover exactly its {self.count} records")
-        return stamps
+        return arrivals
 
     def decode(self, offsets: range | None = None) -> Block:
         """Return all records, or only those at these consecutive offsets, which the block must have."""
@@ -203,7 +207,7 @@ class EncodedBlock:
             ids=column(0),
             headers=column(1),
             payloads=column(2),
-            stamps=self.stamps(borders[-1])[first:last],
+            arrivals=self.arrivals(borders[-1])[first:last],
             salts=self.salts[SALT_BYTES * first : SALT_BYTES * last],
         )
 
@@ -213,12 +217,12 @@ def block_of(append: Append) -> Block:
     batch = append.batch
     records = append.records
     version = records.leaves[0][VERSION_AT]  # all leaves of a batch have the same version, epoch and time
-    stamps: list[Stamp] = []
+    arrivals: list[Arrival] = []
     for author, run in groupby(records.authors()):
-        stamps += [Stamp(version, batch.epoch, batch.time_ms, author)] * len(list(run))
+        arrivals += [Arrival(version, batch.epoch, batch.time_ms, author)] * len(list(run))
     ids = list(map(str.encode, append.ids))
     headers = records.headers or [NO_HEADERS] * batch.count
-    return Block(batch.first_offset, ids, headers, records.payloads, stamps, records.salts)
+    return Block(batch.first_offset, ids, headers, records.payloads, arrivals, records.salts)
 
 
 def join_blocks(blocks: Sequence[Block]) -> Block:
@@ -228,13 +232,13 @@ def join_blocks(blocks: Sequence[Block]) -> Block:
     ids: list[bytes] = []
     headers: list[bytes] = []
     payloads: list[bytes] = []
-    stamps: list[Stamp] = []
+    arrivals: list[Arrival] = []
     for block in blocks:
         ids += block.ids
         headers += block.headers
         payloads += block.payloads
-        stamps += block.stamps
-    return Block(blocks[0].first_offset, ids, headers, payloads, stamps, b"".join(block.salts for block in blocks))
+        arrivals += block.arrivals
+    return Block(blocks[0].first_offset, ids, headers, payloads, arrivals, b"".join(block.salts for block in blocks))
 
 
 def next_border(offset: int) -> int:

@@ -184,11 +184,11 @@ def block_records(block: Block, commit_size: int) -> list[Record]:
     epochs: list[int] = []
     times: list[int] = []
     authors: list[str] = []
-    for stamp, run in groupby(block.stamps):
+    for arrival, run in groupby(block.arrivals):
         count = len(list(run))
-        epochs += [stamp.epoch] * count
-        times += [stamp.time_ms] * count
-        authors += [stamp.author.decode()] * count
+        epochs += [arrival.epoch] * count
+        times += [arrival.time_ms] * count
+        authors += [arrival.author.decode()] * count
     columns = (range(block.first_offset, block.end), epochs, times, map(bytes.decode, block.ids), authors)
     return _zip_records(columns, headers=block.headers, payloads=block.payloads, commit_size=commit_size)
 

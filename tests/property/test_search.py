@@ -15,7 +15,7 @@ from hypothesis import Phase, example, given, settings
 from hypothesis import strategies as st
 
 from replicad.config.tuning import Tuning
-from replicad.log.block import Block, Stamp
+from replicad.log.block import Arrival, Block
 from replicad.log.record import encode_headers
 from replicad.log.source_ids import name_of
 from replicad.log.streams import Streams
@@ -238,8 +238,8 @@ def conditions_for(event: Event, key: str) -> Iterator[Condition]:
 def test_the_prefilter_passes_every_match(block_rows: list[tuple[str, dict[str, str], bytes, str, int]]) -> None:
     row_keys, row_headers, row_payloads, _, _ = zip(*block_rows, strict=True)
     ids = [key if key.isascii() and index % 2 else f"{name_of(key)}~{'0' * 24}" for index, key in enumerate(row_keys)]
-    stamps = [Stamp(2, 1, time_ms, author.encode()) for *_, author, time_ms in block_rows]
-    block = Block(70, list(map(str.encode, ids)), list(map(encode_headers, row_headers)), row_payloads, stamps, b"")
+    arrivals = [Arrival(2, 1, time_ms, author.encode()) for *_, author, time_ms in block_rows]
+    block = Block(70, list(map(str.encode, ids)), list(map(encode_headers, row_headers)), row_payloads, arrivals, b"")
     block_bytes = BlockBytes(block.encode())
     events = list(map(Event, block_records(block, commit_size=0)))
     indexes = range(len(events))

@@ -86,12 +86,12 @@ def _within_times(block: EncodedBlock, times: range) -> Iterator[EncodedBlock]:
 
     There can be several pieces, because a master's clock may have been set back.
     """
-    stamps = block.stamps(block.borders()[-1])  # also for all times, so that no malformed block is sent
-    if times == ALL_TIMES or all(stamp.time_ms in times for stamp in set(stamps)):
+    arrivals = block.arrivals(block.borders()[-1])  # also for all times, so that no malformed block is sent
+    if times == ALL_TIMES or all(arrival.time_ms in times for arrival in set(arrivals)):
         yield block
         return
     start = block.first_offset
-    for is_within, run in groupby(stamp.time_ms in times for stamp in stamps):
+    for is_within, run in groupby(arrival.time_ms in times for arrival in arrivals):
         stop = start + len(list(run))
         if is_within:
             yield block.decode(range(start, stop)).encode()

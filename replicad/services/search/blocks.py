@@ -22,7 +22,7 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from replicad.config.tuning import Tuning
-from replicad.log.block import BLOCK_BYTES, BLOCK_RECORDS, Block, EncodedBlock, Stamp, join_blocks
+from replicad.log.block import BLOCK_BYTES, BLOCK_RECORDS, Arrival, Block, EncodedBlock, join_blocks
 from replicad.log.record import decode_headers, is_marked_encrypted
 from replicad.log.streams import ALL_STREAMS, Streams, patterns_for, stream_of
 from replicad.log.words import is_plain, words_in, words_of
@@ -193,7 +193,7 @@ def blocks_of(
                     _row(records, stream, limits, header_terms, with_words=with_words)
                     for stream, records in _by_stream(block).items()
                 ]
-                times = [stamp.time_ms for stamp in set(block.stamps)]
+                times = [arrival.time_ms for arrival in set(block.arrivals)]
                 yield IndexBlock(block.first_offset, block.end, min(times), max(times), rows, block)
         pieces = []
         size_bytes = 0
@@ -207,8 +207,8 @@ def _apart_from_large_records(block: Block, limits: IndexLimits) -> Iterator[Blo
     """
     part_start = block.first_offset
     run_start = block.first_offset
-    for _, stamps in groupby(block.stamps, key=attrgetter("author")):
-        run = block.cut(run_start, run_start + len(list(stamps)))
+    for _, arrivals in groupby(block.arrivals, key=attrgetter("author")):
+        run = block.cut(run_start, run_start + len(list(arrivals)))
         if run.size_bytes >= limits.run_bytes:
             if part_start < run_start:
                 yield block.cut(part_start, run_start)
@@ -224,17 +224,17 @@ class _Contents(NamedTuple):
 
     headers: Sequence[bytes]
     payloads: Sequence[bytes]
-    stamps: Sequence[Stamp]
+    arrivals: Sequence[Arrival]
 
 
 def _by_stream(block: Block) -> dict[str, _Contents]:
     """Return the records of each stream; those without one under "". Raises ValueError."""
-    contents = _Contents(block.headers, block.payloads, block.stamps)
+    contents = _Contents(block.headers, block.payloads, block.arrivals)
     if b":" not in b"".join(block.ids):  # no look at each id is needed then
         return {"": contents}
-    records: dict[str, list[tuple[bytes, bytes, Stamp]]] = {}
-    for record_id, headers, payload, stamp in zip(block.ids, *contents, strict=True):
-        records.setdefault(stream_of(record_id.decode()), []).append((headers, payload, stamp))
+    records: dict[str, list[tuple[bytes, bytes, Arrival]]] = {}
+    for record_id, headers, payload, arrival in zip(block.ids, *contents, strict=True):
+        records.setdefault(stream_of(record_id.decode()), []).append((headers, payload, arrival))
     return {stream: _Contents(*zip(*of_stream, strict=True)) for stream, of_stream in records.items()}
 
 
@@ -243,7 +243,7 @@ def _row(
 ) -> bytes:
     """Return the terms of the records of one stream. Raises ValueError."""
     terms = list(map(header_terms, set(records.headers)))
-    terms += {_term(_AUTHOR_KEY, stamp.author) for stamp in set(records.stamps)}
+    terms += {_term(_AUTHOR_KEY, arrival.author) for arrival in set(records.arrivals)}
     if stream:
         terms += map(_stream_term, patterns_for(stream))
     if with_words:

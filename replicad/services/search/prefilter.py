@@ -179,15 +179,15 @@ def _with_words(needles: Sequence[bytes], block: BlockBytes, indexes: Indexes) -
 
 
 def _by_author(condition: HasValue, block: BlockBytes, indexes: Indexes) -> Indexes:
-    stamps = block.block.stamps(block.payloads[-1])
-    authors = {stamps[index].author for index in indexes}
+    arrivals = block.block.arrivals(block.payloads[-1])
+    authors = {arrivals[index].author for index in indexes}
     accepted = {author for author in authors if condition.test.accepts(author.decode())}
-    return [index for index in indexes if stamps[index].author in accepted]
+    return [index for index in indexes if arrivals[index].author in accepted]
 
 
 def _by_time(times: range, block: BlockBytes, indexes: Indexes) -> Indexes:
-    stamps = block.block.stamps(block.payloads[-1])
-    return [index for index in indexes if stamps[index].time_ms in times]
+    arrivals = block.block.arrivals(block.payloads[-1])
+    return [index for index in indexes if arrivals[index].time_ms in times]
 
 
 def _containing(needles: Sequence[bytes], content: bytes, borders: Sequence[int], indexes: Indexes) -> Indexes:

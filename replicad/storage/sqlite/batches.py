@@ -248,7 +248,7 @@ def epoch_record(connection: sqlite3.Connection, epoch: int) -> EpochRecord | No
     if offset > begin_of(base):
         _check_epoch(connection, offset - 1, below=epoch)
     [record] = decoded_blocks(connection, offset, offset + 1)
-    if record.stamps[0].epoch != epoch:
+    if record.arrivals[0].epoch != epoch:
         raise DamagedError(f"the batch at offset {offset} is damaged: its records are of another epoch", offset=offset)
     if record.ids[0] != epoch_record_id(epoch).encode():
         return None
@@ -288,4 +288,4 @@ def _check_epoch(connection: sqlite3.Connection, offset: int, *, below: int) -> 
 
 def _epoch_at(connection: sqlite3.Connection, offset: int) -> int:
     [record] = decoded_blocks(connection, offset, offset + 1)
-    return record.stamps[0].epoch
+    return record.arrivals[0].epoch

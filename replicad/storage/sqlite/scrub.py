@@ -76,7 +76,7 @@ def _checked(tree: Tree, head: Batch, block: Block) -> tuple[Append, Tree]:
     """Return the batch, and a new tree that includes it. Raises DamagedError."""
     if head.first_offset != tree.size:
         raise DamagedError(f"no batch begins at offset {tree.size}")
-    if any(stamp.epoch != head.epoch or stamp.time_ms != head.time_ms for stamp in set(block.stamps)):
+    if any(arrival.epoch != head.epoch or arrival.time_ms != head.time_ms for arrival in set(block.arrivals)):
         raise DamagedError("the batch has another epoch or time than its records")
     records = block.records()
     after = tree.copy()

@@ -303,9 +303,9 @@ def test_the_batch_of_an_edited_record_is_named(directory: Path, values: dict[st
     ("values", "reason"),
     [({"author": b"Anonymous"}, "root"), ({"version": 1}, "leaf"), ({"epoch": 1}, "leaf"), ({"time_ms": 1}, "leaf")],
 )
-def test_the_batch_of_an_edited_stamp_is_named(directory: Path, values: dict[str, Any], reason: str) -> None:
-    stamp = stored_block(directory / "log.db", 256).stamps[0]
-    edit_record(directory / "log.db", 261, stamps=stamp._replace(**values))
+def test_the_batch_of_an_edited_arrival_is_named(directory: Path, values: dict[str, Any], reason: str) -> None:
+    arrival = stored_block(directory / "log.db", 256).arrivals[0]
+    edit_record(directory / "log.db", 261, arrivals=arrival._replace(**values))
     fault = fault_of(directory)
     assert (fault.offset, fault.reason.split(":")[0]) == (254, reason)
 

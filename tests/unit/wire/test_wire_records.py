@@ -10,7 +10,7 @@ from dataclasses import replace
 import pytest
 
 from replicad.errors import PeerError
-from replicad.log.block import Block, EncodedBlock, Stamp
+from replicad.log.block import Arrival, Block, EncodedBlock
 from replicad.log.body import decode_records, encode_records
 from replicad.log.record import LEAF_HEAD, NO_HEADERS_DIGEST, Records, encode_headers, payload_digest
 from replicad.log.v1 import body_pb2
@@ -150,7 +150,7 @@ def test_invalid_leaves_are_malformed(leaves: list[bytes]) -> None:
 
 
 def block(offset: int, *, record_id: bytes = b"a", headers: bytes = b"", author: bytes = b"shop") -> EncodedBlock:
-    return Block(offset, [record_id], [headers], [b"p"], [Stamp(2, 1, 5, author)], SALT).encode()
+    return Block(offset, [record_id], [headers], [b"p"], [Arrival(2, 1, 5, author)], SALT).encode()
 
 
 def test_only_consecutive_blocks_are_joined() -> None:
