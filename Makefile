@@ -85,7 +85,7 @@ $(ACTIONLINT_READY): requirements/actionlint.conda.txt
 	@touch $@
 
 run: $(RUN_READY)  ## start three nodes, and send, find, prove and archive sample events; Ctrl-C stops them
-	@$(PY) scripts/tour.py $(ARGS)
+	@$(PY) -m scripts.tour $(ARGS)
 
 test: $(READY)  ## run the quick tests, under three minutes (ARGS="..." for pytest)
 	$(PY) $(PYTEST) $(ARGS)

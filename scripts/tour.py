@@ -6,24 +6,25 @@ On a terminal the cluster runs until Ctrl-C, otherwise it stops after the tour. 
 from __future__ import annotations
 
 import argparse
-import json
 import os
-import random
+import pty
 import shlex
 import shutil
 import subprocess
 import sys
 import sysconfig
-from collections.abc import Iterator
+from contextlib import suppress
+from datetime import UTC, datetime
 from pathlib import Path
+from urllib.parse import urlencode
 
 from replicad.dev.cluster import DevCluster
 from replicad.dev.commands import DEFAULT_DIR, run
 from replicad.errors import ExitCode, ReplicadError
+from scripts.sample_events import EVENTS, FIRST_IP, SECOND_ACCOUNT, sample_lines
 
 BOLD, DIM, PLAIN = ("\033[1m", "\033[2m", "\033[0m") if sys.stdout.isatty() else ("", "", "")
-EVENTS = 2000
-REFUND = 1312  # the number of the event that the tour finds and proves
+EVENTS_FILE = "events.jsonl"  # in the cluster's directory
 
 
 class TourError(Exception):
@@ -42,10 +43,32 @@ class Shell:
         script = ["sh", "-c", f"exec 2>&1; {command}"]
         return subprocess.run(script, env=self._env, stdout=subprocess.PIPE, text=True, check=False)
 
-    def show(self, command: str, *, exit_code: int = ExitCode.OK) -> str:
+    def _run_on_terminal(self, command: str) -> subprocess.CompletedProcess[str]:
+        """Run a command with a pseudo-terminal as its output. Its standard error counts only if it fails."""
+        ours, theirs = pty.openpty()
+        script = ["sh", "-c", command]
+        env = self._env | {"NO_COLOR": "1", "COLUMNS": "120"}
+        output = b""
+        with subprocess.Popen(script, env=env, stdout=theirs, stderr=subprocess.PIPE) as process:
+            os.close(theirs)
+            with suppress(OSError):  # Linux reports the end of a terminal's output as EIO
+                while chunk := os.read(ours, 4096):
+                    output += chunk
+            os.close(ours)
+            _, errors = process.communicate()
+        if process.returncode != ExitCode.OK:
+            output += errors
+        return subprocess.CompletedProcess(script, process.returncode, output.decode().replace("\r\n", "\n"))
+
+    def ask(self, question: str) -> str:
+        """Show and return the table that `replicad-cli` prints on a terminal; in a pipe, it has no titles."""
+        # At the default level, a worker could answer that does not have all events yet.
+        return self.show(f"replicad-cli {question} --level linearizable", on_terminal=True)
+
+    def show(self, command: str, *, exit_code: int = ExitCode.OK, on_terminal: bool = False) -> str:
         """Print and run a command, and print and return its output. Raises TourError for another exit code."""
         print(f"{DIM}${PLAIN} {command}", flush=True)
-        ran = self.run(command)
+        ran = self._run_on_terminal(command) if on_terminal else self.run(command)
         if output := ran.stdout.rstrip():
             print(output, flush=True)
         if ran.returncode != exit_code:
@@ -53,71 +76,90 @@ class Shell:
         return output
 
 
-def sample_events() -> Iterator[str]:
-    """Yield the audit events of an invented shop as lines of JSON. They are the same in each run."""
-    choose = random.Random(0)  # noqa: S311 - sample data
-    for number in range(1, EVENTS + 1):
-        actor = choose.choice(("anna", "bo", "chen", "dara", "emil"))
-        [action] = choose.choices(("view", "update", "ship", "cancel", "refund"), weights=(60, 20, 15, 3, 2))
-        event = {"id": number, "actor": actor, "action": action, "object": f"order/{choose.randrange(4000, 4700)}"}
-        if number == REFUND:
-            event |= {"actor": "anna", "action": "refund", "object": "order/4711", "eur": 900}
-        yield json.dumps(event) + "\n"
-
-
 def tour(cluster: DevCluster) -> None:
     """Show and run each command. Raises TourError if one fails."""
+    shell = Shell(cluster)
+    results = cluster.layout.directory / "tour"
+    if results.exists():  # of an earlier run, which may have been interrupted
+        shell.run("replicad-cli consumers remove tour")
+        shutil.rmtree(results)
+    results.mkdir()
+
+    _send(shell, cluster.layout.directory / EVENTS_FILE)
+    offset = _investigate(shell)
+    _prove(shell, offset, _short(results))
+    _lose_the_master(shell, cluster)
+    _archive(shell, _short(results))
+    if cluster.layout.http:
+        _begin("6. See the break-in in a browser. Open a record there to check its proof.")
+        search = urlencode({"q": f"ip:{FIRST_IP} OR user:{SECOND_ACCOUNT}", "clock": "event"}, safe=":")
+        print(f"{cluster.layout.http}/#{search}")
+    print(flush=True)
+
+
+def _send(shell: Shell, events: Path) -> None:
+    """Post the sample events. A later run posts the same file, because another day's month has a second break-in."""
+    if not events.exists():
+        unfinished = events.with_suffix(".tmp")
+        unfinished.write_text(sample_lines(datetime.now(UTC).date()))
+        unfinished.rename(events)
+    _begin(f"1. Send {EVENTS:,} audit events, a month of a made-up company. A majority of the nodes stores each one.")
+    shell.show(f"head -n 1 {_short(events)}")
+    shell.show(f"replicad-cli post --lines --unique <{_short(events)}")
+    _explain("Send some again, as a shipper does after a timeout. None is stored twice.")
+    shell.show(f"head -n 1000 {_short(events)} | replicad-cli post --lines --unique")
+
+
+def _investigate(shell: Shell) -> int:
+    """Follow the break-in, and return the offset of its last event."""
+    _begin("2. Was there a break-in? Count the failed logins.")
+    shell.ask("count outcome:failure --by ip --by user --top 3")
+    _explain(f"Somebody at {FIRST_IP} was guessing a password. Did they get in?")
+    shell.ask(f"list 'ip:{FIRST_IP} outcome:success' --fields time,user,action,target,detail")
+    _explain("They did, and created an administrator. What did that account do?")
+    table = shell.ask(f"list user:{SECOND_ACCOUNT} --fields time,ip,action,target,detail")
+    return int(table.splitlines()[-1].split()[0])
+
+
+def _prove(shell: Shell, offset: int, results: str) -> None:
+    _begin("3. It changed a supplier's bank account. Prove that: anyone with the public keys can check it offline.")
+    shell.show(f"replicad-cli policy >{results}/policy")
+    shell.show(f"replicad-cli receipt --offset {offset} --payload-out {results}/event >{results}/receipt")
+    verify = f"replicad-cli verify-receipt {results}/receipt --policy {results}/policy --payload"
+    shell.show(f"{verify} {results}/event")
+    _explain("Blame another account, and the check must fail.")
+    forge = f"sed s/{SECOND_ACCOUNT}/svc-shop/ {results}/event"
+    shell.show(f"{forge} | {verify} /dev/stdin", exit_code=ExitCode.VERIFY_FAILED)
+
+
+def _lose_the_master(shell: Shell, cluster: DevCluster) -> None:
     from replicad.dev.status import status_of  # noqa: PLC0415 - the cluster's start configures gRPC first
 
-    shell, directory = Shell(cluster), _short(cluster.layout.directory)
-    files, shown = cluster.layout.directory / "tour", f"{directory}/tour"
-    if files.exists():  # of an earlier run, which may have been interrupted
-        shell.run("replicad-cli consumers remove tour")
-        shutil.rmtree(files)
-    files.mkdir()
-    (files / "events").write_text("".join(sample_events()))
-
-    _explain(f"1. Send {EVENTS:,} audit events of a shop. They are acknowledged when a majority has them on disk.")
-    shell.show(f"head -n 2 {shown}/events")
-    send = f"replicad-cli post --lines --unique <{shown}/events"
-    if cluster.layout.http and shutil.which("curl"):
-        url = f"{cluster.layout.http}/v1/batch?id=/id&header=actor:/actor"
-        send = f'curl -fsS --noproxy "*" -u ":$AUTH_TOKEN" --data-binary @{shown}/events "{url}"'
-    shell.show(send)
-    _explain("   Send them again, as a shipper does after a timeout. None is stored twice.")
-    shell.show(send)
-
-    _explain("2. Find one: who refunded order 4711?")
-    record = shell.show("replicad-cli list --text refund --text order/4711 --level linearizable -n 1")
-    offset = record.split()[0]
-    header = " --header actor=anna" if "actor=anna" in record else ""  # only events sent with curl have it
-
-    _explain("3. Prove it. With the nodes' public keys, anyone can check its receipt offline.")
-    shell.show(f"replicad-cli policy >{shown}/policy")
-    shell.show(f"replicad-cli receipt --offset {offset} --payload-out {shown}/event >{shown}/receipt")
-    verify = f"replicad-cli verify-receipt {shown}/receipt --policy {shown}/policy{header} --payload"
-    shell.show(f"{verify} {shown}/event")
-    _explain("   Change the amount, and the check must fail.")
-    shell.show(f"sed s/900/100/ {shown}/event | {verify} /dev/stdin", exit_code=ExitCode.VERIFY_FAILED)
-
+    directory = _short(cluster.layout.directory)
     master, *_ = sorted(cluster.nodes, key=lambda node: status_of(cluster.layout, node).role != "master")
-    _explain(f"4. Lose a node: kill the master, {master.name}. The other two elect a new one, which accepts events.")
+    _begin(f"4. Lose a node: kill the master, {master.name}. The other two elect a new one, which accepts events.")
     shell.show(f"kill -9 $(cat {directory}/{master.name}/pid)")
     shell.show(f'replicad-cli post "{master.name} is down"')
-    _explain("   Start it again. It catches up automatically; -w all waits until every node has the event.")
+    _explain("Start it again. It catches up automatically; -w all waits until every node has the event.")
     shell.show(f"replicad dev start {master.name} --dir {directory}")
     shell.show(f'replicad-cli post -w all "{master.name} is back"')
 
-    _explain("5. Archive the log as Parquet files. The same public keys prove them, without the cluster.")
+
+def _archive(shell: Shell, results: str) -> None:
+    _begin("5. Archive the log as Parquet files. The same public keys prove them, without the cluster.")
     shell.show("replicad-cli consumers add tour --from start")
-    shell.show(f"replicad-archive run --consumer tour --once {shown}/archive")
-    shell.show(f"replicad-archive verify --consumer tour --policy {shown}/policy {shown}/archive")
+    shell.show(f"replicad-archive run --consumer tour --once {results}/archive")
+    shell.show(f"replicad-archive verify --consumer tour --policy {results}/policy {results}/archive")
     shell.run("replicad-cli consumers remove tour")  # the status would warn of it after three hours
-    _explain("   With retention, the nodes drop old records once the archive has them: docs/operate/retention.md\n")
+    _explain("With retention, the nodes drop old records once the archive has them: docs/operate/retention.md")
+
+
+def _begin(step: str) -> None:
+    print(f"\n{BOLD}{step}{PLAIN}", flush=True)
 
 
 def _explain(text: str) -> None:
-    print(f"\n{BOLD}{text}{PLAIN}", flush=True)
+    print(f"   {BOLD}{text}{PLAIN}", flush=True)
 
 
 def _short(directory: Path) -> str:
