@@ -1,7 +1,9 @@
 """Settings for all tests: their order, time limit and distribution over processes, and the Hypothesis profiles."""
 
+import gc
 import os
 import signal
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
@@ -29,7 +31,7 @@ with suppress(ImportError):  # package builds run the tests that need no Hypothe
     settings.load_profile("quick")  # the option --hypothesis-profile=thorough takes the other one
 
 #: Long tests first, so that all processors end together. Directories that are named nowhere come behind these.
-EARLY = ("simulation", "property", "unit")
+EARLY = ("smoke", "simulation", "property", "unit")
 CLUSTERS = ("smoke", "integration", "faults", "sources", "archive")
 PACKAGING, RELEASES = "packaging", ("bookworm", "trixie")
 
@@ -40,13 +42,28 @@ COMPUTING = ("simulation", "property")
 COMPUTING_TIMEOUT_S = 240
 
 
+@pytest.fixture
+def full_wal() -> None:
+    """Let stores enlarge their WAL as those of a node do. Use it to test the WAL, damaged pages or a full disk."""
+
+
+@pytest.fixture(autouse=True)
+def _small_wal(request: pytest.FixtureRequest) -> Iterator[None]:
+    """Spare unit and property tests the 16 MiB that a store writes when it opens, unless they use `full_wal`."""
+    directory = request.path.relative_to(HERE).parts[0]
+    with pytest.MonkeyPatch.context() as patch:
+        if directory in ("unit", "property") and "full_wal" not in request.fixturenames:
+            patch.setattr("replicad.storage.sqlite.database.grow_wal", lambda *_, **__: 0)
+        yield
+
+
 def _rank(item: pytest.Item) -> int:
     directory = item.path.relative_to(HERE).parts[0]
     if directory == PACKAGING:
         return 0  # alone, and in the alphabet's order: see tests/packaging/conftest.py
-    if directory in CLUSTERS:
-        return len(EARLY) + 1
-    return EARLY.index(directory) if directory in EARLY else len(EARLY)
+    if directory in EARLY:
+        return EARLY.index(directory)
+    return len(EARLY) + 1 if directory in CLUSTERS else len(EARLY)
 
 
 def _is_quick(item: pytest.Item) -> bool:
@@ -54,6 +71,15 @@ def _is_quick(item: pytest.Item) -> bool:
     if item.get_closest_marker("slow") or item.config.getoption("hypothesis_profile", None) == "thorough":
         return False
     return any(item.path.is_relative_to(HERE.parent / path) for path in item.config.getini("testpaths"))
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_collection() -> Iterator[None]:
+    """Keep the garbage collector away from the collected modules and tests: they are many, and all of them stay."""
+    gc.disable()
+    yield
+    gc.freeze()
+    gc.enable()
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
@@ -67,9 +93,10 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
-    """One process for each processor that this process may use."""
-    del config
-    return len(os.sched_getaffinity(0))
+    """One process for each usable processor. The quick suite gets one more: it waits for a fifth of its time."""
+    processors = len(os.sched_getaffinity(0))
+    is_quick_suite = not config.getoption("file_or_dir")
+    return processors + 1 if is_quick_suite else processors
 
 
 @pytest.hookimpl(optionalhook=True)
@@ -84,6 +111,12 @@ def pytest_xdist_make_scheduler(config: pytest.Config, log: object) -> object:
                 return next((name for name in RELEASES if name in nodeid), nodeid.partition("::")[0])
             of_cluster = nodeid.startswith(tuple(f"{HERE.name}/{name}/" for name in CLUSTERS))
             return nodeid.partition("::")[0] if of_cluster else nodeid
+
+        def _reschedule(self, node: object) -> None:
+            # Forget finished pieces: xdist looks through all pieces after each test, which takes quadratic time.
+            pieces = self.assigned_work[node]
+            self.assigned_work[node] = {name: tests for name, tests in pieces.items() if not all(tests.values())}
+            super()._reschedule(node)
 
     config.option.loadscopereorder = False  # it would take the piece of many tests first
     return Pieces(config, log)

@@ -23,7 +23,7 @@ from replicad.log.body import decode_records
 from replicad.log.limits import MAX_INT64
 from replicad.log.state import Membership, Stamps
 from replicad.log.tree import Tree
-from replicad.storage.sqlite import SqliteStore, database
+from replicad.storage.sqlite import SqliteStore
 from replicad.storage.sqlite.ids import schedule
 from replicad.storage.store import batch_at
 from replicad.storage.verify import verify_directory
@@ -37,10 +37,9 @@ CHOSEN_IDS = ["a", "zz", 'q"', "replicad:epoch:0", "id-000000001", "a~" + "0" * 
 
 
 @pytest.fixture(autouse=True)
-def _small_files(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Write no 16 MiB each time that a store is opened, which happens thousands of times. Use a small index of ids."""
+def _small_index(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Use a small index of ids."""
     monkeypatch.setattr(schedule, "SCHEDULE", SMALL_SCHEDULE)
-    monkeypatch.setattr(database, "grow_wal", lambda *_, **__: 0)
 
 
 class TwoStores(RuleBasedStateMachine):

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-import ast
 import re
 from pathlib import Path
 
 import pytest
+
+from tests.support.citations import functions_in
 
 ROOT = Path(__file__).resolve().parents[3]
 PAGE = (ROOT / "docs/understand/guarantees.md").read_text()
@@ -19,8 +20,7 @@ INVARIANTS = re.findall(r"^\| (\d+) \|", PAGE, re.MULTILINE)
 @pytest.mark.parametrize("name", NAMED)
 def test_every_cited_test_exists(name: str) -> None:
     file, _, function = name.partition("::")
-    tree = ast.parse((ROOT / "tests" / file).read_text())
-    assert function in [node.name for node in tree.body if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)]
+    assert function in functions_in(file)
 
 
 @pytest.mark.parametrize("row", ROWS, ids=lambda row: row[2:40])

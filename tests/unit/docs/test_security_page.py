@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-import ast
 import re
 from pathlib import Path
 
 import pytest
+
+from tests.support.citations import functions_in
 
 ROOT = Path(__file__).resolve().parents[3]
 PAGE = (ROOT / "docs/understand/threat-model.md").read_text()
@@ -17,9 +18,7 @@ ROWS = [line for line in PAGE.splitlines() if line.startswith("| ") and not line
 @pytest.mark.parametrize("name", NAMED)
 def test_every_cited_test_exists(name: str) -> None:
     file, _, function = name.partition("::")
-    tree = ast.parse((ROOT / "tests" / file).read_text())
-    functions = [node.name for node in tree.body if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)]
-    assert function in functions
+    assert function in functions_in(file)
 
 
 def test_all_test_citations_use_the_same_form() -> None:

@@ -26,6 +26,8 @@ from replicad.wire.frames import decode_batch
 from tests.storage_log import CLUSTER, NODE, LogMaker
 from tests.support.builders import vkey
 
+pytestmark = pytest.mark.usefixtures("full_wal")
+
 OTHER = "node-2"
 COMMON, TAIL = 100, 60
 MEMBERSHIP = Membership(7, partial=True)

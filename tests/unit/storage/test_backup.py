@@ -66,7 +66,7 @@ def outside(tmp_path: Path) -> Path:
 
 
 @pytest.fixture
-def small_disk(tmp_path: Path) -> Iterator[Path]:
+def small_disk(tmp_path: Path, full_wal: None) -> Iterator[Path]:
     """A file system of 48 MiB."""
     disk = tmp_path / "disk"
     disk.mkdir()

@@ -584,7 +584,7 @@ WAL_HEADER, FRAME = 32, 24 + 4096
 
 
 @pytest.fixture
-def killed(data_dir: Path, tmp_path: Path) -> tuple[Path, LogMaker, int]:
+def killed(data_dir: Path, tmp_path: Path, full_wal: None) -> tuple[Path, LogMaker, int]:
     """Return the directory of a killed daemon whose whole log is in the WAL, and the number of WAL frames."""
     log, copy = LogMaker(), tmp_path / "killed"
     with closing(opened(data_dir)) as store:

@@ -16,7 +16,7 @@ from replicad.errors import DamagedError, DiskFullError, IdIndexDamagedError, Pr
 from replicad.log.base import Base, Retain
 from replicad.log.limits import MAX_INT64
 from replicad.log.tree import Tree, edge_length, tile_levels
-from replicad.storage.sqlite import SqliteStore, database
+from replicad.storage.sqlite import SqliteStore
 from replicad.storage.sqlite.ids import entries, schedule
 from replicad.storage.sqlite.ids.buckets import Buckets
 from replicad.storage.store import MAX_KEY_OFFSETS, Gap, ScrubStep
@@ -86,7 +86,6 @@ class Log:
 @pytest.fixture
 def log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Log]:
     monkeypatch.setattr(schedule, "SCHEDULE", SMALL_SCHEDULE)
-    monkeypatch.setattr(database, "grow_wal", lambda *_, **__: 0)
     log = Log(tmp_path / "data")
     yield log
     log.store.close()

@@ -30,6 +30,8 @@ from replicad.storage.verify import verify_directory
 from tests.storage_log import CLUSTER, NODE, LogMaker, other_program_reading
 from tests.support.directories import share_with_group
 
+pytestmark = pytest.mark.usefixtures("full_wal")
+
 ROOT = Path(__file__).parents[3]
 
 

@@ -26,6 +26,8 @@ from replicad.storage.sqlite import SqliteStore
 from replicad.storage.verify import verify_directory
 from tests.storage_log import CLUSTER, NODE, KeyPair, LogMaker, other_program_reading
 
+pytestmark = pytest.mark.usefixtures("full_wal")
+
 ROOT = Path(__file__).parents[3]
 
 

@@ -1,0 +1,15 @@
+"""The tests that the documentation cites."""
+
+from __future__ import annotations
+
+import ast
+from functools import cache
+
+from tests.support.programs import ROOT
+
+
+@cache
+def functions_in(file: str) -> list[str]:
+    """Return the names of the functions of a file below tests/."""
+    tree = ast.parse((ROOT / "tests" / file).read_text())
+    return [node.name for node in tree.body if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)]
