@@ -88,7 +88,7 @@ def commands(page: Path) -> Iterator[list[str]]:
 def test_every_command_on_a_page_has_valid_options(page: Path) -> None:
     """Commands are parsed here; tests/integration/test_readme.py runs those that need one machine only."""
     for arguments in commands(page):
-        parse_command(arguments)
+        parse_command(["0" if argument == "$offset" else argument for argument in arguments])
 
 
 def parse_command(arguments: list[str]) -> None:
