@@ -20,14 +20,14 @@ from __future__ import annotations
 
 import re
 from collections import Counter, deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import NamedTuple
 
 from replicad.errors import KeyFileError, VerificationError
 from replicad.log.checkpoint import MAX_TEXT_BYTES, Checkpoint, cosigner_key
-from replicad.log.public_key import COSIGNATURE, Verifier, make_verifier, parse_vkey
+from replicad.log.public_key import COSIGNATURE, ED25519, Verifier, has_small_order, make_verifier, parse_vkey
 
 NO_QUORUM = "none"
 MAX_LINES = 1000  # with keys and groups; 31 nodes in the middle of a key rotation need 157
@@ -203,11 +203,9 @@ class _Parser:
             raise KeyFileError(f"at most {MAX_LINES} keys and groups are allowed")
         match words:
             case ["log", key] | ["log", key, _]:  # the format allows a URL after a key
-                self.logs.append(_require_distinct_key(parse_vkey(key), self.logs))
+                self.logs.append(_parse_key(key, ED25519, self.logs))
             case ["witness", name, key] | ["witness", name, key, _]:
-                self.witnesses[self._require_unused_name(name)] = _require_distinct_key(
-                    parse_vkey(key, COSIGNATURE), [*self.witnesses.values()]
-                )
+                self.witnesses[self._require_unused_name(name)] = _parse_key(key, COSIGNATURE, self.witnesses.values())
             case ["group", name, count, *members] if members:
                 self.groups[self._require_unused_name(name)] = self._group(count, members)
             case ["quorum", name] if not self.quorum:
@@ -247,8 +245,13 @@ class _Parser:
         return name
 
 
-def _require_distinct_key(key: Verifier, others: Sequence[Verifier]) -> Verifier:
-    """Return the key after a check that it is none of the others, under whatever name."""
+def _parse_key(word: str, kind: bytes, others: Iterable[Verifier]) -> Verifier:
+    """Parse a key that is none of the others, under whatever name, and on which all verifiers agree."""
+    key = parse_vkey(word, kind)
+    if key.line != word:  # some versions of Python accept excess padding
+        raise KeyFileError("the key is not canonical base64")
+    if has_small_order(key.public_key):  # some libraries accept its signatures, and others do not
+        raise KeyFileError("the key is weak: anybody can sign with it")
     if any(key.public_key == other.public_key for other in others):
         raise KeyFileError("an earlier line has the same public key")
     return key

@@ -21,6 +21,7 @@ KEY_BYTES = 32
 KEY_ID_BYTES = 4
 LINE_CHARS = 512  # a node's name has at most 64; another log's name is a URL
 
+_FIELD_PRIME = 2**255 - 19
 _FORM = "a public key is one line, NAME+HHHHHHHH+BASE64"
 
 
@@ -64,6 +65,17 @@ def make_verifier(name: str, public_key: bytes, kind: bytes = ED25519) -> Verifi
     key_id = hashlib.sha256(name.encode() + b"\n" + typed_key).digest()[:KEY_ID_BYTES]
     line = f"{name}+{key_id.hex()}+{base64.b64encode(typed_key).decode()}"
     return Verifier(name=name, key_id=key_id, line=line, public_key=public_key, verify=verify)
+
+
+def has_small_order(public_key: bytes) -> bool:
+    """Return whether a key is a point of order 1, 2, 4 or 8, in any encoding. Anybody can sign with such a key.
+
+    A key encodes y, and the sign of x, on the curve -x^2 + y^2 = 1 - (121665/121666) x^2 y^2 (RFC 8032, section 5.1).
+    The orders 1, 2 and 4 have y = 1, -1 and 0. A point of order 8 doubles to y = 0, so it has x^2 = -y^2.
+    """
+    y = int.from_bytes(public_key, "little") % 2**255
+    zero_for_order_8 = 121665 * y**4 - 121666 * (2 * y**2 - 1)
+    return y * (y**2 - 1) * zero_for_order_8 % _FIELD_PRIME == 0
 
 
 def parse_vkey(line: str, kind: bytes = ED25519) -> Verifier:

@@ -5,6 +5,7 @@ from the leaf to the checkpoint's root. The digests include a random *salt*. A *
 cannot test guesses of the content.
 
 Source: C2SP tlog-proof at commit 5ba5ee8. Its line ``extra`` has the record's leaf, and then its salt.
+Browsers have the same checks in replicad/gateway/static/receipt.js; change both together.
 
 A *checkpoint* is a size and Merkle root of the log that the nodes have signed. A *policy* has the public keys that the
 user trusts. An *origin* is the name of a log in checkpoints; a restore changes it.

@@ -1,6 +1,7 @@
 """Merkle proofs, checkpoints, policies and receipts.
 
 tests/vectors has a receipt and checkpoints of a log of 70,000 records, which Go's x/mod/sumdb accepts.
+tests/integration/test_browser_verifier.py gives each receipt and policy of these tests to the browser, too.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from replicad.errors import KeyFileError, VerificationError
 from replicad.log.body import decode_records
 from replicad.log.checkpoint import Checkpoint, cosigner_key, origin_of, parse_checkpoint, parse_hash
 from replicad.log.policy import parse_policy, policy_text
+from replicad.log.public_key import make_verifier
 from replicad.log.receipt import RecordProof, parse_receipt, verify_receipt
 from replicad.log.seal import Part
 from replicad.log.tree import (
@@ -39,6 +41,8 @@ LEAVES = [b"%d" % number for number in range(65_537)]
 LEAF_HASHES = leaf_hashes(LEAVES)
 ORIGIN, NODES = origin_of(CLUSTER, 1, "0123456789abcdef"), ("n1", "n2", "n3")
 PAYLOAD, HEADERS = b"pay 100 EUR", {"customer": "4711", "kind": "order"}
+PRIME = 2**255 - 19  # of Ed25519
+Y_OF_ORDER_8 = 0x05FC536D880238B13933C6D305ACDFD5F098EFF289F4C345B027B2C28F95E826
 
 
 @cache
@@ -203,12 +207,22 @@ def test_changed_line_ends_are_explained() -> None:
         ("witness n2 ", "witness n1 ", "already defined"),
         ("witness n2 ", "witness none ", "already defined"),
         ("witness n2 ", "log ", "key type"),
+        ("\ngroup", "=\ngroup", "base64"),
         ("group", f"witness twin {cosigner_key('other', signer('n1').verifier).line}\ngroup", "same public key"),
     ],
 )
 def test_an_invalid_policy_is_refused_with_the_reason(old: str, new: str, error: str) -> None:
     with pytest.raises(KeyFileError, match=error):
         parse_policy(policy().replace(old, new))
+
+
+@pytest.mark.parametrize("y", [1, PRIME - 1, 0, Y_OF_ORDER_8, PRIME - Y_OF_ORDER_8, PRIME, PRIME + 1])
+def test_a_policy_with_a_key_for_which_anybody_can_sign_is_refused(y: int) -> None:
+    for sign_of_x in (0, 1 << 255):
+        key = make_verifier(ORIGIN, (y + sign_of_x).to_bytes(32, "little"))
+        for line in (f"log {key.line}", f"witness weak {cosigner_key(CLUSTER, key).line}"):
+            with pytest.raises(KeyFileError, match="weak"):
+                parse_policy(f"{line}\n{policy()}")
 
 
 def test_a_policy_may_have_comments_urls_and_a_node_named_none() -> None:
