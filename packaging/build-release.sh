@@ -5,6 +5,7 @@
 #   replicad-VERSION-py3-none-any.whl, replicad-VERSION.tar.gz    Python packages
 #   replicad-VERSION-image.tar.gz, replicad-archive-VERSION-...   container images
 #   replicad-cluster-VERSION.tar.gz                               Ansible collection
+#   verify.html                                                   checks a receipt in a browser
 #   FILE.cdx.json                                                 software bill of materials of FILE (CycloneDX)
 #   SHA256SUMS                                                    checksums of all files
 #
@@ -34,6 +35,9 @@ python3 -m pip --python "$work/venv/bin/python" install --quiet --constraint req
 sed -i "s/^dynamic = .*/version = \"$version\"/" "$work/source/pyproject.toml"
 cyclonedx-py environment --output-reproducible --pyproject "$work/source/pyproject.toml" \
     --output-file "$dist/$wheel.cdx.json" "$work/venv/bin/python"
+
+# From the installed wheel: -I keeps Python from importing the working directory.
+"$work/venv/bin/python" -I -m replicad.gateway.verifier >"$dist/verify.html"
 
 # The components of the image are its Debian packages.
 mkdir "$work/image"

@@ -8,6 +8,7 @@ from typing import NamedTuple
 from aiohttp import web
 
 from replicad.gateway.problems import HEADERS
+from replicad.gateway.verifier import verifier_page
 
 #: Records are untrusted. Only the page's own files may run, and no script can turn a text into HTML.
 POLICY = (
@@ -17,7 +18,6 @@ POLICY = (
 
 _HEADERS = {
     **HEADERS,
-    "Content-Security-Policy": POLICY,
     "Cross-Origin-Opener-Policy": "same-origin",
     "Referrer-Policy": "no-referrer",
 }
@@ -29,10 +29,12 @@ class PageFile(NamedTuple):
 
     content_type: str
     content: bytes
+    policy: str = POLICY
 
     def response(self) -> web.Response:
         """Return a response with this file."""
-        return web.Response(body=self.content, content_type=self.content_type, charset="utf-8", headers=_HEADERS)
+        headers = {**_HEADERS, "Content-Security-Policy": self.policy}
+        return web.Response(body=self.content, content_type=self.content_type, charset="utf-8", headers=headers)
 
 
 def page_files() -> dict[str, PageFile]:
@@ -43,4 +45,7 @@ def page_files() -> dict[str, PageFile]:
         if content_type := _TYPES.get(extension):
             by_path[f"/static/{file.name}"] = PageFile(content_type, file.read_bytes())
     by_path["/"] = by_path.pop("/static/index.html")
+    del by_path["/static/verify.html"]  # only a template
+    verifier = verifier_page()
+    by_path["/verify.html"] = PageFile(_TYPES["html"], verifier.content, f"{verifier.policy}; frame-ancestors 'none'")
     return by_path

@@ -5,10 +5,12 @@ from __future__ import annotations
 import json
 import os
 import subprocess
+from hashlib import sha256
 from pathlib import Path
 
 import pytest
 
+from replicad.gateway.verifier import verifier_page
 from tests.packaging.lab import run
 from tests.packaging.repository import signing_key
 from tests.packaging.user import ROOT, clone_in
@@ -39,3 +41,8 @@ def test_checksums_and_bills_of_materials_describe_the_files() -> None:
         [bill] = (ROOT / "dist").glob(pattern)
         names = {each["name"] for each in json.loads(bill.read_text())["components"]}
         assert {f"{prefix}grpcio", f"{prefix}aiohttp"} <= names
+
+
+def test_the_checksums_cover_the_verifier_that_the_gateway_serves() -> None:
+    checksum = sha256(verifier_page().content).hexdigest()
+    assert f"{checksum}  verify.html" in (ROOT / "dist/SHA256SUMS").read_text().splitlines()

@@ -1,0 +1,181 @@
+// The script of verify.html: take the reader's files, and show what they prove. All of them are untrusted.
+
+import { areEqual, fromUtf8, requireCryptography } from "./bytes.js";
+import { MAX_TEXT_BYTES } from "./checkpoint.js";
+import { Verdict, actionButton, fileChooser, fingerprintOf, quoted, readFile, utcText } from "./proof-view.js";
+import { verifyReceipt } from "./receipt.js";
+import { $, countText, element, visible } from "./text.js";
+
+const MAX_PAYLOAD_BYTES = 64 << 20;
+const MAX_HEADERS_BYTES = 2 << 20; // enough for the largest headers, with each character escaped
+const SHOWN_CHARS = 4096; // of a payload: the layout of 1 MiB takes seconds
+const JSON_STRING = /"[^"\\]*(?:\\.[^"\\]*)*"/g;
+
+/** The place for one of the four files. */
+class Slot {
+  file = null; // from readFile()
+  #maxBytes;
+  #name = element("p", "");
+  #remove;
+
+  constructor(kind, maxBytes) {
+    this.kind = kind;
+    this.#maxBytes = maxBytes;
+    const [choose, input] = fileChooser("Choose…", (file) => {
+      this.set(file);
+      check();
+    });
+    this.#remove = actionButton("Remove", () => {
+      choose.focus(); // this button disappears
+      this.set(null);
+      check();
+    });
+    choose.setAttribute("aria-label", `Choose the ${kind}`);
+    this.#remove.setAttribute("aria-label", `Remove the ${kind}`);
+    $(kind).append(this.#name, element("div", "proof-actions", this.#remove, choose, input));
+    this.set(null);
+  }
+
+  set(file) {
+    this.file = file && readFile(file, this.#maxBytes);
+    this.#name.replaceChildren(file ? quoted(file.name) : "");
+    this.#remove.hidden = !file;
+    $(this.kind).classList.toggle("has-file", Boolean(file));
+  }
+}
+
+const verdict = new Verdict();
+const slots = {
+  policy: new Slot("policy", MAX_TEXT_BYTES),
+  receipt: new Slot("receipt", MAX_TEXT_BYTES),
+  payload: new Slot("payload", MAX_PAYLOAD_BYTES),
+  headers: new Slot("headers", MAX_HEADERS_BYTES),
+};
+let checking = new AbortController();
+
+/** Withdraw the verdict at once, and check the files. Before that, wait for `prepare`, which may throw. */
+async function check(prepare) {
+  checking.abort();
+  checking = new AbortController();
+  const { signal } = checking;
+  verdict.show("checking", "");
+  $("fingerprint").replaceChildren();
+  try {
+    await prepare?.();
+    await requireCryptography();
+    const policy = await slots.policy.file?.bytes;
+    const receipt = await slots.receipt.file?.bytes;
+    const payload = await slots.payload.file?.bytes;
+    const headers = await slots.headers.file?.bytes;
+    const fingerprint = policy ? await fingerprintOf(policy) : [];
+    signal.throwIfAborted();
+    $("fingerprint").replaceChildren(...fingerprint);
+    if (!policy || !receipt) {
+      const missing = ["policy", "receipt"].filter((kind) => !slots[kind].file);
+      verdict.show("waiting", `Choose a ${missing.join(" and a ")}.`);
+      return;
+    }
+    const verified = await verifyReceipt({ receipt, policy, payload, headers: headers && parseHeaders(headers) });
+    signal.throwIfAborted();
+    showProved(verified);
+  } catch (error) {
+    if (!signal.aborted) verdict.showError(error);
+  }
+}
+
+/** Parse a JSON object of texts. Throws Error. */
+function parseHeaders(bytes) {
+  const invalid = new Error('the file of headers must be JSON such as {"kind": "order"}, with each key once');
+  const text = fromUtf8(bytes);
+  if (bytes.length > MAX_HEADERS_BYTES || !text?.trimStart().startsWith("{")) throw invalid;
+  let headers;
+  try {
+    headers = JSON.parse(text);
+  } catch {
+    throw invalid;
+  }
+  const values = Object.values(headers);
+  if (values.some((value) => typeof value !== "string")) throw invalid;
+  // JSON.parse() keeps the last value of a repeated key, but whoever opens the file may believe the first.
+  if ([...text.matchAll(JSON_STRING)].length !== 2 * values.length) throw invalid;
+  return headers;
+}
+
+function showProved(verified) {
+  const missing = ["payload", "headers"].filter((kind) => verified[kind] === null);
+  const sentence = missing.length
+    ? `By this policy, the log has a record with this id. NOT checked: its ${missing.join(" and its ")}.`
+    : "By this policy, the log has this record with exactly this payload and these headers.";
+  const notChecked = () => [element("strong", "not-checked", "NOT checked."), " Choose the file."];
+  verdict.showProved(verified, sentence, {
+    Id: [quoted(verified.id)],
+    Author: [quoted(verified.author)],
+    Arrived: [utcText(verified.time)],
+    Headers: verified.headers === null ? notChecked() : headersFact(verified.headers),
+    Payload: verified.payload === null ? notChecked() : payloadFact(verified.payload),
+  });
+}
+
+function headersFact(headers) {
+  // In quotes, so that one header cannot look like two.
+  const inQuotes = (text) => quoted(JSON.stringify(text));
+  const lines = Object.entries(headers).map(([key, value]) => element("div", "", inQuotes(key), ": ", inQuotes(value)));
+  return lines.length ? lines : ["none"];
+}
+
+function payloadFact(payload) {
+  const size = countText(payload.length, "byte");
+  const text = fromUtf8(payload);
+  if (text === null) return [`${size}, binary`];
+  if (text === "") return ["empty"];
+  const content = element("pre", "", visible(text.slice(0, SHOWN_CHARS)));
+  content.tabIndex = 0; // to scroll with the keyboard
+  content.setAttribute("role", "region");
+  content.setAttribute("aria-label", "Payload");
+  return [text.length > SHOWN_CHARS ? `${size}, of which this is the beginning:` : size, content];
+}
+
+/** Return the kind of a file by its name. A payload can have any name. */
+function kindOf({ name }) {
+  if (name.endsWith(".tlog-proof")) return "receipt";
+  if (name.endsWith(".policy")) return "policy";
+  if (/\.headers\b.*\.json$/.test(name)) return "headers"; // a second download may be record-7.headers (1).json
+  return "payload";
+}
+
+/** Put dropped files into their slots; a single one into the slot on which it was dropped, if any. Throws Error. */
+async function takeDropped(files, targetKind) {
+  if (files.length === 1 && targetKind) {
+    slots[targetKind].set(files[0]);
+    return;
+  }
+  const evidence = files.filter((file) => file.name !== "verify.html");
+  const byKind = new Map(evidence.map((file) => [kindOf(file), file]));
+  if (!evidence.length || byKind.size < evidence.length) {
+    throw new Error("the names of the dropped files do not show which is which; choose each with its button");
+  }
+  // A forger's files come with the forger's policy. It must not quietly replace the one that the reader trusts.
+  const trusted = slots.policy.file;
+  for (const [kind, file] of byKind) {
+    if (kind !== "policy" || !trusted) slots[kind].set(file);
+  }
+  if (!trusted || !byKind.has("policy")) return;
+  const dropped = readFile(byKind.get("policy"), MAX_TEXT_BYTES);
+  if (!areEqual(await dropped.bytes, await trusted.bytes)) {
+    throw new Error("the dropped policy differs from the one that you chose before; choose the one that you trust");
+  }
+}
+
+document.addEventListener("dragover", (event) => {
+  event.preventDefault(); // or the browser would open the file
+  document.body.classList.add("is-dragging");
+});
+document.addEventListener("dragleave", () => document.body.classList.remove("is-dragging"));
+document.addEventListener("drop", (event) => {
+  event.preventDefault();
+  document.body.classList.remove("is-dragging");
+  const files = [...event.dataTransfer.files];
+  check(() => takeDropped(files, event.target.closest("li")?.id));
+});
+$("result-title").after(...verdict.elements);
+check();
