@@ -5,8 +5,10 @@ import { fromBase64, fromUtf8, requireCryptography, toUtf8 } from "./bytes.js";
 import { MAX_TEXT_BYTES, Refusal } from "./checkpoint.js";
 import { Verdict, actionButton, fileChooser, fingerprintOf, quoted, readFile } from "./proof-view.js";
 import { ENCRYPTION_HEADER, verifyReceipt } from "./receipt.js";
+import { isOwnField } from "./sources.js";
 import { element, save } from "./text.js";
 
+const HEADER_PREFIX = "@header.";
 const STREAM_OF_ID = /^[a-z0-9._-]{1,64}(?=:)/;
 const REASONS = new Map([
   [403, "your token may not get this receipt"],
@@ -90,7 +92,9 @@ class ProofView {
       signal.throwIfAborted();
       const policy = ownPolicy ? "your policy" : "the gateway's policy";
       const sentence = `By ${policy}, the log has this record with exactly this id, author, time, headers and payload.`;
-      this.#verdict.showProved(verified, sentence);
+      this.#verdict.showProved(verified, sentence, {
+        "Not checked": ["the fields that the gateway has read from the payload; the payload itself counts"],
+      });
     } catch (error) {
       if (!signal.aborted) this.#verdict.showError(explained(error));
     }
@@ -146,10 +150,28 @@ function requireSameRecord(record, { offset, epoch, id, author, time, headers, p
   const text = encrypted ? null : fromUtf8(payload);
   const stream = STREAM_OF_ID.exec(id)?.[0] ?? "";
   for (const [field, proved] of Object.entries({ offset, epoch, id, author, time, stream, encrypted, text })) {
-    if ((record[field] ?? null) !== proved) {
-      throw new Refusal("record", `the record that is shown differs from its receipt in the field "${field}"`);
-    }
+    if ((record[field] ?? null) !== proved) throw differsIn(field);
   }
+  if (record.fields) requireSameFields(record);
+}
+
+/** The same for the copies of a proved record's id, author, stream and headers in its `fields`. */
+function requireSameFields({ id, author, stream, headers, fields }) {
+  const shown = new Map(fields);
+  const proved = new Map(Object.entries({ "@id": [id], "@author": [author], "@stream": stream ? [stream] : [] }));
+  for (const [key, value] of Object.entries(headers)) {
+    proved.set(HEADER_PREFIX + key, [value]);
+    // A header is also a field without the prefix, to which the payload can add values.
+    if (!isOwnField(key) && !shown.get(key)?.includes(value)) throw differsIn(HEADER_PREFIX + key);
+  }
+  const shownHeaders = [...shown.keys()].filter((name) => name.startsWith(HEADER_PREFIX));
+  for (const name of [...proved.keys(), ...shownHeaders]) {
+    if (JSON.stringify(shown.get(name) ?? []) !== JSON.stringify(proved.get(name))) throw differsIn(name);
+  }
+}
+
+function differsIn(field) {
+  return new Refusal("record", `the record that is shown differs from its receipt in ${JSON.stringify(field)}`);
 }
 
 function trustText() {
