@@ -173,7 +173,7 @@ def test_the_verifier_says_what_is_proved_and_what_is_not(verifier: Browser, tmp
     expect(verifier, "proved")
     assert facts(verifier) == {
         "In the log": f"{Claim().origin} at offset 5",
-        "On disk": "of 3 of 3 nodes (n1, n2, n3), by 2026-09-21 14:13:23 UTC",
+        "Stored on": "3 of 3 nodes (n1, n2, n3), by 2026-09-21 14:13:23 UTC",
         "Id": "order-7",
         "Author": "shop",
         "Arrived": "2026-09-21 14:13:20.123 UTC",
@@ -346,7 +346,7 @@ def test_evidence_is_made_while_a_node_hangs_and_checked_without_the_cluster(
     """This test stops the cluster, so it comes last."""
     site.cluster.send_signal("node-3", signal.SIGSTOP)
     click(page, "Check again")
-    page.wait_for(".proof-facts", "of 2 of 3 nodes (node-1, node-2)")
+    page.wait_for(".proof-facts", "2 of 3 nodes (node-1, node-2)")
     page.driver.execute_cdp_cmd("Browser.setDownloadBehavior", {"behavior": "allow", "downloadPath": str(tmp_path)})
     files = {
         "receipt": tmp_path / f"record-{site.offset}.tlog-proof",

@@ -55,7 +55,7 @@ export class Verdict {
     const limits = element(
       "p",
       "proof-note",
-      "A receipt does not prove that the content is true, or that the log has all events. ",
+      "A receipt does not prove that the content is true, that the log has all events, or that it keeps this one. ",
       "Author and time are statements of the cluster's master.",
     );
     if (verified.headers?.[ENCRYPTION_HEADER] !== undefined) {
@@ -72,20 +72,20 @@ const capitalized = (word) => word[0].toUpperCase() + word.slice(1);
 export const utcText = (time) => time.replace("T", " ").replace("Z", " UTC");
 
 function factsOf({ origin, offset, cosigners, nodes }) {
-  const onDisk = [`of ${cosigners.size} of ${nodes} nodes`];
+  const onDisk = [`${cosigners.size} of ${nodes} nodes`];
   if (cosigners.size > 0) {
     const latestS = [...cosigners.values()].reduce((latest, timeS) => (timeS > latest ? timeS : latest));
     const time = utcText(isoTime(latestS * 1000n)).replace(".000", "");
     onDisk.push(" (", quoted([...cosigners.keys()].join(", ")), `), by ${time}`);
   }
-  return { "In the log": [quoted(origin), ` at offset ${offset}`], "On disk": onDisk };
+  return { "In the log": [quoted(origin), ` at offset ${offset}`], "Stored on": onDisk };
 }
 
 /** Return the texts and elements that show a policy's fingerprint. It is in groups, so that one can read it aloud. */
 export async function fingerprintOf(policy) {
   const digits = toHex(await sha256(policy));
   const groups = digits.match(/.{8}/g).map((group) => element("span", "", group));
-  return ["Fingerprint (SHA-256): ", element("span", "proof-fingerprint", ...groups)];
+  return ["The policy's fingerprint (SHA-256): ", element("span", "proof-fingerprint", ...groups)];
 }
 
 export function actionButton(label, action) {

@@ -1,4 +1,4 @@
-// The proof in a record's view: get the receipt, check it against all that the view shows, and offer the files.
+// The proof in a record's view: get the receipt, check it against the record that is shown, and offer the files.
 
 import { Problem, getText } from "./api.js";
 import { fromBase64, fromUtf8, requireCryptography, toUtf8 } from "./bytes.js";
@@ -93,7 +93,7 @@ class ProofView {
       const policy = ownPolicy ? "your policy" : "the gateway's policy";
       const sentence = `By ${policy}, the log has this record with exactly this id, author, time, headers and payload.`;
       this.#verdict.showProved(verified, sentence, {
-        "Not checked": ["the fields that the gateway has read from the payload; the payload itself counts"],
+        "Not checked": ["how the gateway has split the payload into fields; if in doubt, read the payload"],
       });
     } catch (error) {
       if (!signal.aborted) this.#verdict.showError(explained(error));

@@ -93,6 +93,8 @@ async function load(offset) {
     const range = { from: offset, before: offset + 1n, ...minOffsetFor(offset) };
     const page = await get("v1/records", { ...range, limit: 1, include_system: true, with_fields: true }, signal);
     if (!page.records.length) throw new Problem(0, "the node does not have it, or the token may not read its stream");
+    // Its proof would appear under the title of this offset.
+    if (page.records[0].offset !== offset) throw new Problem(0, "the gateway has sent another record");
     if (offset >= seenEnd) seenEnd = offset + 1n;
     showRecord(page.records[0], signal);
   } catch (error) {
