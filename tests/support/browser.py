@@ -6,6 +6,7 @@ import os
 import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from importlib.resources import files
 from pathlib import Path
 from typing import Any
 
@@ -64,6 +65,26 @@ class Browser:
     def press(self, *keys: str) -> None:
         """Send keys to the element that has the focus."""
         webdriver.ActionChains(self.driver).send_keys(*keys).perform()
+
+    def touch(self, selector: str, *parts: float) -> None:
+        """Put a finger on an element, move it through these parts of the element's width, and lift it."""
+        box = self.value("document.querySelector(arguments[0]).getBoundingClientRect().toJSON()", selector)
+        for index, part in enumerate(parts):
+            point = {"x": box["x"] + part * box["width"], "y": box["y"] + box["height"] / 2}
+            event = {"type": "touchMove" if index else "touchStart", "touchPoints": [point]}
+            self.driver.execute_cdp_cmd("Input.dispatchTouchEvent", event)
+        self.driver.execute_cdp_cmd("Input.dispatchTouchEvent", {"type": "touchEnd", "touchPoints": []})
+
+    def accessibility_faults(self) -> list[str]:
+        """Return all that axe-core finds in the page as it is now, however minor."""
+        if not self.value("'axe' in window"):
+            self.driver.execute_script(files("selenium_axe_python").joinpath("axe-core/axe.min.js").read_text("utf-8"))
+        run = "axe.run({resultTypes: ['violations'], preload: false}).then((result) => result.violations)"
+        return [
+            f"{rule['id']} at {node['target']}: {node['failureSummary']}"
+            for rule in self.value(run)
+            for node in rule["nodes"]
+        ]
 
     def emulate(self, *, width: int, height: int, scheme: str = "light") -> None:
         """Set the size of the screen, and the preferred colour scheme."""

@@ -1,7 +1,7 @@
 // What the table shows of a record. Everything in a record is untrusted.
 
 import { excerpt, kindOf } from "./payload.js";
-import { isOwnField, messageField, tellingFields } from "./sources.js";
+import { isOwnField, isSystem, messageField, tellingFields } from "./sources.js";
 import { countText, element } from "./text.js";
 import { timeText } from "./times.js";
 import { remark, shortLine } from "./widgets.js";
@@ -56,7 +56,7 @@ export function summaryParts(entry, columns, marks) {
 
 function payloadPart({ text, kind, bytes, fields }, marks) {
   if (kind === "text" && text) return element("bdi", "payload", ...excerpt(text, marks.patternFor()));
-  const empty = fields.get("@system")[0] === "true" ? shortLine(fields.get("@id")[0]) : "empty";
+  const empty = isSystem(fields) ? shortLine(fields.get("@id")[0]) : "empty";
   return element("span", "payload remark", bytes ? `${kind}, ${countText(bytes, "byte")}` : empty);
 }
 

@@ -10,7 +10,7 @@ import { DAY_MS, MINUTE_MS, aheadMs, isoText, timeText, wallText } from "./times
 const BAR_PX = 7; // the least width
 const MIN_BARS = 24;
 const MAX_BARS = 200;
-const TICK_PX = 90; // the least distance of two labels
+const TICK_PX = 100; // the least distance of two labels
 // Each is a multiple of the one before, and beyond a day they double, as in gateway/buckets.py.
 const WIDTHS_MS = [1, 5, 15, 30, 60, 300, 900, 1800, 3600, 10_800, 21_600, 43_200, 86_400].map((s) => 1000 * s);
 const UNITS = [["day", DAY_MS], ["hour", 60 * MINUTE_MS], ["minute", MINUTE_MS], ["second", 1000]];
@@ -115,18 +115,20 @@ function ticks(zone) {
     const ms = wallMs - aheadAt(wallMs);
     const part = (ms - startMs) / spanMs;
     if (part < 0 || (1 - part) * widthPx < TICK_PX / 2) continue;
-    const label = element("span", "", tickText(ms, stepMs, zone));
+    const label = element("span", "", tickText(ms, stepMs, zone, { withDay: !labels.length }));
     label.style.setProperty("--part", part);
     labels.push(label);
   }
   return labels;
 }
 
-function tickText(ms, stepMs, zone) {
+function tickText(ms, stepMs, zone, { withDay }) {
   const [date, time] = wallText(ms, zone).split(" ");
   if (stepMs > 16 * DAY_MS) return date;
-  if (time === "00:00:00.000") return DAY_FORMAT.format(ms + aheadMs(ms, zone));
-  return time.slice(0, stepMs < MINUTE_MS ? "00:00:00".length : "00:00".length);
+  const day = DAY_FORMAT.format(ms + aheadMs(ms, zone));
+  if (time === "00:00:00.000") return day;
+  const shortTime = time.slice(0, stepMs < MINUTE_MS ? "00:00:00".length : "00:00".length);
+  return withDay ? `${day} ${shortTime}` : shortTime;
 }
 
 function barAt({ clientX }) {
@@ -171,7 +173,7 @@ function selectionText(selected, zone) {
 function captionText(zone) {
   const [unit, unitMs] = UNITS.find(([, ms]) => everyMs >= ms);
   const counted = timeText(countedMs, zone, { withMs: false });
-  return `Drag to zoom · ${countText(everyMs / unitMs, unit)} a bar · as of ${counted}`;
+  return `Drag to zoom · ${countText(everyMs / unitMs, unit)} a bar ·\nas of ${counted}`;
 }
 
 function zoom() {

@@ -51,7 +51,8 @@ export function showNoStatus(condition, headline, reason, remedy = "") {
 function showVerdict(condition, headline, reason, remedy) {
   $("verdict").dataset.condition = condition;
   $("condition").dataset.condition = condition;
-  for (const id of ["headline", "short-headline"]) setText($(id), visible(headline));
+  setText($("headline"), `${visible(headline)}:`);
+  setText($("short-headline"), visible(headline));
   setText($("reason"), `${visible(reason)}.`);
   setText($("short-reason"), `: ${visible(reason)}.`);
   setText($("remedy"), remedy && `What to do: ${visible(remedy)}`);

@@ -40,8 +40,11 @@ export function showQuery(query) {
 
 /** Show a state in all controls but the query's box, where the reader may be typing. */
 export function showControls(state) {
-  $("since").value = boundText(state.since, state.zone);
-  $("until").value = boundText(state.until, state.zone);
+  for (const name of ["since", "until"]) {
+    const isBeingTyped = $("time-menu").open && $(name).value !== $(name).defaultValue;
+    $(name).defaultValue = boundText(state[name], state.zone);
+    if (!isBeingTyped) $(name).value = $(name).defaultValue;
+  }
   $("clock").value = state.clock || "arrival";
   $("zone").value = state.zone;
   $("stream").value = state.stream;

@@ -31,18 +31,24 @@ $("fields-toggle").addEventListener("click", () => {
   $("fields-toggle").ariaExpanded = $("fields").classList.toggle("is-expanded");
 });
 
-/** List and count for this question from now on; null removes the numbers of the one before. */
-export async function setFieldsQuestion(newQuestion) {
+/** Count the values for this question from now on; null removes the numbers of the one before. */
+export function setFieldsQuestion(newQuestion) {
   question = newQuestion;
   problem = "";
   for (const name of panels.keys()) closePanel(name);
   showFields();
-  if (!question) return;
+}
+
+/** List the fields of the matches, given their first page. Without a match, the old list stays for the next attempt. */
+export async function listFields({ records, has_more: hasMore }) {
+  if (!records.length && !hasMore) return;
+  const { signal } = question;
   try {
-    sampled = (await question.fields(SAMPLE)).map((field) => field.name);
+    const fields = hasMore ? await question.fields(SAMPLE) : []; // otherwise the rows have them all
+    sampled = fields.map((field) => field.name);
     for (const name of sampled) rememberField(name, []);
   } catch (error) {
-    if (newQuestion.signal.aborted) return;
+    if (signal.aborted) return;
     sampled = [];
     problem = `Only the fields of the rows are listed: ${visible(error.message)}.`;
   }

@@ -17,23 +17,21 @@ export const unquoted = (text) => text.replace(/\\(.)|"/gs, "$1");
 export const tokensOf = (query) => query.match(TOKEN) ?? [];
 
 /**
- * Return the buttons that include and exclude the records with this value; null stands for those without the field.
- * `withNewSearch` adds one that searches for nothing else. There are none if no query can name the value.
+ * Return the buttons that include the records with this value, exclude them, and search for nothing else.
+ * null stands for the records without the field. There are no buttons if no query can name the value.
  */
-export function filterButtons(field, value, { withNewSearch = false } = {}) {
+export function filterButtons(field, value) {
   if (!field || value?.length > MAX_VALUE_CHARS) return [];
   const isAbsent = value === null;
   const has = `${quotedName(field)}:${isAbsent ? "*" : quotedValue(value)}`;
-  const lacks = `NOT ${has}`;
+  const including = isAbsent ? `NOT ${has}` : has;
+  const excluding = isAbsent ? has : `NOT ${has}`;
   const subject = isAbsent ? `records without ${shortLine(field)}` : `${shortLine(field)}: ${shortLine(value)}`;
-  const buttons = [
-    iconButton("include", `Include ${subject}`, () => narrow(isAbsent ? lacks : has)),
-    iconButton("exclude", `Exclude ${subject}`, () => narrow(isAbsent ? has : lacks)),
+  return [
+    iconButton("include", `Include ${subject}`, () => narrow(including)),
+    iconButton("exclude", `Exclude ${subject}`, () => narrow(excluding)),
+    iconButton("search", `New search for ${subject}`, () => searchFor({ q: including, since: "", until: "" })),
   ];
-  if (withNewSearch) {
-    buttons.push(iconButton("search", `New search for ${subject}`, () => searchFor({ q: has, since: "", until: "" })));
-  }
-  return buttons;
 }
 
 /** Add a condition that all matches must meet. */

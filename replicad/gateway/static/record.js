@@ -8,7 +8,7 @@ import { showProof } from "./proof.js";
 import { filterButtons } from "./query.js";
 import { isOwnField } from "./sources.js";
 import { currentState, goTo, urlOf } from "./state.js";
-import { columnButton, tableEntries, tableMarks } from "./table.js";
+import { columnButton, focusRow, tableEntries, tableMarks } from "./table.js";
 import { $, countText, element, hexDump, oneLine, setText, visible } from "./text.js";
 import { timeText } from "./times.js";
 import { keepingFocus, remark } from "./widgets.js";
@@ -26,7 +26,9 @@ let shown = null; // the record, once it is loaded
 let seenEnd = 0n; // the offset after the newest record that was open
 
 dialog.addEventListener("close", () => {
-  if (!dialog.open && openOffset) goTo({ record: "" });
+  if (dialog.open || !openOffset) return; // the state has closed it, and not the reader
+  focusRow(openOffset);
+  goTo({ record: "" });
 });
 dialog.addEventListener("mousedown", ({ clientX }) => {
   if (clientX < dialog.getBoundingClientRect().left) dialog.close();
@@ -37,7 +39,12 @@ $("record-around").addEventListener("click", () => {
   const system = currentState().system || shown.stream === "replicad";
   goTo({ around: openOffset, record: "", live: false, system });
 });
+$("record-proof").addEventListener("click", () => {
+  $("proof").scrollIntoView();
+  $("proof").focus();
+});
 $("record-link").addEventListener("click", copyLink);
+new MutationObserver(showSteps).observe($("rows"), { childList: true }); // after a link, the rows can come later
 
 /** Return the parameter that makes a node wait for a record; none if the log may not have it, as in a wrong link. */
 export function minOffsetFor(offset) {
@@ -57,6 +64,13 @@ export function showOpenRecord(state) {
   if (!offset) dialog.close();
   else if (!dialog.open) dialog.showModal();
   if (shown) showFacts(shown);
+  showSteps();
+}
+
+function showSteps() {
+  // Unlike `disabled`, this lets a button keep the focus.
+  $("record-newer").ariaDisabled = !neighbour(-1);
+  $("record-older").ariaDisabled = !neighbour(1);
 }
 
 /** Return the entry that is so many rows below the open record, if the table has both. */
@@ -110,9 +124,9 @@ function showRecord(record, signal) {
   setText($("payload-kind"), `${json ? "JSON, indented here" : kindOf(record)}, ${countText(bytes.length, "byte")}`);
   setText($("record-state"), record.encrypted ? "The writer has encrypted the payload; the gateway has no keys." : "");
   showPayload(json ?? record.text, bytes, FIRST_PART);
-  // Unlike `disabled`, this lets the button keep the focus.
-  $("record-newer").ariaDisabled = !neighbour(-1);
-  $("record-older").ariaDisabled = !neighbour(1);
+  // The fields already show what is in JSON. Any other payload is the first thing to read.
+  if (json) $("proof").after($("record-payload"));
+  else $("record-facts").after($("record-payload"));
   $("record-around").disabled = false;
   $("record-body").hidden = false;
   showProof($("proof"), record, signal);
@@ -136,8 +150,9 @@ function showFacts(record) {
   const names = [...headers, ...[...fields.keys()].filter((name) => !isOwnField(name))];
   const claims = names.slice(0, MAX_FIELDS).map((name) => fieldLine(name, fields, name, isOnlyHeader(name)));
   if (eventMs !== null) claims.unshift(plainLine("Happened", time(eventMs)));
-  if (names.length > MAX_FIELDS) claims.push(plainLine("…", remark(countText(names.length - MAX_FIELDS, "more field"))));
-  if (fields.get("@unparsed")[0] === "true") claims.push(plainLine("…", remark("the payload may have further fields")));
+  const unlisted = names.length - MAX_FIELDS;
+  if (unlisted > 0) claims.push(plainLine("…", remark(countText(unlisted, "more field"))));
+  if (fields.get("@unparsed")[0] === "true") claims.push(plainLine("…", remark("the payload may have more fields")));
   $("record-claims").hidden = !claims.length;
   keepingFocus(dialog, () => {
     $("record-facts").replaceChildren(...facts);
@@ -155,7 +170,7 @@ function fieldLine(name, fields, title, isHeader = false) {
   const lines = values.slice(0, MAX_VALUES).map((value) => {
     const parts = value ? marked(value.slice(0, VALUE_CHARS), tableMarks().patternFor(name)) : [remark("empty")];
     const text = element("bdi", "value", ...parts, value.length > VALUE_CHARS ? remark(" (cut)") : "");
-    return element("dd", "", text, ...filterButtons(name, value, { withNewSearch: true }), columnButton(name));
+    return element("dd", "", text, ...filterButtons(name, value), columnButton(name));
   });
   if (values.length > MAX_VALUES) {
     lines.push(element("dd", "", remark(countText(values.length - MAX_VALUES, "more value"))));

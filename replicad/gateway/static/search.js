@@ -5,7 +5,7 @@
 import { entryOf } from "./cells.js";
 import { offerCsv } from "./csv.js";
 import { joinedNotes, showFailure, showNotes, showScope, showUnderstood } from "./explanation.js";
-import { setFieldsQuestion, showFields } from "./fields.js";
+import { listFields, setFieldsQuestion, showFields } from "./fields.js";
 import { marksOf } from "./marks.js";
 import { Question } from "./question.js";
 import { goTo } from "./state.js";
@@ -111,6 +111,7 @@ class Search {
       if (this.#state.q) showUnderstood(query);
       countMatches(question);
       setFieldsQuestion(question);
+      listFields(page);
       offerCsv(question);
     }
     showFields();

@@ -11,21 +11,28 @@ const MAX_COLUMNS = 6;
 const CELL_CHARS = 60; // a longer value needs the room of the summary
 const MESSAGES = ["MESSAGE", "message", "body", "msg"]; // of journald, syslog-ng, OpenTelemetry and many loggers
 
+export const isSystem = (fields) => fields.get("@system")[0] === "true";
 const hasAll = (...names) => (fields) => names.every((name) => fields.has(name));
 
 // `details` selects the fields for the summary.
 const SOURCES = [
   {
-    name: "replicad",
-    fits: (fields) => fields.get("@system")[0] === "true",
+    name: "replicad's audit records",
+    fits: (fields) => isSystem(fields) && fields.has("event"),
     columns: ["@author", "event", "by"],
     details: /^(?!replicad:|token$)/,
   },
   {
+    name: "replicad's other records",
+    fits: isSystem,
+    columns: ["@author", "replicad:type"],
+    details: /^(?!origin$|history$)/,
+  },
+  {
     name: "journal",
     fits: (fields) => fields.has("__CURSOR") || fields.has("__REALTIME_TIMESTAMP"),
-    columns: ["_HOSTNAME", "_SYSTEMD_UNIT", "SYSLOG_IDENTIFIER", "PRIORITY"],
-    details: /^MESSAGE$/,
+    columns: ["_HOSTNAME", "SYSLOG_IDENTIFIER", "PRIORITY"],
+    details: /^(?:MESSAGE|_SYSTEMD_UNIT)$/,
   },
   {
     name: "Kubernetes",
@@ -45,7 +52,12 @@ const SOURCES = [
     columns: ["resource.service.name", "severity_text"],
     details: /^(?:body|attributes)\.|^event_name$/,
   },
-  { name: "Python logging", fits: hasAll("@header.logger", "@header.level"), columns: ["level", "logger"], details: /^/ },
+  {
+    name: "Python logging",
+    fits: hasAll("@header.logger", "@header.level"),
+    columns: ["level", "logger"],
+    details: /^/,
+  },
 ];
 const UNKNOWN = { columns: [], details: /^/ };
 
@@ -58,12 +70,16 @@ const WHERE = /\b(?:ip|ips|addr|address|src|host|hostname)$/;
 const LEVEL = /\b(?:level|severity)$/;
 const WHY = /\b(?:details?|reason|description|error message)$/;
 const ROLES = [WHO, WHAT, RESULT, TARGET, WHERE, LEVEL];
-const RESULT_VALUE = /^(?:success|succeeded|ok|fail|failed|failure|denied|deny|allow|allowed|accepted|rejected)$/i;
+const SUCCESS = /^(?:success|succeeded|ok|allow|allowed|accepted)$/i;
+const FAILURE = /^(?:fail|failed|failure|error|deny|denied|AccessDenied|forbidden|rejected)$/i;
 const BOOKKEEPING = /\b(?:time|timestamp|ts|uuid)$|^(?:event |request |trace |span )?id$/;
 const OWN_FIELD = /^@(?:header\.|(?:author|id|stream|time|event_time|system|encrypted|unparsed|undated)$)/;
 
 /** Return whether the node has set this field. */
 export const isOwnField = (name) => OWN_FIELD.test(name);
+
+/** Return whether a value says that something has failed. */
+export const isFailure = (value) => FAILURE.test(value);
 
 /** Return whether a field can be a column. In CSV, two names mean something else. */
 export const canBeColumn = (name) => !["", "@offset", SUMMARY].includes(name);
@@ -77,7 +93,7 @@ const wordsOf = (name) => name.replace(/([a-z])([A-Z])/g, "$1 $2").replace(/[._-
 function roleOf(name, values) {
   const words = wordsOf(name);
   const role = [BOOKKEEPING, WHY, ...ROLES].find((pattern) => pattern.test(words));
-  return role ?? (values.some((value) => RESULT_VALUE.test(value)) ? RESULT : null);
+  return role ?? (values.some((value) => SUCCESS.test(value) || isFailure(value)) ? RESULT : null);
 }
 
 /** Return the names for a record's summary, the most telling first. */

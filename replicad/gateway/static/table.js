@@ -4,7 +4,7 @@ import { entryOf, fieldParts, summaryParts, timeCell } from "./cells.js";
 import { rememberField } from "./completion.js";
 import { NO_MARKS } from "./marks.js";
 import { filterButtons } from "./query.js";
-import { SUMMARY, canBeColumn, defaultColumns } from "./sources.js";
+import { SUMMARY, canBeColumn, defaultColumns, isFailure, isOwnField } from "./sources.js";
 import { MAX_COLUMNS, currentState, goTo } from "./state.js";
 import { $, element } from "./text.js";
 import { button, iconButton, keepingFocus, shortLine } from "./widgets.js";
@@ -26,7 +26,6 @@ export const tableMarks = () => marks;
 body.addEventListener("click", ({ target }) => {
   const row = target.closest("tr");
   if (!row || target.closest("button") || !getSelection().isCollapsed) return;
-  row.querySelector("button").focus(); // the dialog returns the focus there
   goTo({ record: row.dataset.offset });
 });
 body.addEventListener("keydown", (event) => {
@@ -37,6 +36,7 @@ body.addEventListener("keydown", (event) => {
   next.querySelector("button").focus();
 });
 body.addEventListener("pointerover", offerFilters);
+body.addEventListener("pointerover", explainCutCell);
 
 export function isTableFull() {
   return entries.length >= MAX_ROWS || entries.reduce((sum, entry) => sum + entry.bytes, 0) >= MAX_BYTES;
@@ -61,6 +61,9 @@ export function clearTable() {
   marks = NO_MARKS;
   keepingFocus($("scroller"), () => body.replaceChildren());
 }
+
+/** Put the focus on the row of a record, if the table has it. */
+export const focusRow = (offset) => body.querySelector(`[data-offset="${offset}"] button`)?.focus();
 
 /** Mark these matches in the rows that are added from now on. */
 export function setMarks(newMarks) {
@@ -97,8 +100,8 @@ export function showTable() {
 }
 
 function layout() {
-  const { clock, zone } = currentState();
-  return JSON.stringify([clock, zone, currentColumns()]);
+  const { clock, zone, column } = currentState();
+  return JSON.stringify([clock, zone, column, currentColumns()]);
 }
 
 function toggleColumn(name) {
@@ -135,20 +138,29 @@ function rowsOf(someEntries) {
   });
 }
 
+/** Return the cells of an entry. If it is from another source, its summary takes the room of the fields. */
 function cellsOf(entry, columns) {
-  const cells = columns.map((name) => {
-    if (name === SUMMARY) return element("td", "summary", ...summaryParts(entry, columns, marks));
-    const cell = element("td", "field", ...fieldParts(entry, name, marks));
-    cell.dataset.field = name;
-    cell.dataset.title = shortLine(name); // a phone has no row of titles
-    return cell;
-  });
-  // The summary of a record from another source takes the room of its empty cells. Its look says that it is no field.
-  const isForeign = columns.length > 1 && cells.every((cell) => cell.matches(".summary, :empty"));
-  if (!isForeign || !columns.includes(SUMMARY)) return cells;
-  const summary = cells[columns.indexOf(SUMMARY)];
-  summary.colSpan = columns.length;
-  return [summary];
+  const ofSenders = columns.filter((name) => name !== SUMMARY && !isOwnField(name));
+  const present = ofSenders.filter((name) => entry.fields.has(name));
+  const isForeign = columns === defaults && present.length < ofSenders.length / 2;
+  const shown = isForeign ? columns.filter((name) => !ofSenders.includes(name)) : columns;
+  const cells = shown.map((name) => cellOf(entry, name, shown));
+  if (isForeign) cells.at(-1).colSpan = ofSenders.length + 1; // the styles label it, so it cannot pose as fields
+  return cells;
+}
+
+function cellOf(entry, name, columns) {
+  if (name === SUMMARY) return element("td", "summary", ...summaryParts(entry, columns, marks));
+  const cell = element("td", "field", ...fieldParts(entry, name, marks));
+  cell.classList.toggle("error", isFailure(cell.textContent));
+  cell.dataset.field = name;
+  cell.dataset.title = shortLine(name); // a phone has no row of titles
+  return cell;
+}
+
+function explainCutCell({ target }) {
+  const cell = target.closest("td");
+  if (cell && cell.scrollWidth > cell.clientWidth) cell.title = cell.textContent.trim();
 }
 
 function offerFilters({ target, pointerType }) {
@@ -157,7 +169,7 @@ function offerFilters({ target, pointerType }) {
   const { field } = cell.dataset;
   const values = entries[cell.parentElement.sectionRowIndex].fields.get(field);
   if (values?.length !== 1) return;
-  cellActions.replaceChildren(...filterButtons(field, values[0]));
+  cellActions.replaceChildren(...filterButtons(field, values[0]).slice(0, 2)); // more would hide the value
   for (const control of cellActions.children) control.tabIndex = -1;
   cell.append(cellActions);
 }
