@@ -47,7 +47,6 @@ from tests.support.page import (
     wait_for_total,
 )
 from tests.support.rawlog import new_id
-from tests.support.shared_clusters import SharedClusters
 from tests.support.sources import VECTORS, entries_of
 from tests.support.waiting import eventually_true
 
@@ -55,8 +54,8 @@ pytestmark = pytest.mark.skipif(not (CHROMIUM and DRIVER), reason="install chrom
 
 
 @pytest.fixture(scope="module")
-def site(clusters: SharedClusters, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
-    with running_site(clusters, tmp_path_factory.mktemp("page")) as running:
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+    with running_site(tmp_path_factory.mktemp("page"), nodes=1) as running:
         yield running
 
 

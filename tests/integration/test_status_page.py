@@ -41,15 +41,14 @@ from tests.support.page import (
     wait_for_total,
 )
 from tests.support.rawlog import new_id
-from tests.support.shared_clusters import SharedClusters
 from tests.support.waiting import PATIENCE_S, eventually_true
 
 pytestmark = pytest.mark.skipif(not (CHROMIUM and DRIVER), reason="install chromium and chromium-driver")
 
 
 @pytest.fixture(scope="module")
-def site(clusters: SharedClusters, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
-    with running_site(clusters, tmp_path_factory.mktemp("page")) as running:
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+    with running_site(tmp_path_factory.mktemp("page"), nodes=3) as running:
         yield running
 
 

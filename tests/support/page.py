@@ -21,10 +21,10 @@ from replicad.config.role import Role
 from replicad.dev import DevCluster
 from tests.support.browser import Browser
 from tests.support.gateway import TOKEN, Gateway, add_token, running_gateway, set_streams
-from tests.support.nodes import PATIENT
+from tests.support.nodes import PATIENT, running_cluster
 from tests.support.rawlog import new_id
 from tests.support.results import all_posted
-from tests.support.shared_clusters import SharedClusters, statuses
+from tests.support.shared_clusters import statuses
 from tests.support.waiting import PATIENCE_S, eventually_true
 
 PREFIX = "/below/a/path"
@@ -85,13 +85,17 @@ class Site(NamedTuple):
 
 
 @contextmanager
-def running_site(clusters: SharedClusters, directory: Path) -> Iterator[Site]:
-    """Run a cluster, its gateway and the proxy."""
+def running_site(directory: Path, *, nodes: int) -> Iterator[Site]:
+    """Run a cluster, its gateway and the proxy. The cluster is new: records of other tests would change the counts."""
     monitor_token = add_token(directory / "tokens.yaml", "wallboard", Role.MONITOR)
     limited_token = add_token(directory / "tokens.yaml", "anna", Role.READER)
     set_streams(directory / "tokens.yaml", limited_token, "billing", "tenant.*")
-    cluster = clusters.take(tls=True, settings={**PATIENT, "tokens_file": str(directory / "tokens.yaml")})
-    with running_gateway(directory, cluster.client_env()) as gateway, Proxy(gateway.port) as proxy:
+    settings = {**PATIENT, "tokens_file": str(directory / "tokens.yaml")}
+    with (
+        running_cluster(directory / "cluster", nodes=nodes, tls=True, settings=settings) as cluster,
+        running_gateway(directory, cluster.client_env()) as gateway,
+        Proxy(gateway.port) as proxy,
+    ):
         threading.Thread(target=proxy.serve_forever, daemon=True).start()
         yield Site(cluster, gateway, proxy, monitor_token, limited_token)
         proxy.shutdown()

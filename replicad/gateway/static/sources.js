@@ -25,7 +25,7 @@ const SOURCES = [
   {
     name: "replicad's other records",
     fits: isSystem,
-    columns: ["@author", "replicad:type"],
+    columns: ["@author", "replicad:type", "replicad:consumer"],
     details: /^(?!origin$|history$)/,
   },
   {
