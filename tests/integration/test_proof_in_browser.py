@@ -25,6 +25,7 @@ from tests.support.commandline import CommandLine
 from tests.support.gateway import TOKEN, running_gateway
 from tests.support.nodes import PATIENT
 from tests.support.odd_receipts import POLICY, Claim
+from tests.support.page import sign_in, visit
 from tests.support.rawlog import new_id
 from tests.support.recorded_receipts import VECTOR
 from tests.support.shared_clusters import SharedClusters
@@ -90,11 +91,7 @@ def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Browser]:
 def page(browser: Browser, site: Site) -> Iterator[Browser]:
     """The status page with the site's record, once that is proved."""
     browser.driver.get("about:blank")  # a change of the fragment alone would not load the page again
-    browser.driver.get(f"{site.url}/#record={site.offset}")
-    browser.wait_for("#sign-in, #board")
-    if browser.texts("#sign-in"):
-        browser.value("document.getElementById('token').value = arguments[0]", TOKEN)
-        browser.value("document.getElementById('sign-in').requestSubmit()")
+    sign_in(browser, f"{site.url}/#record={site.offset}")
     expect(browser, "proved")
     yield browser
     assert browser.errors() == []
@@ -129,8 +126,8 @@ def intercept(page: Browser, prefix: str, answer: str, *arguments: object) -> No
 def open_record(page: Browser, offset: int) -> None:
     """Load a record, also if it is open. The old proof is removed, so that no test takes it for the new one."""
     page.value("document.getElementById('proof').replaceChildren()")
-    for record in ("", str(offset)):
-        page.value("import('./static/state.js').then((state) => state.goTo({ record: arguments[0] }))", record)
+    visit(page)
+    visit(page, record=offset)
 
 
 def written(file: Path, content: bytes) -> Path:
@@ -169,6 +166,7 @@ def test_the_verifier_says_what_is_proved_and_what_is_not(verifier: Browser, tmp
     files = evidence(tmp_path, Claim())
     choose(verifier, {"policy": files["policy"], "receipt": files["receipt"]})
     expect(verifier, "partly", "NOT checked: its payload and its headers.")
+    assert verifier.accessibility_faults() == []
     choose(verifier, {"payload": files["payload"], "headers": files["headers"]})
     expect(verifier, "proved")
     assert facts(verifier) == {
@@ -238,10 +236,12 @@ def test_the_verifier_shows_hostile_text_as_text_and_can_send_nothing(verifier: 
     assert facts(verifier)["Id"] == markup
     assert "\u202e" not in verifier.value("document.body.innerText")
     assert verifier.value("document.images.length") == 0
-    verifier.emulate(width=360, height=700)
+    verifier.emulate(width=360, height=700, scheme="dark")
+    faults = verifier.accessibility_faults()
     width = verifier.value("document.documentElement.scrollWidth")
     verifier.emulate(width=1200, height=900)
     assert width == 360
+    assert faults == []
 
     assert verifier.errors() == []
     attempt = """new Promise((resolve) => {
