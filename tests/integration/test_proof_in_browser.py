@@ -345,13 +345,15 @@ def test_evidence_is_made_while_a_node_hangs_and_checked_without_the_cluster(
 ) -> None:
     """This test stops the cluster, so it comes last."""
     site.cluster.send_signal("node-3", signal.SIGSTOP)
-    click(page, "Check again")
+    # A new record: for an older one, the master may repeat a checkpoint that node-3 has just signed.
+    offset = site.client.post(PAYLOAD, headers={"kind": "order"}).offset
+    open_record(page, offset)
     page.wait_for(".proof-facts", "2 of 3 nodes (node-1, node-2)")
     page.driver.execute_cdp_cmd("Browser.setDownloadBehavior", {"behavior": "allow", "downloadPath": str(tmp_path)})
     files = {
-        "receipt": tmp_path / f"record-{site.offset}.tlog-proof",
-        "payload": tmp_path / f"record-{site.offset}.bin",
-        "headers": tmp_path / f"record-{site.offset}.headers.json",
+        "receipt": tmp_path / f"record-{offset}.tlog-proof",
+        "payload": tmp_path / f"record-{offset}.bin",
+        "headers": tmp_path / f"record-{offset}.headers.json",
         "policy": tmp_path / "log.policy",
     }
     html = tmp_path / "verify.html"
