@@ -110,11 +110,12 @@ def _parts_with_fields(record: Record, explanation: Explanation | None) -> Itera
 
     The text also has the payload. So the chunks of a response bound how much is parsed before other requests run.
     """
-    if explanation and explanation.query:
-        event = Event(record, time_fields_with(explanation.event_time_fields))
-        fields = {**event.fields, EVENT_TIME: (time_text(event.time_ms(EVENT_TIME)),)}
-    else:  # a node of release 0.4 does not say where events have their time
-        fields = {name: values for name, values in Event(record).fields.items() if name != UNDATED}
+    event = Event(record, time_fields_with(explanation.event_time_fields if explanation else ()))
+    fields = dict(event.fields)
+    if not explanation or not explanation.query:  # a node of release 0.4 does not say where events have their time
+        del fields[UNDATED]
+    elif "false" in fields[UNDATED]:
+        fields[EVENT_TIME] = (time_text(event.time_ms(EVENT_TIME)),)
     parts = record_parts(record)
     last = next(parts)
     for part in parts:

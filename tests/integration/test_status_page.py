@@ -219,10 +219,10 @@ def test_a_top_value_becomes_a_condition_whatever_it_contains(page: Browser, sit
     field = '1 <b>:"é*(\\'
     values = ['" OR * \\', "<img src=x>\u202e\r\nOR", "", None]
     events = [{field: value} for index, value in enumerate(values) for _ in range(5 - index)]
-    post_and_wait(site, [NewMessage(event, headers={"mark": mark}) for event in events])
+    post_and_wait(site, [NewMessage(event, id=f"odd:{new_id()}", headers={"mark": mark}) for event in events])
     for index in range(len(values)):
         for action, count in (("include", 5 - index), ("exclude", 9 + index)):
-            visit(page, q=f"mark:{mark} OR mark:none", by=field)
+            visit(page, q=f"mark:{mark} OR mark:none", stream="odd", by=field)
             page.wait_for(".values", "absent, or an object 2")
             assert page.value("document.querySelectorAll('main img, b').length") == 0
             page.value("document.querySelector(arguments[0]).click()", f".values li:nth-child({index + 1}) .{action}")

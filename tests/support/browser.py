@@ -55,6 +55,7 @@ class Browser:
             eventually_true(look, what=f"{selector} has {text!r}")
         except AssertionError as error:
             error.add_note(self.value("document.body.innerText")[:4000])
+            error.add_note(f"The console has: {self._console()}"[:4000])
             raise
 
     def enter(self, text: str) -> None:
@@ -95,8 +96,11 @@ class Browser:
 
     def errors(self) -> list[str]:
         """Return the script errors and violations of policies since the last call. Failed requests are not errors."""
-        entries = self.driver.execute("getLog", {"type": "browser"})["value"]
+        entries = self._console()
         return [each["message"] for each in entries if each["level"] == "SEVERE" and each["source"] != "network"]
+
+    def _console(self) -> list[dict[str, str]]:
+        return list(self.driver.execute("getLog", {"type": "browser"})["value"])
 
 
 @contextmanager

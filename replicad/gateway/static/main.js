@@ -37,6 +37,7 @@ document.addEventListener("visibilitychange", () => {
   if (isSignedIn && Date.now() - answeredMs > STALE_MS) showWaiting();
 });
 
+$("loading").remove();
 if (hasToken()) watch();
 else askForToken(REFUSALS[history.state?.refused] ?? "");
 history.replaceState(null, "");

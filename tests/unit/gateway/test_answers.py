@@ -121,6 +121,7 @@ def test_a_record_has_its_fields_as_a_query_sees_them(padding: int) -> None:
     assert fields["n"] == ["1.10", "2"]
     assert fields["@author"] == ["shop"]
     assert fields["@event_time"] == ["2023-07-10T00:00:00.000Z"]
+    assert "@event_time" not in fields_with(Explanation("*", "arrival"))
     assert fields.keys() - fields_with(None).keys() == {"@event_time", "@undated"}
 
 
