@@ -86,9 +86,9 @@
             import sqlite3, sys, shutil
             shutil.copy(sys.argv[1], sys.argv[2])
             with sqlite3.connect(sys.argv[2]) as log:
-                at, body = log.execute("SELECT first_offset, body FROM batches ORDER BY length(body) DESC").fetchone()
-                flipped = body[:-1] + bytes([body[-1] ^ 1])
-                log.execute("UPDATE batches SET body = ? WHERE first_offset = ?", (flipped, at))
+                at, data = log.execute("SELECT first_offset, data FROM blocks ORDER BY length(data) DESC").fetchone()
+                flipped = data[:-1] + bytes([data[-1] ^ 1])
+                log.execute("UPDATE blocks SET data = ? WHERE first_offset = ?", (flipped, at))
           - "{{ kept.files[0].path }}"
           - "{{ lab_dir }}/damaged.backup"
       delegate_to: localhost
