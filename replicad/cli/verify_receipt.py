@@ -7,6 +7,7 @@ its size and root.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -20,6 +21,8 @@ from replicad.cli.proofs import policy_option
 from replicad.log.limits import MAX_PAYLOAD_BYTES
 from replicad.log.receipt import Verified, verify_receipt
 from replicad.wire.json_text import time_text
+
+_MAX_HEADERS_BYTES = 2 << 20  # enough for the largest headers, with each character escaped
 
 
 @click.command(
@@ -42,29 +45,57 @@ Examples:
 @policy_option("The keys that you trust, from replicad-cli policy.", required=True)
 @click.option("--payload", "payload_file", type=FilePath(), metavar="FILE", help="File with the payload to prove.")
 @header_option("Header to prove; give all headers of the record.")
+@click.option(
+    "--headers-file", type=FilePath(), metavar="FILE", help="All headers as a JSON object, as the page saves them."
+)
 @output_option
 @click.pass_obj
 def command(
-    session: Session, *, receipt_file: Path, policy_file: Path, payload_file: Path | None, headers: Mapping[str, str]
+    session: Session,
+    *,
+    receipt_file: Path,
+    policy_file: Path,
+    payload_file: Path | None,
+    headers: Mapping[str, str],
+    headers_file: Path | None,
 ) -> None:
     """Verify a receipt offline.
 
     The command needs no cluster, no config and no token. It prints what the receipt proves, and what was not checked.
     """
+    if headers and headers_file:
+        raise click.UsageError("give either --header or --headers-file")
     _, policy = read_policy(policy_file)
     payload = read_file(payload_file, MAX_PAYLOAD_BYTES) if payload_file else None
     # None for the payload or the headers means that the user has given nothing to compare.
-    verified = verify_receipt(read_file(receipt_file), policy, payload=payload, headers=headers or None)
+    all_headers = _headers_in(headers_file) if headers_file else (headers or None)
+    verified = verify_receipt(read_file(receipt_file), policy, payload=payload, headers=all_headers)
     fields = verified._asdict() | {
         "time": time_text(verified.time_ms),
         "cosigners": cosigners_fields(verified.cosigners),
     }
     del fields["time_ms"]
-    Output(session).show(_text(verified, has_headers=bool(headers)), fields)
+    Output(session).show(_text(verified, has_headers=bool(all_headers)), fields)
+
+
+def _headers_in(file: Path) -> dict[str, str]:
+    """Return the JSON object of texts in a file. Raises click.UsageError, OSError."""
+    invalid = click.UsageError(f'{file} must be JSON in UTF-8 like {{"kind": "order"}}, with each key once')
+    content = read_file(file, _MAX_HEADERS_BYTES)
+    try:
+        pairs = json.loads(content.decode("utf-8-sig"), object_pairs_hook=tuple)
+    except (ValueError, RecursionError) as exc:
+        raise invalid from exc
+    if len(content) > _MAX_HEADERS_BYTES or not isinstance(pairs, tuple):
+        raise invalid
+    headers = {key: value for key, value in pairs if isinstance(value, str)}
+    if len(headers) != len(pairs):  # of a repeated key, whoever opens the file may believe the other value
+        raise invalid
+    return headers
 
 
 def _text(verified: Verified, *, has_headers: bool) -> str:
-    """Return what is proved and what is not. ``has_headers`` is whether the user has given --header."""
+    """Return what is proved and what is not. ``has_headers`` is whether the user has given any."""
     cosigners = verified.cosigners
     when = f", by {second_text(max(cosigners.values()))}" if cosigners else ""
     if has_headers:

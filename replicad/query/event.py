@@ -6,6 +6,7 @@ so a field can have several values. All values are texts: numbers and booleans a
 *Own fields* begin with "@", and come from the node. No payload or header can set them.
 
 The search index stores these values. If they change, raise FORMAT in services/search/index.py.
+The page checks them with gateway/static/payload-fields.js; change both together.
 """
 
 from __future__ import annotations
@@ -76,6 +77,7 @@ _BEFORE_OBJECT = re.compile(rb"(?:[\s\x1e]+|%b|@cee:){0,8}+(?=\{)" % BOM_UTF8)
 _INNER_OBJECT = re.compile(rb'\{\s*+"[^"{]*+"\s*+:')
 #: journalctl writes a value with control characters, such as colors, as an array of its bytes. It counts as its text.
 _JOURNAL_BYTES = re.compile(r'"([A-Z0-9_]++)": ?\[\s*+[0-9]')
+_BYTES = {str(byte): byte for byte in range(256)}  # int() would also take true, "1_0" and the digits of other scripts
 _UTF_16_STARTS = (b"\xff\xfe", b"\xfe\xff", b"{\0", b"\0{", b"[\0", b"\0[")
 _SURROGATE = re.compile("[\ud800-\udfff]")
 # An object becomes a tuple of pairs, which keeps both values of a repeated key. Numbers stay as they are written.
@@ -240,8 +242,8 @@ def _has_other_json(payload: bytes) -> bool:
 def _journal_text(value: Any) -> Any:
     """Return the text of a value that journalctl has written as bytes; any other value as it is."""
     if isinstance(value, list):
-        with suppress(TypeError, ValueError):
-            text = bytes(map(int, value)).decode(errors="replace")
+        with suppress(TypeError, KeyError):
+            text = bytes(_BYTES[item] for item in value).decode(errors="replace")
             # journalctl writes plain text as a string. The index relies on that to find such a value by its words.
             if not (text.isascii() and text.isprintable()):
                 return text

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+import re
 import signal
+from codecs import BOM_UTF8
 from collections.abc import Iterator, Mapping
 from hashlib import sha256
 from pathlib import Path
@@ -20,12 +22,16 @@ from replicad.client import Client, Encryption
 from replicad.dev import DevCluster
 from replicad.gateway.verifier import verifier_page
 from replicad.log.checkpoint import to_base64
+from replicad.log.policy import parse_policy
+from replicad.log.public_key import make_verifier
+from replicad.query.event import Event
 from tests.support.browser import CHROMIUM, DRIVER, Browser, running_browser
 from tests.support.commandline import CommandLine
 from tests.support.gateway import TOKEN, running_gateway
 from tests.support.nodes import PATIENT
-from tests.support.odd_receipts import POLICY, Claim
-from tests.support.page import sign_in, visit
+from tests.support.odd_payloads import odd_payloads
+from tests.support.odd_receipts import KEYS, POLICY, Claim
+from tests.support.page import sign_in, visit, wait_for_commit
 from tests.support.rawlog import new_id
 from tests.support.recorded_receipts import VECTOR
 from tests.support.shared_clusters import SharedClusters
@@ -42,6 +48,7 @@ window.fetch = (url, options) => {
   return url.startsWith(arguments[0]) ? (async () => ANSWER)() : real();
 };
 """
+LIE = "new Response((await (await real()).text()).replaceAll(arguments[1], arguments[2]))"
 #: Holds back the next check of a signature until release() is called, and counts the calls of WebCrypto in progress.
 HOLD_BACK = """
 const released = new Promise((resolve) => (window.release = resolve));
@@ -78,6 +85,7 @@ def site(clusters: SharedClusters, tmp_path_factory: pytest.TempPathFactory) -> 
             client.post(PAYLOAD, id=f"shop:{new_id()}", headers={"kind": "order"}, write_concern="all")
             for _ in range(2)
         ]
+        wait_for_commit(cluster, posts[-1].offset)
         yield Site(cluster, client, gateway.url, posts[0].offset)
 
 
@@ -124,10 +132,10 @@ def intercept(page: Browser, prefix: str, answer: str, *arguments: object) -> No
 
 
 def open_record(page: Browser, offset: int) -> None:
-    """Load a record, also if it is open. The old proof is removed, so that no test takes it for the new one."""
-    page.value("document.getElementById('proof').replaceChildren()")
-    visit(page)
-    visit(page, record=offset)
+    """Load a record, also if it is open, beside an empty table."""
+    page.value("document.getElementById('proof').replaceChildren()")  # or a test could take it for the new one
+    visit(page, q="@id:none")
+    visit(page, q="@id:none", record=offset)
 
 
 def written(file: Path, content: bytes) -> Path:
@@ -181,12 +189,16 @@ def test_the_verifier_says_what_is_proved_and_what_is_not(verifier: Browser, tmp
     assert verifier.texts(".proof-fingerprint") == [sha256(POLICY).hexdigest()]
     verifier.wait_for(".proof-trust", "must come from somebody whom you trust")
 
-    # Each change breaks an earlier step than the one before, and the file keeps its name.
+    # Each change gives another result than the one before, and the file keeps its name.
     for kind, content, outcome, text in (
         ("headers", b'{"kind": "refund", "kind": "order"}', "unchecked", "each key once"),
+        ("headers", BOM_UTF8 + files["headers"].read_bytes(), "proved", ""),
         ("headers", b"{}", "refused", "not the headers"),
         ("payload", b"", "refused", "not the payload"),
         ("receipt", files["receipt"].read_bytes().replace(b"\n", b"\r\n"), "refused", "CR LF"),
+        ("receipt", files["receipt"].read_bytes().strip(), "refused", "last line was removed"),
+        ("receipt", BOM_UTF8 + files["receipt"].read_bytes(), "refused", "byte order mark"),
+        ("policy", POLICY.decode().encode("utf-16"), "unchecked", "byte order mark"),
         ("policy", b"PRIVATE+KEY+secret", "unchecked", "Line 1 of the policy is invalid"),
     ):
         choose(verifier, {kind: written(files[kind], content)})
@@ -199,7 +211,8 @@ def test_the_verifier_says_what_is_proved_and_what_is_not(verifier: Browser, tmp
 
 def test_no_verdict_outlasts_a_change_of_the_files(verifier: Browser, tmp_path: Path) -> None:
     files = evidence(tmp_path, Claim())
-    choose(verifier, files)
+    # The policy comes last. Otherwise an earlier check could still run, and be the one that is held back.
+    choose(verifier, dict(reversed(files.items())))
     expect(verifier, "proved")
     verifier.driver.execute_script(HOLD_BACK)
     choose(verifier, {"payload": files["payload"]})
@@ -227,14 +240,14 @@ def test_dropped_files_find_their_places_but_replace_no_policy_unasked(verifier:
 
 def test_the_verifier_shows_hostile_text_as_text_and_can_send_nothing(verifier: Browser, tmp_path: Path) -> None:
     markup = "<img src=x onerror=alert(1)>" + "W" * 200
-    hostile = f"{markup}\u202e\n"
+    hostile = f"{markup}\u202e\u3164\ufe0f\n"
     claim = Claim(
         id=markup.encode(), author=hostile.encode(), payload=hostile.encode() * 99, headers={hostile: hostile}
     )
     choose(verifier, evidence(tmp_path, claim))
     expect(verifier, "proved")
     assert facts(verifier)["Id"] == markup
-    assert "\u202e" not in verifier.value("document.body.innerText")
+    assert set("\u202e\u3164\ufe0f").isdisjoint(verifier.value("document.body.innerText"))
     assert verifier.value("document.images.length") == 0
     verifier.emulate(width=360, height=700, scheme="dark")
     faults = verifier.accessibility_faults()
@@ -252,6 +265,11 @@ def test_the_verifier_shows_hostile_text_as_text_and_can_send_nothing(verifier: 
     assert "Content Security Policy" in "".join(verifier.errors())
 
 
+def test_empty_lines_do_not_hide_that_a_payload_goes_on(verifier: Browser, tmp_path: Path) -> None:
+    choose(verifier, evidence(tmp_path, Claim(payload=PAYLOAD + b"\n" * 60 + b"is cancelled")))
+    verifier.wait_for(".proof-facts", "83 bytes in 61 lines")
+
+
 def test_the_gateway_serves_the_verifier_without_a_token(browser: Browser, site: Site) -> None:
     browser.driver.get(f"{site.url}/verify.html")
     expect(browser, "waiting")
@@ -265,6 +283,7 @@ def test_records_of_all_kinds_are_proved(page: Browser, site: Site) -> None:
     encryption = Encryption(Fernet.generate_key().decode())
     with Client(site.cluster.master.address, token=TOKEN, timeout_s=PATIENCE_S, encryption=encryption) as client:
         offsets.append(client.post("secret", write_concern="all").offset)
+    wait_for_commit(site.cluster, offsets[-1])
     for offset in offsets:
         open_record(page, offset)
         expect(page, "proved")
@@ -286,8 +305,7 @@ def test_a_record_that_differs_from_its_receipt_is_not_proved(page: Browser, sit
         ('"kind",["order', '"kind",["refund', '"@header.kind"'),
         ('"fields":[', '"fields":[["@header.paid",["yes"]],', '"@header.paid"'),
     ):
-        lie = "new Response((await (await real()).text()).replace(arguments[1], arguments[2]))"
-        intercept(page, f"v1/records?from={site.offset}&", lie, true, false)
+        intercept(page, f"v1/records?from={site.offset}&", LIE, true, false)
         open_record(page, site.offset)
         expect(page, "refused", reason)
 
@@ -297,6 +315,74 @@ def test_a_record_that_differs_from_its_receipt_is_not_proved(page: Browser, sit
     intercept(page, "v1/records", f"real('v1/records?from={site.offset + 1}&limit=1&with_fields=true')")
     open_record(page, site.offset)
     page.wait_for("#record-state", "another record")
+
+
+def test_fields_that_differ_from_the_payload_are_not_proved(page: Browser, site: Site) -> None:
+    payload = '{"amount":100,"path":["a","b"],"kind":"gift","time":"2026-01-01T00:00:00Z"}'
+    offset = site.client.post(payload, headers={"kind": "order"}, write_concern="all").offset
+    wait_for_commit(site.cluster, offset)
+    open_record(page, offset)
+    expect(page, "proved")
+    page.wait_for("#record-fields div", "Happened2026-01-01 00:00:00 UTC (not proved)")
+    for true, false, name in (
+        ('["100"]', '["900"]', "amount"),
+        ('["amount",["100"]],', "", "amount"),
+        ('["a","b"]', '["b","a"]', "path"),
+        ('["order","gift"]', '["order"]', "kind"),
+        ('"fields":[', '"fields":[["paid",[]],', "paid"),
+        ('["@unparsed",["false"]]', '["@unparsed",["true"]],["paid",["yes"]]', "paid"),
+    ):
+        intercept(page, f"v1/records?from={offset}&", LIE, true, false)
+        open_record(page, offset)
+        expect(page, "refused", f'"{name}"')
+
+
+def test_the_page_accepts_the_true_fields_of_any_payload(page: Browser, site: Site) -> None:
+    script = """const { fromBase64 } = await import("./static/bytes.js");
+        const { payloadFields } = await import("./static/payload-fields.js");
+        const { requireSameClaims } = await import("./static/proof.js");
+        return JSON.parse(arguments[0]).flatMap((record) => {
+          try {
+            requireSameClaims(record, payloadFields(fromBase64(record.payload)));
+            return [];
+          } catch (error) {
+            return [`${error.message}: ${record.payload.slice(0, 400)}`];
+          }
+        });"""
+    template = site.client.receipt(site.client.post("", headers={"a": "1"}).id).record
+    records = []
+    for payload in odd_payloads():
+        fields = Event(template._replace(payload=payload)).fields
+        records.append({"payload": to_base64(payload), "headers": dict(template.headers), "fields": [*fields.items()]})
+    assert page.value(f"(async () => {{ {script} }})()", json.dumps(records)) == []
+
+
+@pytest.mark.parametrize("is_row_first", [True, False])
+def test_a_true_record_lends_no_proof_to_a_false_row(page: Browser, site: Site, is_row_first: bool) -> None:
+    open_record(page, site.offset)
+    expect(page, "proved")
+    intercept(page, "v1/records", f"url.includes('newest_first') ? {LIE} : real()", "pay 100", "pay 900")
+    if is_row_first:
+        visit(page, q="@stream:shop")
+        page.wait_for("#rows", "pay 900")
+    visit(page, q="@stream:shop", record=site.offset)
+    page.wait_for("#record-state", "NOT proved: this record differs from its row")
+    assert page.texts(".proof-verdict") == []
+
+
+def test_a_policy_with_old_keys_refutes_no_true_record(page: Browser, site: Site, tmp_path: Path) -> None:
+    policy = site.client.policy()
+    old_key = make_verifier(parse_policy(policy).logs[0].name, KEYS[0].verifier.public_key)
+    log_lines = re.findall(r"^log .*\n", policy, re.MULTILINE)
+    with_old_master = policy.replace("".join(log_lines), f"log {old_key.line}\n")
+    with_old_voters = "".join(log_lines) + POLICY.decode()
+    for name, old_policy in (("master.policy", with_old_master), ("voters.policy", with_old_voters)):
+        choose(page, {"proof": written(tmp_path / name, old_policy.encode())})
+        page.wait_for(".proof-trust", name)
+        expect(page, "unchecked", "lacks signatures that your policy requires")
+    intercept(page, f"v1/records?from={site.offset}&", LIE, "pay 100", "pay 900")
+    open_record(page, site.offset)
+    expect(page, "refused", '"text"')
 
 
 def test_the_reader_can_check_with_a_policy_of_their_own(page: Browser, site: Site, tmp_path: Path) -> None:
@@ -347,6 +433,10 @@ def test_evidence_is_made_while_a_node_hangs_and_checked_without_the_cluster(
     site.cluster.send_signal("node-3", signal.SIGSTOP)
     # A new record: for an older one, the master may repeat a checkpoint that node-3 has just signed.
     offset = site.client.post(PAYLOAD, headers={"kind": "order"}).offset
+    # The node that answers may not know yet that it is committed.
+    intercept(
+        page, f"v1/records?from={offset}&", f"real(url.includes('min_offset') ? url : url + '&min_offset={offset}')"
+    )
     open_record(page, offset)
     page.wait_for(".proof-facts", "2 of 3 nodes (node-1, node-2)")
     page.driver.execute_cdp_cmd("Browser.setDownloadBehavior", {"behavior": "allow", "downloadPath": str(tmp_path)})
@@ -370,8 +460,9 @@ def test_evidence_is_made_while_a_node_hangs_and_checked_without_the_cluster(
     choose(page, files)
     expect(page, "proved")
     assert page.value("performance.getEntriesByType('resource')") == []
-    options = (f"--policy={files['policy']}", f"--payload={files['payload']}", "--header=kind=order")
+    options = (f"--policy={files['policy']}", f"--payload={files['payload']}", f"--headers-file={files['headers']}")
     [verified] = CommandLine({}).objects("verify-receipt", str(files["receipt"]), *options)
+    assert verified["headers_checked"]
     shown = facts(page)
     assert shown["In the log"] == f"{verified['origin']} at offset {verified['offset']}"
     assert (shown["Id"], shown["Author"]) == (verified["id"], verified["author"])

@@ -156,10 +156,13 @@ def post_and_wait(site: Site, messages: Sequence[NewMessage]) -> list[int]:
     """Return the offsets, when all nodes have the records."""
     with client_of(site) as client:
         offsets = [each.offset for each in all_posted(client.post_many(messages))]
-    eventually_true(
-        lambda: all(each.commit_size > offsets[-1] for each in statuses(site.cluster)), what="all nodes have it"
-    )
+    wait_for_commit(site.cluster, offsets[-1])
     return offsets
+
+
+def wait_for_commit(cluster: DevCluster, offset: int) -> None:
+    """Wait until each node serves this record. A write concern says only that they have it on disk."""
+    eventually_true(lambda: all(each.commit_size > offset for each in statuses(cluster)), what="all nodes have it")
 
 
 def visit(page: Browser, **state: object) -> None:

@@ -22,6 +22,9 @@ export function fromUtf8(bytes) {
   }
 }
 
+/** Return whether a file begins as Notepad and PowerShell may begin UTF-8 or UTF-16. */
+export const hasByteOrderMark = (bytes) => /^(efbbbf|fffe|feff)/.test(toHex(bytes.subarray(0, 3)));
+
 /** Return the bytes of a text in base64; null unless it is their one canonical spelling. */
 export function fromBase64(text) {
   let characters;

@@ -1,10 +1,12 @@
 // Checkpoints: signed notes with the name (the origin), size and Merkle root of a log.
 // This must accept exactly what replicad/log/checkpoint.py accepts. Sources: C2SP signed-note and tlog-checkpoint.
 
-import { fromBase64, fromUtf8 } from "./bytes.js";
+import { fromBase64, fromUtf8, hasByteOrderMark } from "./bytes.js";
 
 export const MAX_TEXT_BYTES = 1 << 20; // of a receipt or a policy
 export const KEY_ID_BYTES = 4;
+const ASK_FOR_ORIGINAL = "editors and mail programs do that, so ask for the original in a ZIP file";
+export const OTHER_ENCODING = `it was saved with a byte order mark; ${ASK_FOR_ORIGINAL}`;
 
 const HASH_BYTES = 32;
 const MAX_SIGNATURES = 100; // each known one costs a verification
@@ -33,9 +35,10 @@ export function splitOnce(text, separator) {
 /** Return the text of a receipt, which has no control characters except line feeds. Throws Refusal. */
 export function checkedText(bytes) {
   if (bytes.length > MAX_TEXT_BYTES) throw malformed(`it has more than ${MAX_TEXT_BYTES} bytes`);
+  if (hasByteOrderMark(bytes)) throw malformed(OTHER_ENCODING);
   const text = fromUtf8(bytes);
   if (text === null) throw malformed("it is not UTF-8");
-  if (text.includes("\r\n")) throw malformed("its line ends are CR LF; change them back to LF");
+  if (text.includes("\r\n")) throw malformed(`its line ends were changed to CR LF; ${ASK_FOR_ORIGINAL}`);
   if (CONTROL.test(text)) throw malformed("it has control characters");
   return text;
 }
@@ -60,7 +63,8 @@ export function parseCheckpoint(note) {
   const signatures = rest.split("\n");
   const unfinishedLine = signatures.pop(); // empty if the note ends with a line feed, as it must
   if (!origin || root === undefined) throw malformed("its checkpoint lacks origin, size or root");
-  if (unfinishedLine || signatures.length < 1 || signatures.length > MAX_SIGNATURES) {
+  if (unfinishedLine) throw malformed(`the end of its last line was removed; ${ASK_FOR_ORIGINAL}`);
+  if (signatures.length < 1 || signatures.length > MAX_SIGNATURES) {
     throw malformed(`it must end with 1 to ${MAX_SIGNATURES} whole lines of signatures`);
   }
   return {

@@ -7,8 +7,8 @@
 //
 // This must accept exactly what replicad/log/policy.py accepts. Sources: C2SP tlog-policy and tlog-cosignature.
 
-import { areEqual, fromBase64, isSigned, sha256, toBigInt, toHex, toUtf8 } from "./bytes.js";
-import { KEY_ID_BYTES, MAX_TEXT_BYTES, Refusal, splitOnce } from "./checkpoint.js";
+import { areEqual, fromBase64, hasByteOrderMark, isSigned, sha256, toBigInt, toHex, toUtf8 } from "./bytes.js";
+import { KEY_ID_BYTES, MAX_TEXT_BYTES, OTHER_ENCODING, Refusal, splitOnce } from "./checkpoint.js";
 
 export const MAX_TIME_S = 253_402_300_799n; // the end of the year 9999
 
@@ -26,9 +26,13 @@ const PRINTABLE = /^[^\p{C}\p{Z}]+$/u;
 /** A policy cannot be used. That says nothing about a receipt. */
 export class InvalidPolicy extends Error {}
 
+/** Signatures of the policy's keys are missing, and not wrong. */
+export class MissingSignatures extends Refusal {}
+
 /** Parse the bytes of a policy. Throws InvalidPolicy, which never quotes them: they may be a private key. */
 export async function parsePolicy(bytes) {
   if (bytes.length > MAX_TEXT_BYTES) throw new InvalidPolicy(`the policy has more than ${MAX_TEXT_BYTES} bytes`);
+  if (hasByteOrderMark(bytes)) throw new InvalidPolicy(`the policy is invalid: ${OTHER_ENCODING}`);
   const lines = new TextDecoder("utf-8", { ignoreBOM: true }).decode(bytes).split("\n");
   const policy = { logs: [], witnesses: new Map(), groups: new Map(), members: new Set(), quorum: "" };
   for (const [index, line] of lines.entries()) {
@@ -144,8 +148,8 @@ export async function verifyCheckpoint(checkpoint, policy) {
   }
   if (policy.quorum !== NO_QUORUM && !met.has(policy.quorum)) {
     const names = [...cosigners.keys()].join(", ") || "none";
-    const remedy = "use the policy of that time, or a receipt that was made while more nodes ran";
-    throw new Refusal("quorum", `too few nodes of the policy have signed (${names}); ${remedy}`);
+    const remedy = "use the policy from the time when the receipt was made, or a receipt that more nodes have signed";
+    throw new MissingSignatures("quorum", `too few nodes of the policy have signed (${names}); ${remedy}`);
   }
   const nodes = new Set([...policy.witnesses.values()].map(nodeOf));
   return { cosigners, nodes: nodes.size };
@@ -157,7 +161,8 @@ async function checkLogSignature(checkpoint, policy) {
     throw new Refusal("origin", "the receipt and the policy are of different logs; a restore also begins a new log");
   }
   if (!keys.some((key) => signaturesBy(key, checkpoint).length > 0)) {
-    throw new Refusal("signature", "no key of the policy has signed; if keys changed, use the policy of that time");
+    const remedy = "if keys changed, use the policy from the time when the receipt was made";
+    throw new MissingSignatures("signature", `no key of the policy has signed; ${remedy}`);
   }
   for (const key of keys) {
     for (const signature of signaturesBy(key, checkpoint)) {

@@ -56,7 +56,7 @@ export class Verdict {
       "p",
       "proof-note",
       "A receipt does not prove that the content is true, that the log has all events, or that it keeps this one. ",
-      "Author and time are statements of the cluster's master.",
+      "Author and time of arrival are as the cluster has recorded them.",
     );
     if (verified.headers?.[ENCRYPTION_HEADER] !== undefined) {
       limits.append(" The payload is encrypted, and its plain text is not proved.");

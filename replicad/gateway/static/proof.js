@@ -1,8 +1,10 @@
 // The proof in a record's view: get the receipt, check it against the record that is shown, and offer the files.
 
 import { Problem, getText } from "./api.js";
-import { fromBase64, fromUtf8, requireCryptography, toUtf8 } from "./bytes.js";
+import { areEqual, fromBase64, fromUtf8, requireCryptography, toUtf8 } from "./bytes.js";
 import { MAX_TEXT_BYTES, Refusal } from "./checkpoint.js";
+import { payloadFields } from "./payload-fields.js";
+import { MissingSignatures } from "./policy.js";
 import { Verdict, actionButton, fileChooser, fingerprintOf, quoted, readFile } from "./proof-view.js";
 import { ENCRYPTION_HEADER, verifyReceipt } from "./receipt.js";
 import { isOwnField } from "./sources.js";
@@ -87,16 +89,29 @@ class ProofView {
       const fingerprint = await fingerprintOf(evidence.policy);
       signal.throwIfAborted();
       this.#fingerprint.replaceChildren(...fingerprint);
-      const verified = await verifyReceipt(evidence);
+      const verified = await this.#verify(evidence, signal);
       requireSameRecord(this.#record, verified);
       signal.throwIfAborted();
       const policy = ownPolicy ? "your policy" : "the gateway's policy";
-      const sentence = `By ${policy}, the log has this record with exactly this id, author, time, headers and payload.`;
-      this.#verdict.showProved(verified, sentence, {
-        "Not checked": ["how the gateway has split the payload into fields; if in doubt, read the payload"],
-      });
+      const parts = "this id, author, time of arrival and payload, and these headers and fields";
+      this.#verdict.showProved(verified, `By ${policy}, the log has this record with exactly ${parts}.`);
     } catch (error) {
       if (!signal.aborted) this.#verdict.showError(explained(error));
+    }
+  }
+
+  /** Verify the receipt. As for the command line, a policy that is only outdated or too strict refutes nothing. */
+  async #verify(evidence, signal) {
+    try {
+      return await verifyReceipt(evidence);
+    } catch (error) {
+      if (!ownPolicy || !(error instanceof MissingSignatures)) throw error;
+      const policy = toUtf8(await getText("v1/policy", {}, signal));
+      requireSameRecord(this.#record, await verifyReceipt({ ...evidence, policy }));
+      throw new Error(
+        "the receipt lacks signatures that your policy requires. A node may be down, the cluster's keys or nodes may " +
+          "have changed, or the receipt is forged. Take a newer policy only from somebody whom you trust",
+      );
     }
   }
 
@@ -152,11 +167,15 @@ function requireSameRecord(record, { offset, epoch, id, author, time, headers, p
   for (const [field, proved] of Object.entries({ offset, epoch, id, author, time, stream, encrypted, text })) {
     if ((record[field] ?? null) !== proved) throw differsIn(field);
   }
-  if (record.fields) requireSameFields(record);
+  for (const [name, values] of record.fields) {
+    if (!values.length) throw differsIn(name); // the view would show the name
+  }
+  requireSameOwnFields(record);
+  requireSameClaims(record, encrypted ? new Map() : payloadFields(payload));
 }
 
 /** The same for the copies of a proved record's id, author, stream and headers in its `fields`. */
-function requireSameFields({ id, author, stream, headers, fields }) {
+function requireSameOwnFields({ id, author, stream, headers, fields }) {
   const shown = new Map(fields);
   const proved = new Map(Object.entries({ "@id": [id], "@author": [author], "@stream": stream ? [stream] : [] }));
   for (const [key, value] of Object.entries(headers)) {
@@ -166,7 +185,22 @@ function requireSameFields({ id, author, stream, headers, fields }) {
   }
   const shownHeaders = [...shown.keys()].filter((name) => name.startsWith(HEADER_PREFIX));
   for (const name of [...proved.keys(), ...shownHeaders]) {
-    if (JSON.stringify(shown.get(name) ?? []) !== JSON.stringify(proved.get(name))) throw differsIn(name);
+    if (!areEqual(shown.get(name) ?? [], proved.get(name) ?? [])) throw differsIn(name);
+  }
+}
+
+/** The same for its other fields, which must be those of its headers and of payloadFields(). */
+export function requireSameClaims({ headers, fields }, inPayload) {
+  const shown = new Map(fields);
+  const mayLackFields = shown.get("@unparsed")?.[0] === "true"; // the view says so
+  for (const name of new Set([...shown.keys(), ...inPayload.keys()])) {
+    if (isOwnField(name)) continue;
+    const values = shown.get(name) ?? [];
+    const ofHeader = Object.hasOwn(headers, name) ? [headers[name]] : [];
+    if (mayLackFields && areEqual(values, ofHeader)) continue;
+    const ofPayload = inPayload.get(name) ?? new Set();
+    const proved = [...ofHeader.filter((value) => !ofPayload.has(value)), ...ofPayload];
+    if (!areEqual(values, proved)) throw differsIn(name);
   }
 }
 

@@ -44,7 +44,11 @@ $("record-proof").addEventListener("click", () => {
   $("proof").focus();
 });
 $("record-link").addEventListener("click", copyLink);
-new MutationObserver(showSteps).observe($("rows"), { childList: true }); // after a link, the rows can come later
+// After a link, the rows can come later than the record.
+new MutationObserver(() => {
+  showSteps();
+  compareWithRow();
+}).observe($("rows"), { childList: true });
 
 /** Return the parameter that makes a node wait for a record; none if the log may not have it, as in a wrong link. */
 export function minOffsetFor(offset) {
@@ -130,6 +134,23 @@ function showRecord(record, signal) {
   $("record-around").disabled = false;
   $("record-body").hidden = false;
   showProof($("proof"), record, signal);
+  compareWithRow();
+}
+
+/** Withdraw the record and its proof if its row says something else. The row is from another answer. */
+function compareWithRow() {
+  const row = shown && tableEntries().find((entry) => entry.offset === shown.offset);
+  if (!row || contentOf(row) === contentOf(entryOf(shown))) return;
+  loading.abort();
+  $("record-body").hidden = true;
+  const remedy = "Search again. If they still differ, a node or the gateway gives false answers.";
+  setText($("record-state"), `NOT proved: this record differs from its row in the table. ${remedy}`);
+}
+
+/** Return a text with all of an entry on which honest nodes agree. The time of an event depends on their settings. */
+function contentOf({ text, fields, kind, bytes, arrivalMs }) {
+  const fixedFields = [...fields].filter(([name]) => name !== "@event_time" && name !== "@undated");
+  return JSON.stringify([text, fixedFields, kind, bytes, arrivalMs]);
 }
 
 /** Show what the node knows about a record apart from what its sender claims. */
@@ -149,7 +170,7 @@ function showFacts(record) {
   const headers = Object.keys(record.headers).filter((key) => !isRepeated(key)).map((key) => `@header.${key}`);
   const names = [...headers, ...[...fields.keys()].filter((name) => !isOwnField(name))];
   const claims = names.slice(0, MAX_FIELDS).map((name) => fieldLine(name, fields, name, isOnlyHeader(name)));
-  if (eventMs !== null) claims.unshift(plainLine("Happened", time(eventMs)));
+  if (eventMs !== null) claims.unshift(plainLine("Happened", time(eventMs), remark(" (not proved)")));
   const unlisted = names.length - MAX_FIELDS;
   if (unlisted > 0) claims.push(plainLine("…", remark(countText(unlisted, "more field"))));
   if (fields.get("@unparsed")[0] === "true") claims.push(plainLine("…", remark("the payload may have more fields")));
@@ -160,8 +181,8 @@ function showFacts(record) {
   });
 }
 
-function plainLine(title, content) {
-  return element("div", "", element("dt", "", title), element("dd", "", element("span", "value", content)));
+function plainLine(title, ...content) {
+  return element("div", "", element("dt", "", title), element("dd", "", element("span", "value", ...content)));
 }
 
 function fieldLine(name, fields, title, isHeader = false) {

@@ -1,7 +1,8 @@
 // Turn values into text, and put it on the page. The page never interprets text as HTML.
 
-// Characters that are invisible, or that reorder or break the text around them; but not tab and newline.
-const HIDDEN = /(?![\t\n])[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}]/gu;
+// Characters that are invisible, or that reorder or break the text around them; but not tab and newline, or the
+// selector that colours an emoji. DI, "default ignorable", also has letters and accents that show nothing.
+const HIDDEN = /(?![\t\n]|(?<=\p{Extended_Pictographic})\ufe0f)[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}\p{DI}]/gu;
 const UNITS = [["d", 86_400_000], ["h", 3_600_000], ["min", 60_000]];
 const NUMBERS = new Intl.NumberFormat("en-US");
 

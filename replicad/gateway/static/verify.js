@@ -85,8 +85,8 @@ async function check(prepare) {
 
 /** Parse a JSON object of texts. Throws Error. */
 function parseHeaders(bytes) {
-  const invalid = new Error('the file of headers must be JSON such as {"kind": "order"}, with each key once');
-  const text = fromUtf8(bytes);
+  const invalid = new Error('the file of headers must be JSON in UTF-8 like {"kind": "order"}, with each key once');
+  const text = fromUtf8(bytes)?.replace(/^\ufeff/, ""); // Notepad may add this byte order mark
   if (bytes.length > MAX_HEADERS_BYTES || !text?.trimStart().startsWith("{")) throw invalid;
   let headers;
   try {
@@ -132,7 +132,10 @@ function payloadFact(payload) {
   content.tabIndex = 0; // to scroll with the keyboard
   content.setAttribute("role", "region");
   content.setAttribute("aria-label", "Payload");
-  return [text.length > SHOWN_CHARS ? `${size}, of which this is the beginning:` : size, content];
+  if (text.length > SHOWN_CHARS) return [`${size}, of which this is the beginning:`, content];
+  // Empty lines can push the end out of sight, and some systems show no scroll bar.
+  const lines = text.trimEnd().split("\n").length;
+  return [lines > 1 ? `${size} in ${countText(lines, "line")}` : size, content];
 }
 
 /** Return the kind of a file by its name. A payload can have any name. */

@@ -1,0 +1,47 @@
+"""``verify-receipt`` takes the file of headers that the page saves."""
+
+from __future__ import annotations
+
+import json
+from codecs import BOM_UTF8
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner, Result
+
+from replicad.cli.options import Session
+from replicad.cli.verify_receipt import command
+from replicad.errors import VerificationError
+from tests.support.odd_receipts import POLICY, Claim
+
+HEADERS = {"a=b": "c\0"}  # --header can express neither this key nor this value
+
+
+def verify(directory: Path, headers: bytes, *options: str) -> Result:
+    (directory / "receipt").write_bytes(Claim(headers=HEADERS).signed().receipt)
+    (directory / "policy").write_bytes(POLICY)
+    (directory / "headers").write_bytes(headers)
+    files = (f"{directory}/receipt", f"--policy={directory}/policy", f"--headers-file={directory}/headers")
+    return CliRunner().invoke(command, [*files, *options], obj=Session(), catch_exceptions=False)
+
+
+@pytest.mark.parametrize("start", [b"", BOM_UTF8])
+def test_the_true_headers_are_proved(tmp_path: Path, start: bytes) -> None:
+    assert "headers: proved" in verify(tmp_path, start + json.dumps(HEADERS).encode()).output
+
+
+@pytest.mark.parametrize("headers", [b"{}", rb'{"a": "b=c\u0000"}', rb'{"a=b": "\ud800"}'])
+def test_other_headers_are_refused(tmp_path: Path, headers: bytes) -> None:
+    with pytest.raises(VerificationError, match="not the headers"):
+        verify(tmp_path, headers)
+
+
+@pytest.mark.parametrize("headers", [b"", b"\xff", b"[]", b"null", b'{"a": 1}', rb'{"a=b": "", "a=b": "c\u0000"}'])
+def test_a_file_that_is_no_object_of_texts_is_an_error(tmp_path: Path, headers: bytes) -> None:
+    result = verify(tmp_path, headers)
+    assert result.exit_code == 2
+    assert "with each key once" in result.output
+
+
+def test_no_header_is_ignored_beside_the_file(tmp_path: Path) -> None:
+    assert verify(tmp_path, json.dumps(HEADERS).encode(), "--header=paid=yes").exit_code == 2
