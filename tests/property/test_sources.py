@@ -10,7 +10,7 @@ from typing import Any
 from unittest.mock import patch
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from replicad.gateway.sources import json_stream, stream
@@ -55,6 +55,7 @@ def test_nothing_of_a_batch_is_refused_or_lost(lines: list[bytes]) -> None:
 
 
 @given(st.lists(st.tuples(values, st.integers(1, 30)), min_size=1))
+@example([(['":'], 3)])  # the brackets of both lines together match
 def test_a_line_that_is_cut_off_costs_no_other_event(contents: list[tuple[Any, int]]) -> None:
     events = [json.dumps({"id": number, "content": value}).encode() for number, (value, _) in enumerate(contents)]
     lines = []

@@ -58,6 +58,7 @@ _EMPTY_FIRST_PAGE = re.compile(rb"\[\s*\]\s*\[\s*[{\]]")
 _NESTED_ARRAY = re.compile(rb"\[\s*[\[\]{]")
 _PLAIN_LINE = re.compile(rb"[!-Z\\-z][^\x00-\x08\x0e-\x1f]*")  # it begins with neither a gap nor a bracket
 _LINE_END = re.compile(b"\n")
+_EVENT_START = b'\n{"'  # in JSON lines
 #: In JSON, only a comma, a colon or a bracket precedes an object. After anything else, it is the next event.
 _NEXT_EVENT = re.compile(rb"\n(?<![,:\[ \t\n]\n)(?<![,:\[ \t\n\r]\r\n)\s*\{")
 #: Where binary data ends: at a line that begins like a JSON object, or with 24 printable characters.
@@ -208,7 +209,7 @@ class Framer:
         size_bytes = yield from self._measure(json_stream.skip_value)
         if size_bytes:
             end = yield from self._body.match(_AFTER_VALUE, size_bytes)
-            if end:
+            if end and not self._has_cut_string(size_bytes):
                 return self._take(FrameKind.JSON, size_bytes, end)
         self._wasted_bytes += size_bytes
         indent = min(len(self._indentation()), MAX_INDENT)
@@ -219,6 +220,19 @@ class Framer:
         if frame.kind is not FrameKind.PIECE:
             frame.content = frame.content.rstrip()
         return frame
+
+    def _has_cut_string(self, size_bytes: int) -> bool:
+        """Return whether a line of the next value was cut off in a string, so that its brackets match by chance.
+
+        The first quote of the next event then seems to end that string. A value that is too large to decode passes.
+        """
+        data = self._body.data
+        if size_bytes > json_stream.DECODED_BYTES or data.find(_EVENT_START, 0, size_bytes) < 0:
+            return False
+        content = bytes(data[:size_bytes])
+        if not any(string.endswith(_EVENT_START) for string in json_stream.STRING.findall(content)):
+            return False
+        return is_small(content) and decoded(content) is None
 
     def _is_array_of_events(self) -> Work[bool]:
         """Return whether an array begins here whose elements are events, although no pointer names it."""

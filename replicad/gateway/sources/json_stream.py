@@ -42,7 +42,7 @@ _TO_QUOTE = re.compile(rb'[^"\\]*(?:\\.[^"\\]*)*', re.DOTALL).match
 _TO_BRACKET = re.compile(rb'[^"\[\]{}]*(?:"[^"\\]*(?:\\.[^"\\]*)*"[^"\[\]{}]*)*', re.DOTALL).match
 #: The longest text that does not end inside a string.
 _WHOLE_STRINGS = re.compile(rb'[^"]*(?:"[^"\\]*(?:\\.[^"\\]*)*"[^"]*)*', re.DOTALL).match
-_STRING = re.compile(rb'"[^"\\]*(?:\\.[^"\\]*)*"', re.DOTALL)
+STRING = re.compile(rb'"[^"\\]*(?:\\.[^"\\]*)*"', re.DOTALL)
 #: For bytes.translate: brackets become the signed bytes 1 and -1, and all other bytes are deleted.
 _SIGNS = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff")
 _NOT_BRACKETS = bytes(set(range(256)) - set(b"[{]}"))
@@ -340,7 +340,7 @@ def _skip_pieces(data: bytes, at: int, depth: int) -> tuple[int, int]:
         end = _end_of(_WHOLE_STRINGS(data, at, at + piece_bytes))
         if end <= at:
             return at, depth
-        without_strings = _STRING.sub(b"", data[at:end])
+        without_strings = STRING.sub(b"", data[at:end])
         depth_changes = array("b", without_strings.translate(_SIGNS, _NOT_BRACKETS))
         depths = list(accumulate(depth_changes, initial=depth))
         if 0 in depths:  # the value ends in this piece; try its first half
