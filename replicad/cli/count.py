@@ -39,7 +39,7 @@ Without --by and --every, text output is only the number. Otherwise a pipe
   gets a line for each row, separated by tabs: the start of the period, the
   values (- for records without the field), and the count.
 JSON is one object: total, by, every_ms, rows (time, values, count),
-  distinct, from_offset, before_offset, stale, explanation.""",
+  distinct, missing, from_offset, before_offset, stale, explanation.""",
         """\
 Examples:
   # Count the deletions of the last day
@@ -168,6 +168,8 @@ def _summary(counts: Counts) -> str:
     shown = len({row.values for row in counts.rows})
     if shown < counts.distinct:
         text += f"; the top {shown:,} of {counts.distinct:,} values"
+        if counts.missing:
+            text += ", counting (none) as one"
     if sum(row.count for row in counts.rows) > counts.total:
         text += "; a record with several values counts for each"
     return text

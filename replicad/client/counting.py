@@ -83,6 +83,7 @@ class Counts:
         offsets: The offsets that were searched.
         stale: The node was not in sync with a master, so the log may have had more records.
         explanation: How the node has understood the question.
+        missing: The number of records without a value for any field of ``by``, also if ``top`` has cut their rows.
     """
 
     total: int
@@ -93,6 +94,7 @@ class Counts:
     offsets: range
     stale: bool
     explanation: Explanation
+    missing: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -225,7 +227,9 @@ async def _count_once(
     await asyncio.sleep(0)  # lets other tasks run: with many rows, both steps take long
     rows = sums.rows(ranking[:top])
     by = tuple(request.by)
-    return Counts(sums.total, rows, len(ranking), by, request.every_ms, offsets, first.stale, explanation)
+    return Counts(
+        sums.total, rows, len(ranking), by, request.every_ms, offsets, first.stale, explanation, sums.missing()
+    )
 
 
 def _offsets_of(request: _Request, first: pb.CountResponse | pb.FieldsResponse) -> range:
@@ -285,6 +289,13 @@ class _Sums:
         if self._request.every_ms:
             remedies.append("give a longer period for every")
         return BadRequest(f"the count has more than {limit}; {', or '.join(remedies)}")
+
+    def missing(self) -> int:
+        """Return the number of records that have no value for any field of ``by``; 0 without ``by``."""
+        if not self._request.by:
+            return 0
+        no_values = (None,) * len(self._request.by)
+        return sum(count for (_, values), count in self._counts.items() if values == no_values)
 
     def ranking(self) -> list[Values]:
         """Return all values, the most frequent first. The order does not depend on how calls have split the log."""
@@ -365,6 +376,7 @@ def counts_json(counts: Counts) -> dict[str, object]:
         "every_ms": counts.every_ms,
         "rows": list(map(_row_json, counts.rows)),
         "distinct": counts.distinct,
+        "missing": counts.missing,
         "from_offset": counts.offsets.start,
         "before_offset": counts.offsets.stop,
         "stale": counts.stale,

@@ -805,7 +805,7 @@ components:
           description: The answer covers only these; empty for all records. Do not join answers that differ in them.
     Counts:
       type: object
-      required: [total, by, every_ms, rows, distinct, from_offset, before_offset, since, until, stale, explanation]
+      required: [total, by, every_ms, rows, distinct, missing, from_offset, before_offset, since, until, stale, explanation]
       properties:
         total: {type: integer, format: int64, description: The number of matches. One with several values is in several rows.}
         by: {type: array, items: {type: string}}
@@ -824,6 +824,10 @@ components:
                 items: {type: string, nullable: true}
               count: {type: integer, format: int64}
         distinct: {type: integer, description: "The number of different `values`, also those that `top` has cut."}
+        missing:
+          type: integer
+          format: int64
+          description: The number of matches whose `values` are all null, also if `top` has cut their rows.
         from_offset: {$ref: "#/components/schemas/Offset"}
         before_offset: {type: integer, format: int64, description: "To count only later records, pass it as `from`."}
         since: {type: string, nullable: true, description: "That of the request, in RFC 3339."}

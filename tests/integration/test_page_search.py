@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import time
 from collections.abc import Iterator, Sequence
 from typing import Any
@@ -126,6 +127,61 @@ def test_the_rarest_values_are_one_click_away(page: Browser, site: Site) -> None
     assert page.value("document.activeElement.ariaLabel") == "Rarest values of n"
 
 
+def test_records_without_a_value_are_counted_apart(page: Browser, site: Site) -> None:
+    values = [{"n": number} for number in range(12)] * 4
+    query = post_marked(site, [*values, {}, {"n": None}, {"n": {"inner": 1}}])
+    for rare in ("", "n"):  # their row is among the rarest, but not among the top
+        visit(page, q=f'"no such words"OR {query}', by="n", rare=rare)
+        page.wait_for(".values", "absent")
+        page.wait_for(".top", "10 of 12 values")
+        assert page.texts(".share")[10:] == ["absent 2", "an object 1"]
+    activate(page, "Include records without n")
+    wait_for_total(page, 2)
+    page.wait_for(".top", "0 values")
+
+
+def test_white_space_and_invisible_characters_tell_values_apart(page: Browser, site: Site) -> None:
+    users = ["a b", "a b ", " a b", "a  b", "a\tb", "a\xa0b", "a b\ufe0f", "a b\u034f", "a b\u3164", "a b\n"]
+    visit(page, q=post_marked(site, [{"user": user} for user in users]), by="user")
+    page.wait_for(".top", "10 values")
+    for texts in (column(page, "user"), page.texts(".share .value")):
+        seen = {" ".join(re.sub("[\ufe0f\u034f\u3164]", "", text).split()) for text in texts}
+        assert len(seen) == len(users)
+    open_record(page, int(page.texts("#rows .offset")[-2]))
+    assert page.texts("#record-fields .value") == ["a b\N{OPEN BOX}"]
+
+
+def test_a_forged_time_is_not_taken_for_sorted_and_can_be_found(page: Browser, site: Site) -> None:
+    query = post_marked(site, [{"time": "9999-12-31T23:59:59Z"}, {"time": "2023-05-01T10:00:00Z"}])
+    visit(page, q=query, clock="event")
+    wait_for_total(page, 2)
+    assert page.texts("th.clock") == ["Happened (UTC), unsorted"]
+    page.find("#bars").send_keys(Keys.END, Keys.ENTER)
+    page.wait_for("#rows-state", "Found 1 record")
+    visit(page, q=query, clock="event", until="2024-01-01", live="true")  # it would never show a new record
+    wait_for_total(page, 1)
+
+
+def test_a_csv_with_fewer_records_than_the_total_says_so(page: Browser, site: Site, tmp_path: Path) -> None:
+    visit(page, q=post_marked(site, ["dropped", "kept"]))
+    wait_for_total(page, 2)
+    change_requests(page, 'url.replace("format=csv", "format=csv&text=kept")')
+    page.driver.execute_cdp_cmd("Browser.setDownloadBehavior", {"behavior": "allow", "downloadPath": str(tmp_path)})
+    activate(page, "Download CSV")
+    page.wait_for("#csv-state", "Saved records-incomplete.csv with 1 record.")
+
+
+def test_the_keyboard_gets_past_the_fields_and_back(page: Browser, site: Site) -> None:
+    query = post_marked(site, ["one"])
+    visit(page, q=query)
+    wait_for_total(page, 1)
+    page.find("#live").send_keys(Keys.TAB)
+    page.press(Keys.ENTER)
+    assert page.value("document.activeElement.ariaLabel").startswith("Open record")
+    page.press("/", Keys.END, "/")
+    assert page.value("document.activeElement.value") == f"{query}/"
+
+
 def test_the_query_box_completes_names_and_values(page: Browser, site: Site) -> None:
     query = post_marked(site, [{"zip code": "A 1"}, {"zip code": "B 2"}, {"unzipped": 1}])
     visit(page, q=query)
@@ -179,12 +235,12 @@ def test_rows_counts_and_csv_are_of_one_moment(page: Browser, site: Site, tmp_pa
     mark = new_id()
     offsets = post_and_wait(site, [NewMessage(f"={number}", headers={"mark": mark}) for number in range(1030)])
     visit(page, q=f"mark:{mark} @author:token", since="1h")
-    page.wait_for("#rows-state", "The newest 50 matches.")
+    page.wait_for("#rows-state", "The 50 matches that arrived last.")
     assert page.texts("#rows .offset") == list(map(str, offsets[:-51:-1]))
     post_and_wait(site, [NewMessage("too late", headers={"mark": mark})])
     wait_for_total(page, 1030)
     page.value("document.getElementById('older').scrollIntoView()")
-    page.wait_for("#rows-state", "The newest 100 matches.")
+    page.wait_for("#rows-state", "The 100 matches that arrived last.")
     activate(page, "Values of @author")
     page.wait_for(".values", "token 1,030")
 
@@ -213,6 +269,15 @@ def test_rows_do_not_wait_for_counts_and_a_new_search_cancels_them(page: Browser
     wait_for_total(page, 1)
     eventually_true(lambda: not site.proxy.endless_counts, what="the counts have ended")
     assert time.monotonic() - began < 30  # after 35 s, the page would give up anyway
+
+
+def test_the_fields_of_few_matches_cost_no_search_of_their_own(page: Browser, site: Site) -> None:
+    query = post_marked(site, ["one", "two", "three"])
+    page.value("window.urls = []")
+    change_requests(page, "(urls.push(url), url.replace(/limit=[0-9]+/, 'limit=1'))")  # as if they were far apart
+    visit(page, q=query)
+    page.wait_for("#rows-state", "Found 3 records")
+    assert "v1/fields" not in page.value("urls.join()")
 
 
 def test_a_failed_count_leaves_the_rows_and_no_number(page: Browser, site: Site) -> None:

@@ -138,7 +138,8 @@ def test_the_receipt_of_a_record_can_be_downloaded(page: Browser, site: Site, tm
     visit(page, live="true")
     open_record(page, offset)
     activate(page, "Receipt")
-    eventually_true((file := tmp_path / f"record-{offset}.tlog-proof").exists, what="the download")
+    file = tmp_path / f"record-{offset}.tlog-proof"
+    eventually_true(lambda: file.exists() and file.stat().st_size > 0, what="the download")
     assert verify_receipt(file.read_bytes(), policy, payload="to be proved").offset == offset
 
 
@@ -223,7 +224,7 @@ def test_a_top_value_becomes_a_condition_whatever_it_contains(page: Browser, sit
     for index in range(len(values)):
         for action, count in (("include", 5 - index), ("exclude", 9 + index)):
             visit(page, q=f"mark:{mark} OR mark:none", stream="odd", by=field)
-            page.wait_for(".values", "absent, or an object 2")
+            page.wait_for(".values", "absent 2")
             assert page.value("document.querySelectorAll('main img, b').length") == 0
             page.value("document.querySelector(arguments[0]).click()", f".values li:nth-child({index + 1}) .{action}")
             page.wait_for("#rows-state", f"Found {count} records")
@@ -253,10 +254,11 @@ def test_cells_conditions_and_csv_agree_with_the_node(page: Browser, site: Site,
     assert downloaded_csv(page, tmp_path)[2][2:] == [*cells.values(), "token"]
     for name, text in cells.items():
         visit(page, q=f"mark:{mark}", record=offset)
-        activate(page, f"Include {name}: {text.split(', ')[-1]}", "#record")
+        shown_name = name.replace(" ", "\N{OPEN BOX}")
+        activate(page, f"Include {shown_name}: {text.split(', ')[-1]}", "#record")
         page.wait_for("#rows-state", "Found 1 record,")
     page.find("#query").send_keys(" c,<")
-    assert page.texts("#offers .offer") == [" c,<b>"]
+    assert page.texts("#offers .offer") == ["\N{OPEN BOX}c,<b>"]
     assert page.value("document.querySelectorAll('b').length") == 0
 
 
@@ -285,6 +287,7 @@ def test_an_idle_page_asks_only_for_the_status(
     post_and_wait(site, [NewMessage("one")])
     visit(page, **state)
     page.wait_for(selector, text)
+    eventually_true(lambda: "Searching…" not in page.texts("#rows-state"), what="all pages of the rows are read")
     page.value("window.urls = []")
     change_requests(page, "(urls.push(url), url)")
     consumer = f"idle-{new_id()[:8]}"

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 from selenium import webdriver
-from selenium.common import JavascriptException
+from selenium.common import WebDriverException
 from selenium.webdriver.common.by import By
 from selenium.webdriver.remote.webelement import WebElement
 
@@ -47,7 +47,7 @@ class Browser:
         """Wait until a matching element is displayed, with this text in it."""
 
         def look() -> bool:
-            with suppress(JavascriptException):  # the page is being loaded again
+            with suppress(WebDriverException):  # the page is being loaded again
                 return any(text in each for each in self.texts(selector))
             return False
 
@@ -60,6 +60,8 @@ class Browser:
 
     def enter(self, text: str) -> None:
         """Paste a text where the focus is, and press Enter."""
+        # A page that was just loaded drops all input until it has drawn a frame.
+        self.value("new Promise((drawn) => requestAnimationFrame(() => requestAnimationFrame(drawn)))")
         self.driver.execute_cdp_cmd("Input.insertText", {"text": text})
         self.press(webdriver.Keys.ENTER)
 

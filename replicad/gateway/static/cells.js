@@ -2,7 +2,7 @@
 
 import { excerpt, kindOf } from "./payload.js";
 import { isOwnField, isSystem, messageField, tellingFields } from "./sources.js";
-import { countText, element } from "./text.js";
+import { countText, element, withVisibleSpaces } from "./text.js";
 import { timeText } from "./times.js";
 import { remark, shortLine } from "./widgets.js";
 
@@ -61,7 +61,8 @@ function payloadPart({ text, kind, bytes, fields }, marks) {
 }
 
 function valueParts(fields, name, marks) {
-  const text = fields.get(name).join(", ");
+  const isProse = name === messageField(fields);
+  const text = fields.get(name).map((value) => (isProse ? value : withVisibleSpaces(value))).join(", ");
   return [text ? element("bdi", "", ...excerpt(text, marks.patternFor(name))) : remark("empty")];
 }
 

@@ -11,6 +11,8 @@ const BAR_PX = 7; // the least width
 const MIN_BARS = 24;
 const MAX_BARS = 200;
 const TICK_PX = 100; // the least distance of two labels
+const DAY_TICK_PX = 80; // the same if they have no time of day
+const END_MS = Date.UTC(10_000); // the gateway reads no later time, but a forged one can be just before it
 // Each is a multiple of the one before, and beyond a day they double, as in gateway/buckets.py.
 const WIDTHS_MS = [1, 5, 15, 30, 60, 300, 900, 1800, 3600, 10_800, 21_600, 43_200, 86_400].map((s) => 1000 * s);
 const UNITS = [["day", DAY_MS], ["hour", 60 * MINUTE_MS], ["minute", MINUTE_MS], ["second", 1000]];
@@ -106,7 +108,7 @@ function ticks(zone) {
   const spanMs = bars.length * everyMs;
   const widthPx = Math.max(plot.clientWidth, TICK_PX);
   let stepMs = everyMs;
-  while ((widthPx * stepMs) / spanMs < TICK_PX) stepMs = widerThan(stepMs);
+  while ((widthPx * stepMs) / spanMs < (stepMs < DAY_MS ? TICK_PX : DAY_TICK_PX)) stepMs = widerThan(stepMs);
   const labels = [];
   const firstWallMs = Math.ceil((startMs + aheadMs(startMs, zone)) / stepMs) * stepMs;
   // Steps below an hour pass evenly through a change of the clocks. Longer ones must stay at midnight.
@@ -178,5 +180,6 @@ function captionText(zone) {
 
 function zoom() {
   const selected = selectedBars();
-  searchFor({ since: isoText(selected[0].sinceMs), until: isoText(selected.at(-1).untilMs) });
+  const { untilMs } = selected.at(-1);
+  searchFor({ since: isoText(selected[0].sinceMs), until: untilMs < END_MS ? isoText(untilMs) : "" });
 }

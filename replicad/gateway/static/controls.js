@@ -29,8 +29,12 @@ $("clock").addEventListener("change", () => goTo({ q: typedQuery(), clock: $("cl
 $("zone").addEventListener("change", () => goTo({ zone: $("zone").value }));
 $("live").addEventListener("click", () => submit({ live: !currentState().live, since: "", until: "" }));
 for (const name of ["pointerdown", "focusin"]) document.addEventListener(name, ({ target }) => closeMenus(target));
-document.addEventListener("keydown", ({ key }) => {
-  if (key === "Escape") closeMenus();
+document.addEventListener("keydown", (event) => {
+  if (event.key === "Escape") closeMenus();
+  if (event.key === "/" && $("reading").contains(event.target) && !event.target.matches("input")) {
+    event.preventDefault();
+    $("query").focus();
+  }
 });
 
 /** Put a query into its box. */

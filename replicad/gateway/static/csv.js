@@ -38,8 +38,10 @@ async function download(question) {
       chars += lines.length;
       count += lines.split("\n").length - 1;
     }
-    const name = before === null ? "records.csv" : "records-incomplete.csv";
-    const rest = before === null ? "" : ", only the newest. For the others, choose shorter time ranges";
+    let rest = "";
+    if (before !== null) rest = ", only the newest. For the others, choose shorter time ranges";
+    else if (count < (question.total ?? 0)) rest = ". The log has dropped the other matches since the search";
+    const name = rest ? "records-incomplete.csv" : "records.csv";
     save(name, parts);
     setText($("csv-state"), `Saved ${name} with ${countText(count, "record")}${rest}.`);
   } catch (error) {

@@ -4,7 +4,7 @@
 
 import { rememberField } from "./completion.js";
 import { showNotes } from "./explanation.js";
-import { filterButtons } from "./query.js";
+import { filterButtons, narrowed, quotedName } from "./query.js";
 import { SUMMARY, isOwnField } from "./sources.js";
 import { currentState, goTo, toggled } from "./state.js";
 import { columnButton, currentColumns, tableEntries } from "./table.js";
@@ -22,6 +22,7 @@ let problem = "";
 let drawn = ""; // what the list shows; drawing it again would drop a click that has begun
 const panels = new Map(); // for each open field: { element, isRare, counting }
 
+$("skip-fields").addEventListener("click", () => ($("rows").querySelector("button") ?? $("scroller")).focus());
 $("field-filter").addEventListener("input", showFields);
 $("reset-columns").addEventListener("click", () => {
   $("field-filter").focus();
@@ -39,9 +40,9 @@ export function setFieldsQuestion(newQuestion) {
   showFields();
 }
 
-/** List the fields of the matches, given their first page. Without a match, the old list stays for the next attempt. */
-export async function listFields({ records, has_more: hasMore }) {
-  if (!records.length && !hasMore) return;
+/** List the fields of the matches, after their first rows. Without a match, the old list stays for the next attempt. */
+export async function listFields({ hasMore }) {
+  if (!tableEntries().length) return;
   const { signal } = question;
   try {
     const fields = hasMore ? await question.fields(SAMPLE) : []; // otherwise the rows have them all
@@ -83,7 +84,8 @@ function knownFields(state) {
 }
 
 function fieldItem(name, state) {
-  const open = button("field-name", () => toggleField(name), element("bdi", "", shortLine(name)));
+  const keys = shortLine(name).split(/(?<=\.)/).flatMap((key) => [key, element("wbr", "")]); // lines break after dots
+  const open = button("field-name", () => toggleField(name), element("bdi", "", ...keys));
   open.ariaLabel = `Values of ${shortLine(name)}`;
   open.title = open.ariaLabel;
   open.ariaExpanded = state.by.includes(name);
@@ -123,22 +125,43 @@ async function openPanel(name, isRare) {
   drawn = "";
   const signal = question.signalWith(counting.signal);
   try {
-    const answer = await question.count({ by: name, [isRare ? "rarest" : "top"]: VALUES }, signal);
-    const part = answer.rows.length < answer.distinct ? `${isRare ? "Rarest" : "Top"} ${VALUES} of ` : "";
-    setText(state, part + countText(answer.distinct, "value"));
-    list.append(...answer.rows.map((row) => valueItem(name, row, answer.total)));
-    rememberField(name, answer.rows.map((row) => row.values[0]));
+    // One of the rows can be that of the records without a value.
+    const answer = await question.count({ by: name, [isRare ? "rarest" : "top"]: VALUES + 1 }, signal);
+    const rows = answer.rows.filter((row) => row.values[0] !== null).slice(0, VALUES);
+    const distinct = answer.distinct - (answer.missing ? 1 : 0);
+    const end = isRare ? "Rarest" : "Top";
+    setText(state, (rows.length < distinct ? `${end} ${VALUES} of ` : "") + countText(distinct, "value"));
+    for (const { values: [value], count } of rows) {
+      const label = value ? shortLine(value) : remark("empty");
+      list.append(valueItem(label, count, answer.total, filterButtons(name, value)));
+    }
+    rememberField(name, rows.map((row) => row.values[0]));
     showNotes(`values of ${name}`, answer.explanation.notes);
+    if (answer.missing) await listMissing(list, name, answer, signal);
   } catch (error) {
     if (!signal.aborted) setText(state, `Not counted: ${visible(error.message)}.`);
   }
 }
 
-function valueItem(name, { values: [value], count }, total) {
-  const withoutText = value === null ? "absent, or an object" : "empty";
-  const label = element("bdi", "value", value ? shortLine(value) : remark(withoutText));
+/**
+ * List the records without a value. They lack the field or have an object in it, and a query can find only the former.
+ * So the buttons come after a second count, which tells the two apart.
+ */
+async function listMissing(list, name, { missing, total }, signal) {
+  const both = valueItem(remark("no value"), missing, total);
+  list.append(both);
+  const q = narrowed(currentState().q, `NOT ${quotedName(name)}:*`);
+  const absent = await question.count({ q }, signal).catch(() => null);
+  if (!absent) return;
+  if (absent.total) list.append(valueItem(remark("absent"), absent.total, total, filterButtons(name, null)));
+  if (absent.total < missing) list.append(valueItem(remark("an object"), missing - absent.total, total));
+  both.remove();
+}
+
+function valueItem(content, count, total, buttons = []) {
+  const label = element("bdi", "value", content);
   const share = element("span", "share", label, " ", element("span", "", numberText(count)));
   share.title = `${label.textContent}: ${((100 * count) / total).toPrecision(3)} % of the matches`;
   share.style.setProperty("--part", count / total);
-  return element("li", "", share, ...filterButtons(name, value));
+  return element("li", "", share, ...buttons);
 }

@@ -7,6 +7,7 @@ import { iconButton, shortLine } from "./widgets.js";
 const SPECIAL_IN_NAME = /^[0-9/.-]|^_(?=exists_$)|[^\p{L}\p{N}_@./-]/gu;
 const SPECIAL_IN_QUOTES = /["\\*]/g;
 const TOKEN = /[()]|(?:"(?:[^"\\]|\\.)*"|\\.|\[[^\]]*\]|[^\s()"\\])+/gs;
+const OR = /(?:^|["\]])OR(?:$|")/; // beside a quote or a range, it needs no space
 const MAX_VALUE_CHARS = 2000; // a query has at most 4,096 characters
 
 export const quotedName = (field) => field.replace(SPECIAL_IN_NAME, "\\$&");
@@ -36,9 +37,13 @@ export function filterButtons(field, value) {
 
 /** Add a condition that all matches must meet. */
 function narrow(condition) {
-  const { q } = currentState();
-  const before = hasOuterOr(q) ? `(${q})` : q;
-  searchFor({ q: before ? `${before} ${condition}` : condition });
+  searchFor({ q: narrowed(currentState().q, condition) });
+}
+
+/** Return a query for those matches of another one that meet a condition. */
+export function narrowed(query, condition) {
+  const before = hasOuterOr(query) ? `(${query})` : query;
+  return before ? `${before} ${condition}` : condition;
 }
 
 function hasOuterOr(query) {
@@ -46,7 +51,7 @@ function hasOuterOr(query) {
   for (const token of tokensOf(query)) {
     if (token === "(") depth += 1;
     else if (token === ")") depth -= 1;
-    else if (depth === 0 && token === "OR") return true;
+    else if (depth === 0 && OR.test(token)) return true;
   }
   return false;
 }

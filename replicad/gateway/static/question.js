@@ -19,6 +19,7 @@ function pairsOf(parameters) {
 export class Question {
   askedMs = gatewayNow();
   size = null; // of the log; null before the first page
+  total = null; // of the matches, once they are counted
   streams = null; // to which the answers are limited; see streamsOf()
   #filters;
 

@@ -9,7 +9,7 @@ import { filterButtons } from "./query.js";
 import { isOwnField } from "./sources.js";
 import { currentState, goTo, urlOf } from "./state.js";
 import { columnButton, focusRow, tableEntries, tableMarks } from "./table.js";
-import { $, countText, element, hexDump, oneLine, setText, visible } from "./text.js";
+import { $, countText, element, hexDump, oneLine, setText, visible, withVisibleEnds } from "./text.js";
 import { timeText } from "./times.js";
 import { keepingFocus, remark } from "./widgets.js";
 
@@ -187,9 +187,11 @@ function plainLine(title, ...content) {
 
 function fieldLine(name, fields, title, isHeader = false) {
   const values = fields.get(name);
-  const term = element("dt", "", element("bdi", "", oneLine(title)), isHeader ? remark(" header") : "");
+  const label = element("bdi", "", oneLine(withVisibleEnds(title)));
+  const term = element("dt", "", label, isHeader ? remark(" header") : "");
   const lines = values.slice(0, MAX_VALUES).map((value) => {
-    const parts = value ? marked(value.slice(0, VALUE_CHARS), tableMarks().patternFor(name)) : [remark("empty")];
+    const beginning = withVisibleEnds(value.slice(0, VALUE_CHARS));
+    const parts = value ? marked(beginning, tableMarks().patternFor(name)) : [remark("empty")];
     const text = element("bdi", "value", ...parts, value.length > VALUE_CHARS ? remark(" (cut)") : "");
     return element("dd", "", text, ...filterButtons(name, value), columnButton(name));
   });

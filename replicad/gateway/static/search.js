@@ -87,6 +87,8 @@ class Search {
       showFailure(failure, this.#state);
     } else {
       showState(this.#resultText(), this.#hasMore && !isTableFull() ? "Load more" : "");
+      // Not earlier: with few matches, the node would search the whole log once more for their fields.
+      if (wanted === ROWS && !this.#isStopped) listFields({ hasMore: this.#hasMore });
       this.loadIfInSight();
     }
   }
@@ -111,7 +113,6 @@ class Search {
       if (this.#state.q) showUnderstood(query);
       countMatches(question);
       setFieldsQuestion(question);
-      listFields(page);
       offerCsv(question);
     }
     showFields();
@@ -125,8 +126,8 @@ class Search {
     const count = tableEntries().length;
     const sentences = [];
     if (!count) sentences.push(this.#hasMore ? "No match yet." : "No record matches.");
-    else if (this.#hasMore) sentences.push(`The newest ${numberText(count)} matches.`);
-    else sentences.push(`Found ${countText(count, "record")}, newest first.`);
+    else if (this.#hasMore) sentences.push(`The ${numberText(count)} matches that arrived last.`);
+    else sentences.push(`Found ${countText(count, "record")}, latest arrival first.`);
     if (this.#hasMore && isTableFull()) sentences.push("For older ones, narrow the search or download them all.");
     if (this.#last?.stale) sentences.push("The node is not in sync, so newer records may be missing.");
     if (!this.#hasMore && this.#last.begin) {

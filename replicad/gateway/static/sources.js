@@ -71,7 +71,7 @@ const LEVEL = /\b(?:level|severity)$/;
 const WHY = /\b(?:details?|reason|description|error message)$/;
 const ROLES = [WHO, WHAT, RESULT, TARGET, WHERE, LEVEL];
 const SUCCESS = /^(?:success|succeeded|ok|allow|allowed|accepted)$/i;
-const FAILURE = /^(?:fail|failed|failure|error|deny|denied|AccessDenied|forbidden|rejected)$/i;
+const FAILURE = /^(?:fail|failed|failure|error|deny|denied|forbidden|rejected)$|^AccessDenied|UnauthorizedOperation$/i;
 const BOOKKEEPING = /\b(?:time|timestamp|ts|uuid)$|^(?:event |request |trace |span )?id$/;
 const OWN_FIELD = /^@(?:header\.|(?:author|id|stream|time|event_time|system|encrypted|unparsed|undated)$)/;
 

@@ -26,7 +26,7 @@ export function currentState() {
     column: list("column").slice(0, MAX_COLUMNS), // without any, the page chooses them
     by: list("by").slice(-MAX_OPEN_FIELDS), // the fields whose values are shown
     rare: list("rare"), // those of them whose rarest values are shown
-    live: text("live") === "true",
+    live: text("live") === "true" && !text("until"), // a range with an end would hide each new record
     around: valid("around", OFFSET), // the record whose neighbours are shown instead of the matches
     record: valid("record", OFFSET), // the record that is open
   };

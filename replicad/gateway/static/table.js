@@ -90,7 +90,8 @@ export function showTable() {
   if (layout() !== drawnLayout) {
     drawnLayout = layout();
     const time = `${state.clock === "event" ? "Happened" : "Arrived"} (${state.zone || "UTC"})`;
-    const fixed = [element("th", "", "Record"), element("th", "clock", time)];
+    const fixed = [element("th", "", "Record"), element("th", "clock", time, areTimesUnsorted() ? ", unsorted" : "")];
+    fixed[0].ariaSort = "descending";
     keepingFocus($("scroller"), () => {
       $("titles").replaceChildren(...fixed, ...currentColumns().map(titleCell));
       body.replaceChildren(...rowsOf(entries));
@@ -101,7 +102,13 @@ export function showTable() {
 
 function layout() {
   const { clock, zone, column } = currentState();
-  return JSON.stringify([clock, zone, column, currentColumns()]);
+  return JSON.stringify([clock, zone, column, currentColumns(), areTimesUnsorted()]);
+}
+
+/** Return whether the rows show the times of events that have arrived in another order than they happened. */
+function areTimesUnsorted() {
+  const times = entries.map((entry) => entry.eventMs ?? entry.arrivalMs);
+  return currentState().clock === "event" && times.some((ms, index) => ms < times[index + 1]);
 }
 
 function toggleColumn(name) {
@@ -121,7 +128,10 @@ function titleCell(name, index, columns) {
   const actions = element("span", "actions");
   if (index > 0) actions.append(iconButton("left", `Move ${title} to the left`, moveLeft));
   actions.append(iconButton("remove", `Remove the column ${title}`, () => toggleColumn(name)));
-  return element("th", name === SUMMARY ? "summary" : "field", element("bdi", "", title), actions);
+  // A path takes two lines, which leaves more room for the summary.
+  const lastKey = title.lastIndexOf(".") + 1;
+  const label = element("bdi", "", element("span", "path", title.slice(0, lastKey)), title.slice(lastKey));
+  return element("th", name === SUMMARY ? "summary" : "field", label, actions);
 }
 
 function rowsOf(someEntries) {

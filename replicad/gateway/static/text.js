@@ -1,8 +1,10 @@
 // Turn values into text, and put it on the page. The page never interprets text as HTML.
 
-// Characters that are invisible, or that reorder or break the text around them; but not tab and newline, or the
-// selector that colours an emoji. DI, "default ignorable", also has letters and accents that show nothing.
-const HIDDEN = /(?![\t\n]|(?<=\p{Extended_Pictographic})\ufe0f)[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}\p{DI}]/gu;
+// Characters that are invisible, look like a space, or reorder or break the text around them. Not among them are tab,
+// newline, the space, the wide space of East Asia, and the selector that gives an emoji its colours.
+const HARMLESS = /[\t\n \u3000]|(?<=\p{Extended_Pictographic})\ufe0f/u;
+const UNSEEN = /[\p{Cc}\p{Cf}\p{Cs}\p{Z}\p{Default_Ignorable_Code_Point}\u2800]/u;
+const HIDDEN = new RegExp(`(?!${HARMLESS.source})${UNSEEN.source}`, "gu");
 const UNITS = [["d", 86_400_000], ["h", 3_600_000], ["min", 60_000]];
 const NUMBERS = new Intl.NumberFormat("en-US");
 
@@ -29,6 +31,14 @@ export const visible = (text) => text.replace(HIDDEN, codePoint);
 
 /** The same, for text that must stay on one line. */
 export const oneLine = (text) => visible(text).replace(/[\t\n]/g, codePoint);
+
+const spaceSign = (character) => (character === " " ? "␣" : codePoint(character));
+
+/** Return a value with a sign for white space at its ends. Otherwise "admin " could pose as "admin". */
+export const withVisibleEnds = (value) => value.replace(/^\s|\s$/g, spaceSign);
+
+/** The same for a value on one line, where a browser shows any run of white space as one space. */
+export const withVisibleSpaces = (value) => withVisibleEnds(value).replace(/[\t\n]|(?<= ) /g, spaceSign);
 
 export const numberText = (value) => (value === null ? "–" : NUMBERS.format(value));
 

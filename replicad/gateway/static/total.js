@@ -25,6 +25,7 @@ export async function countMatches(question) {
   $("outside").hidden = !question.hasRange;
   try {
     const answer = await question.count({ buckets: mostBars() });
+    question.total = answer.total;
     setText($("total"), matchesText(answer.total));
     showNotes("chart", answer.explanation.notes);
     setChart(answer, question.askedMs);

@@ -1,6 +1,6 @@
 // Small parts that several views use.
 
-import { element, oneLine } from "./text.js";
+import { element, visible, withVisibleSpaces } from "./text.js";
 
 const SVG = "http://www.w3.org/2000/svg";
 const SHORT_CHARS = 200;
@@ -15,7 +15,10 @@ const ICONS = {
 };
 
 /** Return the beginning of an untrusted text, for one line. */
-export const shortLine = (text) => oneLine(text.length > SHORT_CHARS ? `${text.slice(0, SHORT_CHARS)}…` : text);
+export function shortLine(text) {
+  const beginning = text.length > SHORT_CHARS ? `${text.slice(0, SHORT_CHARS)}…` : text;
+  return visible(withVisibleSpaces(beginning));
+}
 
 /** Return the page's own words in a place of untrusted text. They look different. */
 export const remark = (text) => element("span", "remark", text);
