@@ -262,6 +262,25 @@ def test_cells_conditions_and_csv_agree_with_the_node(page: Browser, site: Site,
     assert page.value("document.querySelectorAll('b').length") == 0
 
 
+def test_a_value_from_a_record_of_replicad_finds_that_record(page: Browser, site: Site) -> None:
+    consumer = f"own-{new_id()[:8]}"
+    with client_of(site) as client:
+        client.add_consumer(consumer, "end")
+        client.remove_consumer(consumer)
+    post_and_wait(site, [NewMessage("now all nodes have both")])
+    visit(page, q=f"@stream:replicad replicad\\:consumer:{consumer}", by="@author")
+    page.wait_for("#rows-state", "Found 2 records")
+    offset = int(page.texts("#rows .offset")[0])
+    activate(page, "New search for @author: token")
+    page.wait_for(row(offset))
+    visit(page, record=offset)
+    activate(page, "Include @author: token", "#record")
+    page.wait_for(row(offset))
+    visit(page, by="@author")
+    activate(page, "New search for @author: token")
+    assert "system" not in state_of(page)
+
+
 def test_a_hostile_link_does_nothing(page: Browser) -> None:
     names = ("q", "stream", "since", "clock", "zone", "column", "by", "tab", "record", "around", "__proto__")
     visit(page, **dict.fromkeys(names, '"]<b>'))

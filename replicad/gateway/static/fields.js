@@ -133,7 +133,7 @@ async function openPanel(name, isRare) {
     setText(state, (rows.length < distinct ? `${end} ${VALUES} of ` : "") + countText(distinct, "value"));
     for (const { values: [value], count } of rows) {
       const label = value ? shortLine(value) : remark("empty");
-      list.append(valueItem(label, count, answer.total, filterButtons(name, value)));
+      list.append(valueItem(label, count, answer.total, filterButtons(name, value, coversSystem(answer))));
     }
     rememberField(name, rows.map((row) => row.values[0]));
     showNotes(`values of ${name}`, answer.explanation.notes);
@@ -147,15 +147,22 @@ async function openPanel(name, isRare) {
  * List the records without a value. They lack the field or have an object in it, and a query can find only the former.
  * So the buttons come after a second count, which tells the two apart.
  */
-async function listMissing(list, name, { missing, total }, signal) {
+async function listMissing(list, name, answer, signal) {
+  const { missing, total } = answer;
   const both = valueItem(remark("no value"), missing, total);
   list.append(both);
   const q = narrowed(currentState().q, `NOT ${quotedName(name)}:*`);
   const absent = await question.count({ q }, signal).catch(() => null);
   if (!absent) return;
-  if (absent.total) list.append(valueItem(remark("absent"), absent.total, total, filterButtons(name, null)));
+  const buttons = filterButtons(name, null, coversSystem(answer));
+  if (absent.total) list.append(valueItem(remark("absent"), absent.total, total, buttons));
   if (absent.total < missing) list.append(valueItem(remark("an object"), missing - absent.total, total));
   both.remove();
+}
+
+/** Return whether an answer covers replicad's own records. A query can ask for them, as @stream:replicad does. */
+function coversSystem({ explanation }) {
+  return !explanation.query.includes("@system:false");
 }
 
 function valueItem(content, count, total, buttons = []) {

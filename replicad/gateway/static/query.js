@@ -20,24 +20,27 @@ export const tokensOf = (query) => query.match(TOKEN) ?? [];
 /**
  * Return the buttons that include the records with this value, exclude them, and search for nothing else.
  * null stands for the records without the field. There are no buttons if no query can name the value.
+ * `isOfSystem` says that it may be from replicad's own records, which a search otherwise leaves out.
  */
-export function filterButtons(field, value) {
+export function filterButtons(field, value, isOfSystem = false) {
   if (!field || value?.length > MAX_VALUE_CHARS) return [];
   const isAbsent = value === null;
   const has = `${quotedName(field)}:${isAbsent ? "*" : quotedValue(value)}`;
   const including = isAbsent ? `NOT ${has}` : has;
   const excluding = isAbsent ? has : `NOT ${has}`;
   const subject = isAbsent ? `records without ${shortLine(field)}` : `${shortLine(field)}: ${shortLine(value)}`;
+  const scope = isOfSystem ? { system: true } : {};
+  const newSearch = { q: including, since: "", until: "", ...scope };
   return [
-    iconButton("include", `Include ${subject}`, () => narrow(including)),
+    iconButton("include", `Include ${subject}`, () => narrow(including, scope)),
     iconButton("exclude", `Exclude ${subject}`, () => narrow(excluding)),
-    iconButton("search", `New search for ${subject}`, () => searchFor({ q: including, since: "", until: "" })),
+    iconButton("search", `New search for ${subject}`, () => searchFor(newSearch)),
   ];
 }
 
 /** Add a condition that all matches must meet. */
-function narrow(condition) {
-  searchFor({ q: narrowed(currentState().q, condition) });
+function narrow(condition, scope = {}) {
+  searchFor({ q: narrowed(currentState().q, condition), ...scope });
 }
 
 /** Return a query for those matches of another one that meet a condition. */

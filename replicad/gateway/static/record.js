@@ -6,7 +6,7 @@ import { lastCommitted } from "./cluster.js";
 import { indented, kindOf, marked } from "./payload.js";
 import { showProof } from "./proof.js";
 import { filterButtons } from "./query.js";
-import { isOwnField } from "./sources.js";
+import { isOwnField, isSystem } from "./sources.js";
 import { currentState, goTo, urlOf } from "./state.js";
 import { columnButton, focusRow, tableEntries, tableMarks } from "./table.js";
 import { $, countText, element, hexDump, oneLine, setText, visible, withVisibleEnds } from "./text.js";
@@ -193,7 +193,7 @@ function fieldLine(name, fields, title, isHeader = false) {
     const beginning = withVisibleEnds(value.slice(0, VALUE_CHARS));
     const parts = value ? marked(beginning, tableMarks().patternFor(name)) : [remark("empty")];
     const text = element("bdi", "value", ...parts, value.length > VALUE_CHARS ? remark(" (cut)") : "");
-    return element("dd", "", text, ...filterButtons(name, value), columnButton(name));
+    return element("dd", "", text, ...filterButtons(name, value, isSystem(fields)), columnButton(name));
   });
   if (values.length > MAX_VALUES) {
     lines.push(element("dd", "", remark(countText(values.length - MAX_VALUES, "more value"))));
