@@ -442,7 +442,10 @@ def test_a_record_has_a_link_and_neighbours(page: Browser, site: Site, sample: l
     open_record(page, sample[200])
     activate(page, "Older")
     page.wait_for("#record-fields", "evt-00101")
-    assert page.find("#record-link").get_attribute("href") == f"{site.proxy.url}#record={sample[100]}"
+    time = state_of(page)["record_time"][0].replace(":", "%3A")
+    assert (
+        page.find("#record-link").get_attribute("href") == f"{site.proxy.url}#record={sample[100]}&record_time={time}"
+    )
     activate(page, "Records around it")
     page.wait_for("#newer")
     assert page.texts("#rows [aria-current] .offset") == [str(sample[100])]

@@ -234,8 +234,23 @@ def test_dropped_files_find_their_places_but_replace_no_policy_unasked(verifier:
     drop(verifier, "#policy", written(tmp_path / "trusted", VECTOR.policy))
     expect(verifier, "refused", "different logs")
     drop(verifier, "h1", *files.values())
-    expect(verifier, "unchecked", "The dropped policy differs")
+    expect(verifier, "unchecked", "The new policy differs")
     assert verifier.texts("#policy .proof-value") == ["trusted"]
+
+
+def test_files_in_wrong_places_are_named_and_all_can_be_chosen_at_once(verifier: Browser, tmp_path: Path) -> None:
+    files = evidence(tmp_path, Claim())
+    for place, kind, text in (
+        ("policy", "receipt", "The file under Policy is a receipt"),
+        ("receipt", "policy", "The policy and the receipt are swapped"),
+        ("policy", "policy", "The file under Receipt is a policy"),
+    ):
+        choose(verifier, {place: files[kind]})
+        expect(verifier, "unchecked", text)
+    verifier.find("#all input").send_keys("\n".join(map(str, files.values())))
+    expect(verifier, "proved")
+    choose(verifier, {"all": written(tmp_path / "other.policy", VECTOR.policy)})
+    expect(verifier, "unchecked", "The new policy differs")
 
 
 def test_the_verifier_shows_hostile_text_as_text_and_can_send_nothing(verifier: Browser, tmp_path: Path) -> None:
@@ -368,6 +383,15 @@ def test_a_true_record_lends_no_proof_to_a_false_row(page: Browser, site: Site, 
     visit(page, q="@stream:shop", record=site.offset)
     page.wait_for("#record-state", "NOT proved: this record differs from its row")
     assert page.texts(".proof-verdict") == []
+
+
+def test_a_restore_closes_the_record_and_no_node_is_asked_to_wait_for_it(page: Browser, site: Site) -> None:
+    shorter = """(await (await real()).text()).replace(/"commit_size":\\d+/g, '"commit_size":0')"""
+    intercept(page, "v1/status", f"""new Response({shorter}.replace('"log_id":"', '$&new'))""")
+    wait_until(page, "!document.getElementById('record').open")
+    visit(page, q="@id:none")
+    wait = "import('./static/record.js').then((module) => Object.keys(module.minOffsetFor(BigInt(arguments[0]))))"
+    assert page.value(wait, site.offset) == []
 
 
 def test_a_policy_with_old_keys_refutes_no_true_record(page: Browser, site: Site, tmp_path: Path) -> None:

@@ -281,6 +281,25 @@ def test_a_value_from_a_record_of_replicad_finds_that_record(page: Browser, site
     assert "system" not in state_of(page)
 
 
+def test_a_link_shows_no_other_record_at_its_offset(page: Browser, site: Site) -> None:
+    """After a restore, new records get the offsets of the lost ones."""
+    [offset] = post_and_wait(site, [NewMessage("linked")])
+    visit(page, record=offset)
+    page.wait_for("#payload", "linked")
+    [time] = state_of(page)["record_time"]
+    other_time = "2001-01-01T00:00:00.000Z"
+    visit(page, record=offset, record_time=other_time)
+    page.wait_for("#record-state", "another record than the one of this link")
+    assert page.texts("#record-body") == []
+    visit(page, record=offset, record_time=time)
+    activate(page, "Records around it")
+    page.wait_for("#rows [aria-current]")
+    assert (state_of(page)["around_time"], "record_time" in state_of(page)) == ([time], False)
+    visit(page, around=offset, around_time=other_time)
+    page.wait_for("#failure", "another record than the one of this link")
+    assert page.texts("#rows tr") == []
+
+
 def test_a_hostile_link_does_nothing(page: Browser) -> None:
     names = ("q", "stream", "since", "clock", "zone", "column", "by", "tab", "record", "around", "__proto__")
     visit(page, **dict.fromkeys(names, '"]<b>'))

@@ -2,7 +2,7 @@
 
 import { showFailure, showNotes, showScope } from "./explanation.js";
 import { Question } from "./question.js";
-import { minOffsetFor } from "./record.js";
+import { minOffsetFor, requireLinkedRecord } from "./record.js";
 import { goTo } from "./state.js";
 import { addRecords, isTableFull } from "./table.js";
 import { $, setText } from "./text.js";
@@ -25,7 +25,7 @@ export async function showAround(state, signal) {
     side.isLoading = true;
     setText($("failure"), "");
     try {
-      await loadSide(question, side, rows);
+      await loadSide(state, question, side, rows);
       return true;
     } catch (error) {
       if (!signal.aborted) showFailure(error, filters);
@@ -44,12 +44,14 @@ export async function showAround(state, signal) {
   else showNotes("around", [`record ${offset} is not among the records of these streams`]);
 }
 
-async function loadSide(question, side, rows) {
+async function loadSide(state, question, side, rows) {
   let limit = rows;
   while (side.hasMore && limit) {
     const position = side.areNewer ? { from: side.next, newest_first: false } : { before: side.next };
     const wait = question.size === null ? minOffsetFor(side.next - 1n) : {};
     const page = await question.page({ ...position, ...wait, limit });
+    const middle = page.records.find((record) => String(record.offset) === state.around);
+    if (middle) requireLinkedRecord(middle, state.around_time);
     addRecords(side.areNewer ? page.records.toReversed() : page.records, { areNewer: side.areNewer });
     showScope(question.streams);
     showNotes("rows", page.explanation?.notes ?? []);

@@ -3,6 +3,7 @@
 import { get, hasToken, setToken } from "./api.js";
 import { beginOf, showNoStatus, showStatus } from "./cluster.js";
 import { followLog, stopFollowing } from "./live.js";
+import { forgetLog } from "./record.js";
 import { showRecords } from "./records.js";
 import { followState, goTo } from "./state.js";
 import { showTab } from "./tabs.js";
@@ -66,7 +67,10 @@ async function watch() {
 /** Search again if the cluster has another log, as after a restore: offsets then mean other records. */
 function noteLog(id) {
   if (!id) return;
-  if (logId && id !== logId) goTo({ record: "", around: "" }, { replace: true, isNewSearch: true });
+  if (logId && id !== logId) {
+    forgetLog();
+    goTo({ record: "", around: "" }, { replace: true, isNewSearch: true });
+  }
   logId = id;
 }
 

@@ -95,15 +95,16 @@ export function actionButton(label, action) {
   return button;
 }
 
-/** Return a button that lets the reader choose a file for `use`, and its hidden input. */
-export function fileChooser(label, use) {
+/** Return a button that lets the reader choose files, the arguments of `use`, and its hidden input. */
+export function fileChooser(label, use, { multiple = false } = {}) {
   const input = element("input", "");
   input.type = "file";
+  input.multiple = multiple;
   input.hidden = true;
   input.addEventListener("change", () => {
-    const [file] = input.files;
+    const files = [...input.files];
     input.value = ""; // or the browser would not report it if the reader edits the file and chooses it again
-    if (file) use(file);
+    if (files.length) use(...files);
   });
   // A dialog around the input must not take this event for its own.
   input.addEventListener("cancel", (event) => event.stopPropagation());

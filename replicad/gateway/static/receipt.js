@@ -11,8 +11,8 @@ import { Refusal, checkedText, malformed, parseCheckpoint, parseHash, parseNumbe
 import { MAX_TIME_S, parsePolicy, verifyCheckpoint } from "./policy.js";
 
 export const ENCRYPTION_HEADER = "replicad:encrypted";
+export const FIRST_LINE = "c2sp.org/tlog-proof@v1";
 
-const FIRST_LINE = "c2sp.org/tlog-proof@v1";
 const LEAF_VERSIONS = [1, 2];
 const SALT_BYTES = 16;
 const MAX_HEADERS = 64;

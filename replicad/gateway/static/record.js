@@ -7,7 +7,7 @@ import { indented, kindOf, marked } from "./payload.js";
 import { showProof } from "./proof.js";
 import { filterButtons } from "./query.js";
 import { isOwnField, isSystem } from "./sources.js";
-import { currentState, goTo, urlOf } from "./state.js";
+import { currentState, goTo, noteRecordTime, urlOf } from "./state.js";
 import { columnButton, focusRow, tableEntries, tableMarks } from "./table.js";
 import { $, countText, element, hexDump, oneLine, setText, visible, withVisibleEnds } from "./text.js";
 import { timeText } from "./times.js";
@@ -22,6 +22,7 @@ const VALUE_CHARS = 1000;
 const dialog = $("record");
 let loading = new AbortController();
 let openOffset = "";
+let linkedTime = ""; // when the record arrived, if its link says so
 let shown = null; // the record, once it is loaded
 let seenEnd = 0n; // the offset after the newest record that was open
 
@@ -37,7 +38,7 @@ $("record-newer").addEventListener("click", () => step(-1));
 $("record-older").addEventListener("click", () => step(1));
 $("record-around").addEventListener("click", () => {
   const system = currentState().system || shown.stream === "replicad";
-  goTo({ around: openOffset, record: "", live: false, system });
+  goTo({ around: openOffset, around_time: shown.time, record: "", live: false, system });
 });
 $("record-proof").addEventListener("click", () => {
   $("proof").scrollIntoView();
@@ -56,11 +57,25 @@ export function minOffsetFor(offset) {
   return exists ? { min_offset: offset } : {};
 }
 
+/** Forget how long the log was. A restored one is shorter, and a node would wait in vain for its former records. */
+export function forgetLog() {
+  seenEnd = 0n;
+}
+
+/** Throw Problem if a link has a time of arrival, and the record at its offset has another one. */
+export function requireLinkedRecord(record, time) {
+  if (!time || record.time === time) return;
+  const cause = "The log may have been restored from a backup, or the link was changed";
+  throw new Problem(0, `offset ${record.offset} has another record than the one of this link. ${cause}`);
+}
+
 /** Follow the state: open, change or close the record. */
 export function showOpenRecord(state) {
   const offset = state.tab ? "" : state.record;
-  if (offset !== openOffset) {
+  const isSameTime = state.record_time === linkedTime || state.record_time === shown?.time;
+  if (offset !== openOffset || !isSameTime) {
     openOffset = offset;
+    linkedTime = state.record_time;
     shown = null;
     loading.abort();
     if (offset) load(BigInt(offset));
@@ -104,7 +119,7 @@ async function load(offset) {
   const { signal } = loading;
   setText($("record-title"), `Record ${offset}`);
   setText($("record-state"), "Loading…");
-  $("record-link").href = urlOf({ record: String(offset) });
+  $("record-link").href = urlOf({ record: String(offset), record_time: linkedTime });
   $("record-body").hidden = true;
   $("record-around").disabled = true;
   try {
@@ -113,6 +128,7 @@ async function load(offset) {
     if (!page.records.length) throw new Problem(0, "the node does not have it, or the token may not read its stream");
     // Its proof would appear under the title of this offset.
     if (page.records[0].offset !== offset) throw new Problem(0, "the gateway has sent another record");
+    requireLinkedRecord(page.records[0], linkedTime);
     if (offset >= seenEnd) seenEnd = offset + 1n;
     showRecord(page.records[0], signal);
   } catch (error) {
@@ -122,6 +138,8 @@ async function load(offset) {
 
 function showRecord(record, signal) {
   shown = record;
+  noteRecordTime(record);
+  $("record-link").href = urlOf({ record: openOffset, record_time: record.time });
   showFacts(record);
   const json = record.text ? indented(record.text) : null;
   const bytes = Uint8Array.from(atob(record.payload), (character) => character.charCodeAt(0));

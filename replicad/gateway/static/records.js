@@ -13,7 +13,7 @@ import { $, setText } from "./text.js";
 
 const VIEWS = { matches: showMatches, live: showLive, around: showAround };
 // A change of any other part of the state needs no new rows.
-const ASKED = ["q", "stream", "system", "since", "until", "clock", "live", "around"];
+const ASKED = ["q", "stream", "system", "since", "until", "clock", "live", "around", "around_time"];
 
 let asked = null; // the state with which the view began
 let running = new AbortController(); // for all its requests

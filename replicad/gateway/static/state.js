@@ -29,6 +29,9 @@ export function currentState() {
     live: text("live") === "true" && !text("until"), // a range with an end would hide each new record
     around: valid("around", OFFSET), // the record whose neighbours are shown instead of the matches
     record: valid("record", OFFSET), // the record that is open
+    // When these two arrived. An offset alone names no record for ever: after a restore, a new record can get it.
+    around_time: text("around_time"),
+    record_time: text("record_time"),
   };
 }
 
@@ -42,10 +45,20 @@ export function urlOf(state) {
 
 /** Change parts of the state. With `replace`, the back button skips the old one. `isNewSearch` repeats an equal one. */
 export function goTo(changes, { replace = false, isNewSearch = false } = {}) {
-  const url = urlOf({ ...currentState(), ...changes });
+  const kept = currentState();
+  if ("around" in changes) kept.around_time = "";
+  if ("record" in changes) kept.record_time = "";
+  const url = urlOf({ ...kept, ...changes });
   if (replace || url === location.href) history.replaceState(null, "", url);
   else history.pushState(null, "", url);
   dispatchEvent(new CustomEvent("hashchange", { detail: { isNewSearch } }));
+}
+
+/** Add the open record's time of arrival to the URL. No view needs to follow that. */
+export function noteRecordTime({ offset, time }) {
+  const state = currentState();
+  if (state.record !== String(offset) || state.record_time) return;
+  history.replaceState(null, "", urlOf({ ...state, record_time: time }));
 }
 
 /** Change parts of the search, and show its matches. */

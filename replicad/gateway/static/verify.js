@@ -3,12 +3,13 @@
 import { areEqual, fromUtf8, requireCryptography } from "./bytes.js";
 import { MAX_TEXT_BYTES } from "./checkpoint.js";
 import { Verdict, actionButton, fileChooser, fingerprintOf, quoted, readFile, utcText } from "./proof-view.js";
-import { verifyReceipt } from "./receipt.js";
+import { FIRST_LINE, verifyReceipt } from "./receipt.js";
 import { $, countText, element, visible } from "./text.js";
 
 const MAX_PAYLOAD_BYTES = 64 << 20;
 const MAX_HEADERS_BYTES = 2 << 20; // enough for the largest headers, with each character escaped
 const SHOWN_CHARS = 4096; // of a payload: the layout of 1 MiB takes seconds
+const LINE_OF_POLICY = /^quorum \S+\s*$/m;
 const JSON_STRING = /"[^"\\]*(?:\\.[^"\\]*)*"/g;
 
 /** The place for one of the four files. */
@@ -67,6 +68,7 @@ async function check(prepare) {
     const receipt = await slots.receipt.file?.bytes;
     const payload = await slots.payload.file?.bytes;
     const headers = await slots.headers.file?.bytes;
+    requireRightPlaces(policy, receipt);
     const fingerprint = policy ? await fingerprintOf(policy) : [];
     signal.throwIfAborted();
     $("fingerprint").replaceChildren(...fingerprint);
@@ -81,6 +83,22 @@ async function check(prepare) {
   } catch (error) {
     if (!signal.aborted) verdict.showError(error);
   }
+}
+
+/** Throw Error if the bytes of the policy look like a receipt, or the reverse. Either may be missing. */
+function requireRightPlaces(policy, receipt) {
+  const isPolicyWrong = kindByContent(policy) === "receipt";
+  const isReceiptWrong = kindByContent(receipt) === "policy";
+  if (isPolicyWrong && isReceiptWrong) throw new Error("the policy and the receipt are swapped; choose them again");
+  if (isPolicyWrong) throw new Error("the file under Policy is a receipt; choose a file such as log.policy");
+  if (isReceiptWrong) throw new Error("the file under Receipt is a policy; choose a file such as record-7.tlog-proof");
+}
+
+/** Return "receipt", "policy" or null. */
+function kindByContent(bytes) {
+  const text = new TextDecoder().decode(bytes);
+  if (text.startsWith(FIRST_LINE)) return "receipt";
+  return LINE_OF_POLICY.test(text) ? "policy" : null;
 }
 
 /** Parse a JSON object of texts. Throws Error. */
@@ -146,8 +164,8 @@ function kindOf({ name }) {
   return "payload";
 }
 
-/** Put dropped files into their slots; a single one into the slot on which it was dropped, if any. Throws Error. */
-async function takeDropped(files, targetKind) {
+/** Put files into their slots; a single one into the slot on which it was dropped, if any. Throws Error. */
+async function takeFiles(files, targetKind) {
   if (files.length === 1 && targetKind) {
     slots[targetKind].set(files[0]);
     return;
@@ -155,7 +173,7 @@ async function takeDropped(files, targetKind) {
   const evidence = files.filter((file) => file.name !== "verify.html");
   const byKind = new Map(evidence.map((file) => [kindOf(file), file]));
   if (!evidence.length || byKind.size < evidence.length) {
-    throw new Error("the names of the dropped files do not show which is which; choose each with its button");
+    throw new Error("the names of the files do not show which is which; choose each with its button");
   }
   // A forger's files come with the forger's policy. It must not quietly replace the one that the reader trusts.
   const trusted = slots.policy.file;
@@ -163,9 +181,9 @@ async function takeDropped(files, targetKind) {
     if (kind !== "policy" || !trusted) slots[kind].set(file);
   }
   if (!trusted || !byKind.has("policy")) return;
-  const dropped = readFile(byKind.get("policy"), MAX_TEXT_BYTES);
-  if (!areEqual(await dropped.bytes, await trusted.bytes)) {
-    throw new Error("the dropped policy differs from the one that you chose before; choose the one that you trust");
+  const offered = readFile(byKind.get("policy"), MAX_TEXT_BYTES);
+  if (!areEqual(await offered.bytes, await trusted.bytes)) {
+    throw new Error("the new policy differs from the one that you chose before; choose the one that you trust");
   }
 }
 
@@ -178,7 +196,8 @@ document.addEventListener("drop", (event) => {
   event.preventDefault();
   document.body.classList.remove("is-dragging");
   const files = [...event.dataTransfer.files];
-  check(() => takeDropped(files, event.target.closest("li")?.id));
+  check(() => takeFiles(files, event.target.closest("li")?.id));
 });
+$("all").append(...fileChooser("Choose all…", (...files) => check(() => takeFiles(files)), { multiple: true }));
 $("result-title").after(...verdict.elements);
 check();
