@@ -33,7 +33,7 @@ _IPV6 = re.compile(
     rb"""
     (?<![0-9a-z])
     (?>                                     # take all groups, so that no part of an address passes for another
-        (?:GROUP (?::GROUP){0,7}+)? :: (?!:) (?:GROUP (?::GROUP){0,7}+)?
+        (?>GROUP (?::GROUP){0,7})? :: (?!:) (?>GROUP (?::GROUP){0,7})?
         | GROUP (?::GROUP){6,255}           # also the fingerprint of a key, which is then no address
     )
     (?:(?:\.[0-9]{1,3}){3})?

@@ -15,7 +15,7 @@ from replicad.query.tokens import EXISTS, FOREIGN_KEYWORDS, KEYWORDS, is_capital
 from replicad.query.values import Equals, InNetwork, NumberRange, Pattern, TimeRange, ValueTest
 
 _RESERVED_WORDS = {*KEYWORDS, *FOREIGN_KEYWORDS, "NULL"}
-_PLAIN_VALUE = re.compile(r"\w++(?:[.@-]\w++)*+")
+_PLAIN_VALUE = re.compile(r"\w++(?>(?:[.@-]\w++)*)")
 _SPECIAL_IN_NAME = re.compile(r"^[0-9/.-]|[^\w@./-]")
 _SPECIAL_IN_QUOTES = re.compile(r'["\\*]')
 _SPECIAL_IN_PIECE = re.compile(r"[^\w@./:-]")

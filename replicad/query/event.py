@@ -73,7 +73,7 @@ Fields = dict[str, Values]
 
 _FLAG_VALUES = {True: ("true",), False: ("false",)}
 #: What loggers put before an object: white space, byte order marks, the separator of RFC 7464, and the mark of CEE.
-_BEFORE_OBJECT = re.compile(rb"(?:[\s\x1e]+|%b|@cee:){0,8}+(?=\{)" % BOM_UTF8)
+_BEFORE_OBJECT = re.compile(rb"(?>(?:[\s\x1e]+|%b|@cee:){0,8})(?=\{)" % BOM_UTF8)
 _INNER_OBJECT = re.compile(rb'\{\s*+"[^"{]*+"\s*+:')
 #: journalctl writes a value with control characters, such as colors, as an array of its bytes. It counts as its text.
 _JOURNAL_BYTES = re.compile(r'"([A-Z0-9_]++)": ?\[\s*+[0-9]')

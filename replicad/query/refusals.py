@@ -36,7 +36,7 @@ _FOREIGN_SYNTAX = (
 )
 _FOREIGN_COMPARISON = re.compile(r'([\w@.-]++)(==?|!=|<>|[<>]=?)("[^"]*+"|[\w@.:/*-]++)(?![^\s)])')
 _OUR_COMPARISONS = {"=": "{}:{}", "==": "{}:{}", "!=": "NOT {}:{}", "<>": "NOT {}:{}"}
-_REGEX = re.compile(r"/(?:\\.|[^\\/])++/(?![^\s)])", re.DOTALL)  # with spaces, it is several tokens
+_REGEX = re.compile(r"/(?>(?:\\.|[^\\/])+)/(?![^\s)])", re.DOTALL)  # with spaces, it is several tokens
 _ENDS_WITH_ROOT_PATH = re.compile(r" (?:AND|OR|NOT) (?:[\w@.-]++:)?\(?/$")  # `f:(/a OR /)` only looks like one
 _REGEX_WILDCARD = re.compile(r"[^\\*]*[^\W\d]\.\*[^\\]+")  # as in failed.*root
 _DOTTED_RANGE = re.compile(r"(\*|-?\d[\d:TZ-]*+(?:\.\d+)?)\.\.(\*|-?\d[\d.:TZ-]*+)")
