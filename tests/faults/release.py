@@ -11,7 +11,7 @@ from replicad.dev import DevCluster
 
 ROOT = Path(__file__).parents[2]
 # The package, and the helpers with which that release's tests shorten periods and make logs.
-UNPACKED = ("replicad", "tests/support/tuned_node.py", "tests/storage_log.py")
+UNPACKED = ("replicad", "tests/support", "tests/storage_log.py")
 
 
 def previous_release(directory: Path) -> str:
