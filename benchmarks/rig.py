@@ -6,10 +6,12 @@ import asyncio
 import shutil
 import signal
 import socket
+import sys
 import tempfile
 from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from time import perf_counter
 
@@ -77,7 +79,8 @@ class Rig:
         """Run a gateway for the temporary cluster. Yield its address, for plain HTTP, and the token."""
         assert self.cluster is not None
         layout = self.cluster.layout
-        with running_gateway(layout, say=print, port=free_ports(1)[0], ends_with_parent=False) as url:
+        say = partial(print, file=sys.stderr)  # standard output has the results
+        with running_gateway(layout, say=say, port=free_ports(1)[0], ends_with_parent=False) as url:
             yield url.removeprefix("http://"), layout.token
 
     async def rss_mib(self) -> dict[str, float]:
