@@ -17,8 +17,6 @@ import zlib
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cache
-from itertools import groupby
-from operator import attrgetter
 from typing import NamedTuple
 
 from replicad.config.tuning import Tuning
@@ -53,8 +51,8 @@ class IndexLimits:
 
     file_records: int = Tuning().index_file_records
     block_records: int = BLOCK_RECORDS  # a block ends at each multiple of this
-    #: Consecutive records of one author with this size share no block with those of others.
-    run_bytes: int = 4 << 10
+    #: A record of this size is a block of its own.
+    large_record_bytes: int = 16 << 10
     #: A larger payload is a candidate for every text, because FTS5 would hold all its words in memory.
     words_bytes: int = 2 << 20
     #: Stored blocks of this size in all are indexed at a time, but at least one.
@@ -200,21 +198,18 @@ def blocks_of(
 
 
 def _apart_from_large_records(block: Block, limits: IndexLimits) -> Iterator[Block]:
-    """Yield the block in parts, so that each large run of one author's records is a part of its own.
+    """Yield the block in parts, so that each large record is a part of its own.
 
     A search tests all records of a block that has its terms. A writer must not be able to put a costly payload beside
-    each event of the others.
+    each event of the others. Only sizes decide: the parts can move the end of a page, which any reader sees.
     """
     part_start = block.first_offset
-    run_start = block.first_offset
-    for _, arrivals in groupby(block.arrivals, key=attrgetter("author")):
-        run = block.cut(run_start, run_start + len(list(arrivals)))
-        if run.size_bytes >= limits.run_bytes:
-            if part_start < run_start:
-                yield block.cut(part_start, run_start)
-            yield run
-            part_start = run.end
-        run_start = run.end
+    for offset, (headers, payload) in enumerate(zip(block.headers, block.payloads, strict=True), block.first_offset):
+        if len(headers) + len(payload) >= limits.large_record_bytes:
+            if part_start < offset:
+                yield block.cut(part_start, offset)
+            yield block.cut(offset, offset + 1)
+            part_start = offset + 1
     if part_start < block.end:
         yield block.cut(part_start, block.end)
 

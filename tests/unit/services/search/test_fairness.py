@@ -82,7 +82,7 @@ async def test_the_work_on_a_large_record_ends_with_its_call(
         assert isinstance(jobs[0].exception(), CancelledError)
 
 
-@pytest.mark.parametrize("sizes", [[70_000], [500] * 20], ids=["one", "many"])
+@pytest.mark.parametrize("sizes", [[70_000], [17_000] * 2], ids=["ends its block", "within a block"])
 def test_a_search_does_not_test_the_large_records_that_another_author_puts_beside_its_matches(
     log: SearchedLog, sizes: list[int]
 ) -> None:
