@@ -114,6 +114,7 @@ class Nodes:
         """Return the first result of ``attempt(connection, seconds left)``. Raises the last ServiceError."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + (self._timeout_s if timeout_s is None else timeout_s)
+        last_answer = ""  # of a node
         while True:
             address = self.route.current
             candidates = self._candidates()
@@ -128,7 +129,12 @@ class Nodes:
                 delay_s = self._choose_node_and_delay(error, address)
                 if loop.time() + delay_s >= deadline:
                     self._availability.failed(error)
+                    # The last attempt may have had only a moment. Its timeout must not hide the cause.
+                    if last_answer and type(error) is Unavailable and not (error.from_node or error.variant):
+                        raise Unavailable(f"{error.message} (last answer: {last_answer})") from error
                     raise
+                if error.from_node:
+                    last_answer = error.message
                 await asyncio.sleep(delay_s)
             else:
                 self.route.succeeded()

@@ -5,10 +5,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 from typing import Any
+from unittest.mock import AsyncMock, Mock, patch
 
 import pytest
 
-from replicad.client import AsyncClient, NodeKey, NodeStatus, Outcome
+from replicad.client import AsyncClient, NodeKey, NodeStatus, Outcome, nodes
 from replicad.errors import BadRequest, NotFound, NotMaster, ServiceError, Unavailable
 from replicad.v1 import log_pb2 as public
 from replicad.wire.v1 import log_pb2
@@ -168,6 +169,19 @@ async def test_a_worker_redirects_to_the_master(a: ScriptedServer, b: ScriptedSe
     answers(b, master=b.address, outcome=HERE)
     async with AsyncClient(a.address, token="") as client:
         assert (await client.outcome("x")).offset == 7
+
+
+async def test_a_last_attempt_without_an_answer_does_not_hide_the_cause() -> None:
+    busy = Unavailable("busy")
+    busy.from_node = True
+    attempt = AsyncMock(side_effect=[busy, Unavailable("Deadline Exceeded")])
+    cluster = nodes.Nodes(["node:1"], Mock(), timeout_s=100)
+    with (
+        patch.object(nodes, "first_ready", AsyncMock(return_value=Mock(address="node:1"))),
+        patch.object(cluster, "_choose_node_and_delay", side_effect=[0, 100]),
+        pytest.raises(Unavailable, match=r"Deadline Exceeded \(last answer: busy\)"),
+    ):
+        await cluster.retry(attempt)
 
 
 async def test_outcome_respects_the_client_timeout_and_reports_the_cause(a: ScriptedServer, b: ScriptedServer) -> None:
