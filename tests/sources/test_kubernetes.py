@@ -30,6 +30,8 @@ def test_every_audit_event_arrives_once_across_a_failover(rig: Rig) -> None:
         assert call(port, "/version", audit_id="chosen-by-the-caller") == 200
     file = rig.directory / "audit.log"
     eventually_true(lambda: file.read_text().count("chosen-by-the-caller") == 3, what="the audit file is complete")
+    # The API server writes an event after its response, so small ones can overtake the large one.
+    eventually_true(lambda: "word word" in file.read_text().rpartition("\n")[0], what="the file has the large event")
     source = Counter(comparable(line) for line in file.read_text().split("\n")[:-1])
 
     def stored() -> Counter[str]:
