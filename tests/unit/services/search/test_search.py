@@ -249,13 +249,16 @@ def test_the_candidates_of_a_look_up_are_read_together(log: SearchedLog, step: i
     assert blocks.call_count == 1
 
 
-def test_large_records_are_indexed_by_their_stored_blocks_and_found_newest_first(tmp_path: Path) -> None:
+def test_large_records_are_indexed_within_their_stored_blocks_and_found_newest_first(tmp_path: Path) -> None:
     with closing(SearchedLog(tmp_path)) as log:
         log.add([(b"large n%d" % offset + b"." * (offset * 500), {}) for offset in range(128)])
         log.build()
-        for block in log.store.blocks([range(128)], max_bytes=1 << 30):
+        first_alone = 33  # from here on, a record has 16 KiB
+        for block in log.store.blocks([range(first_alone)], max_bytes=1 << 30):
             found = candidates(log, Filter.of(text=f"n{block.first_offset}"))
-            assert found == [range(block.first_offset, block.end)]
+            assert found == [range(block.first_offset, min(block.end, first_alone))]
+        for offset in range(first_alone, 128):
+            assert candidates(log, Filter.of(text=f"n{offset}")) == [range(offset, offset + 1)]
         assert log.search(Filter.of(text="large"), range(128)[::-1]) == list(range(128)[::-1])
 
 
