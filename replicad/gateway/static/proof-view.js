@@ -55,7 +55,7 @@ export class Verdict {
     const limits = element(
       "p",
       "proof-note",
-      "A receipt does not prove that the content is true, that the log has all events, or that it keeps this one. ",
+      "A receipt does not prove that the content is true, that the log has all events, or that the record is kept. ",
       "Author and time of arrival are as the cluster has recorded them.",
     );
     if (verified.headers?.[ENCRYPTION_HEADER] !== undefined) {
