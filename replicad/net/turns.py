@@ -46,8 +46,11 @@ class RestRules:
     long_work_s: float = 0.03
     #: Work counts for at most this many times its processor time, because the process may have been stopped meanwhile.
     max_elapsed_per_cpu: float = 8
-    #: A caller with this many calls at a time also rests for their work in threads.
+    #: This many calls at a time in :meth:`Turn.run` are a *crowd*. It costs the full rest, also for work in threads.
     crowd_calls: int = 128
+    #: Far fewer calls that post are a crowd, because one step of theirs may handle thousands of messages. They count
+    #: only for ``active_s`` after the newest began: many programs may share a token, and keep their streams open.
+    crowd_posts: int = 8
     #: The rest for a refused call. It is not free: the node must accept it before the calls behind it.
     refusal_s: float = 0.001
     #: Refused calls add nothing to a debt of this size, so that a caller that stops is soon served again.
@@ -106,6 +109,7 @@ class Turn:
         self._queue = asyncio.Lock()  # a lock wakes its waiters in the order of their arrival
         self._waiting_calls = 0  # in wait()
         self._running_calls = 0  # in run()
+        self._crowd_of_posts_until = -math.inf
         # When the current piece of work began, by the clock and in processor time.
         self._began = 0.0
         self._began_cpu = 0.0
@@ -152,13 +156,18 @@ class Turn:
         thread_s = self._thread_s  # read it once, because a thread may add to it meanwhile
         new_thread_s = thread_s - self._counted_thread_s
         self._counted_thread_s = thread_s
-        if self._running_calls >= rules.crowd_calls:
+        if self._running_calls >= rules.crowd_calls or now < self._crowd_of_posts_until:
             # gRPC needs several rounds of the loop to accept one call. So behind a crowd of calls, other callers may be
             # waiting whom we have not seen yet. The caller owes the time of its threads, and the rest for that time.
             ratio = rules.full_ratio
             owed_s += (1 + ratio) * new_thread_s
 
         self._rest_ends_at = now + owed_s + ratio * work_s
+
+    def post_arrived(self, *, open_calls: int) -> None:
+        """Note a new call that posts, beside the caller's ``open_calls``."""
+        if open_calls >= self._rules.crowd_posts:
+            self._crowd_of_posts_until = time.monotonic() + self._rules.active_s
 
     def refused(self) -> None:
         """Count a call that was beyond the caller's limits. Its other calls rest for it."""

@@ -77,6 +77,8 @@ class CallLimits:
         if call.rpc.needs_no_token:
             return self._counting_anonymous(call.rpc.path, host=host_of(peer))
 
+        if call.rpc.is_post:
+            self._turns.of(name).post_arrived(open_calls=self._client_calls_by_principal[name])
         reached = self._reached_limit(peer, principal=name)
         if reached is None:
             return self._counting_client(peer, principal=name)

@@ -393,8 +393,8 @@ def header_entries(field: int, count: int) -> bytes:
     return b"".join(b"%c\x07\x0a\x05%05x" % (field << 3 | 2, n) for n in range(count))
 
 
-def new_frames(w: str, timeout_ms: int = 0) -> Callable[[], bytes]:
-    template = frame_of([f"PREFIX--{n}" for n in range(BATCH_RECORDS)], w=w, timeout_ms=timeout_ms)
+def new_frames(w: str, timeout_ms: int = 0, messages: int = BATCH_RECORDS) -> Callable[[], bytes]:
+    template = frame_of([f"PREFIX--{n}" for n in range(messages)], w=w, timeout_ms=timeout_ms)
     return lambda: template.replace(b"PREFIX--", new_id()[:8].encode())
 
 
@@ -418,6 +418,8 @@ FLOODS: dict[str, tuple[str, str, int, Callable[[], Callable[[], bytes]]]] = {
     "empty messages": ("writer", f"{PUBLIC}/PostStream", 16, lambda: always(filled(b"\x12\x00"))),
     "a large map": ("writer", f"{PUBLIC}/Post", 16, lambda: always(header_entries(3, 1 << 20))),
     "small messages": ("writer", f"{LOG}/PostStream", 256, lambda: new_frames("1")),
+    # Neither the number of calls nor the work for a frame reaches RestRules.crowd_calls or long_work_s.
+    "medium frames": ("writer", f"{LOG}/PostStream", 120, lambda: new_frames("1", messages=BATCH_RECORDS // 2)),
     "timeouts": ("writer", f"{LOG}/PostStream", 256, lambda: new_frames("all", 1)),
     "conflicts": ("writer", f"{LOG}/PostStream", 256, conflicts),
     "large posts": ("writer", f"{PUBLIC}/Post", 128, large_posts),
