@@ -260,14 +260,15 @@ async def test_a_node_with_a_damaged_last_tile_asks_its_peers_before_it_starts(
 @pytest.mark.slow
 async def test_a_retry_of_a_damaged_record_ends_as_unknown_without_a_repair(cluster: DevCluster, scene: Scene) -> None:
     offsets = await scene.fill()
-    for name in ("node-2", "node-3"):
+    for name in ("node-2", "node-3", "node-1"):
         await asyncio.to_thread(cluster.stop, name)
-    await scene.flip(cluster.master, 342, wait=False)
+    await asyncio.to_thread(cluster.start, "node-1", wait=False)  # it now has the record only on disk
     await asyncio.to_thread(cluster.start, "node-2")  # so that there is a master; then it is alone again
     async with client_of(cluster, "node-1") as client:
         await client.post(b"open", write_concern="majority")
         await asyncio.to_thread(cluster.kill, "node-2")
-        assert not scene.logged(cluster.master, "damaged"), "without a scrub, nothing has read the record"
+        # Only now: if the indexer read the damaged record earlier, node-2 would repair it.
+        damage_block(cluster.master.data_dir / "log.db", offsets[342])
         async with RawLog(cluster.master.address, token=TOKEN) as log:  # the library would try again
             with pytest.raises(OutcomeUnknown, match="ask another node for the outcome of the id"):
                 await log.post(scene.payload(342), id=scene.id(342), w=1, timeout_s=PATIENCE_S)
