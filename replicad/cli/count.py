@@ -62,6 +62,7 @@ Examples:
 @click.option(
     "--top", type=click.IntRange(1), metavar="N", help="Print only the N values that are most frequent overall."
 )
+@click.option("--rarest", type=click.IntRange(1), metavar="N", help="Print only the N least frequent values instead.")
 @click.option(
     "--every", "every_s", type=period, metavar="PERIOD", help="Count each period, such as 10m, 1h or 1d (UTC)."
 )
@@ -86,8 +87,11 @@ def command(session: Session, /, *, every_s: float | None, timeout_s: float, **o
 
     A count is exact, or it fails. A record with several values of a field counts once for each of them.
     """
-    if options["top"] and not options["by"]:
-        raise click.UsageError("--top ranks the values of a field: add --by FIELD.")
+    if options["top"] and options["rarest"]:
+        raise click.UsageError("give either --top or --rarest")
+    cut = "rarest" if options["rarest"] else "top"
+    if options[cut] and not options["by"]:
+        raise click.UsageError(f"--{cut} ranks the values of a field: add --by FIELD.")
     every = None if every_s is None else timedelta(seconds=every_s)
     output = Output(session)
     notes = Notes(output, options)
@@ -99,11 +103,11 @@ def command(session: Session, /, *, every_s: float | None, timeout_s: float, **o
 
     counts = run(work())
     with notes.around_answer(counts.explanation, is_empty=not counts.total):
-        print_counts(output, counts)
+        print_counts(output, counts, cut=cut)
 
 
-def print_counts(output: Output, counts: Counts) -> None:
-    """Print the counts in the output's format."""
+def print_counts(output: Output, counts: Counts, *, cut: str = "top") -> None:
+    """Print the counts in the output's format. ``cut`` says which values they have if not all: "top" or "rarest"."""
     has_rows = counts.by or counts.every_ms
     if output.csv:
         time_title = ["time"] if counts.every_ms else []
@@ -117,7 +121,7 @@ def print_counts(output: Output, counts: Counts) -> None:
             output.lines(["\t".join([*_time_cell(row), *map(value_in_pipe, row.values), str(row.count)])])
     elif counts.rows:
         head, *lines = _chart(counts, bar_ends=_EIGHTHS if output.is_utf8 else "#")
-        output.lines([output.style(head, bold=True), *lines, output.style(_summary(counts), dim=True)])
+        output.lines([output.style(head, bold=True), *lines, output.style(_summary(counts, cut), dim=True)])
 
 
 def _time_cell(row: CountRow) -> list[str]:
@@ -163,11 +167,11 @@ def _bar(width: float, ends: str) -> str:
     return ends[-1] * whole + ends[end]
 
 
-def _summary(counts: Counts) -> str:
+def _summary(counts: Counts, cut: str) -> str:
     text = "1 record" if counts.total == 1 else f"{counts.total:,} records"
     shown = len({row.values for row in counts.rows})
     if shown < counts.distinct:
-        text += f"; the top {shown:,} of {counts.distinct:,} values"
+        text += f"; the {cut} {shown:,} of {counts.distinct:,} values"
         if counts.missing:
             text += ", counting (none) as one"
     if sum(row.count for row in counts.rows) > counts.total:

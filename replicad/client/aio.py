@@ -660,6 +660,7 @@ class AsyncClient:
         by: str | Sequence[str] | None = None,
         every: timedelta | str | None = None,
         top: int | None = None,
+        rarest: int | None = None,
         level: str = "committed",
         from_offset: int | None = None,
         before_offset: int | None = None,
@@ -676,6 +677,7 @@ class AsyncClient:
             by: A field, or a list of two. A record counts once for each of its different values.
             every: The width of buckets of time, such as "1h". They begin at its multiples since 1970 UTC.
             top: Return only this many values of ``by``: the most frequent ones in all buckets together.
+            rarest: The same for the least frequent ones. Not with ``top``.
             level: "committed" or "linearizable", as for :meth:`list`.
             from_offset: The offset to start at. Default: the oldest record that the node keeps.
             before_offset: Only records below this offset.
@@ -686,7 +688,7 @@ class AsyncClient:
             **filters: As for :meth:`list`. ``clock`` also applies to ``every``.
 
         Raises:
-            BadRequest: The query is invalid, or there are more than 100,000 rows before ``top`` is applied.
+            BadRequest: The query is invalid, or there are more than 100,000 rows before ``top`` or ``rarest`` applies.
             ReplicadError: The other errors of :meth:`list`.
 
         Example:
@@ -708,7 +710,8 @@ class AsyncClient:
             min_offset=min_offset,
         )
         nodes = self._nodes
-        counts = await counting.count_all(request, partial(nodes.search, rpcs.COUNT), top=top, on_progress=progress)
+        call = partial(nodes.search, rpcs.COUNT)
+        counts = await counting.count_all(request, call, top=top, rarest=rarest, on_progress=progress)
         counts = await counting.with_dropped_note(counts, request, nodes.page)
         return await counting.with_further_notes(counts, match, nodes.page) if all_notes else counts
 

@@ -76,14 +76,14 @@ class Counts:
     Attributes:
         total: The number of records that match. One with several values of a field is in several rows.
         rows: The oldest bucket first. Then the values that are most frequent in all buckets together come first, and
-            equally frequent ones are sorted, with None last.
-        distinct: The number of different ``values``, also those that ``top`` has cut.
+            equally frequent ones are sorted, with None last. ``rarest`` reverses the order of the values.
+        distinct: The number of different ``values``, also those that ``top`` or ``rarest`` has cut.
         by: The fields of the ``values``.
         every_ms: The width of the buckets; 0 without ``every``.
         offsets: The offsets that were searched.
         stale: The node was not in sync with a master, so the log may have had more records.
         explanation: How the node has understood the question.
-        missing: The number of records without a value for any field of ``by``, also if ``top`` has cut their rows.
+        missing: The number of records without a value for any field of ``by``, also if their rows were cut.
     """
 
     total: int
@@ -181,29 +181,41 @@ async def count_all(
     call: _CountCall,
     *,
     top: int | None = None,
+    rarest: int | None = None,
     on_progress: OnProgress = lambda _: None,
     max_value_chars: int = MAX_VALUE_CHARS,
 ) -> Counts:
-    """Return the complete count, with only the ``top`` most frequent values.
+    """Return the complete count, with only the ``top`` most frequent values, or the ``rarest`` ones.
 
     Raises:
-        BadRequest: ``top`` is invalid, or there are too many rows.
+        BadRequest: ``top`` or ``rarest`` is invalid, or there are too many rows.
         PeerError: A node has left out offsets.
         ServiceError: An error of ``call``.
     """
-    if checked_number("top", top) == 0:
-        raise BadRequest("top is 0; give at least 1")
-    if top and not request.by:
-        raise BadRequest("top needs a field whose values it ranks; also give by")
+    kept = _kept_ranks(top=top, rarest=rarest, has_field=bool(request.by))
     if not request.HasField("from_offset"):
         for _ in range(RESTARTS):
             with suppress(OffsetExpired):  # the next attempt counts the records that are kept now
-                return await _count_once(request, call, top, on_progress, max_value_chars)
-    return await _count_once(request, call, top, on_progress, max_value_chars)
+                return await _count_once(request, call, kept, on_progress, max_value_chars)
+    return await _count_once(request, call, kept, on_progress, max_value_chars)
+
+
+def _kept_ranks(*, top: int | None, rarest: int | None, has_field: bool) -> slice:
+    """Return the part of the ranking, which begins with the most frequent value, to keep. Raises BadRequest."""
+    for name, number in (("top", top), ("rarest", rarest)):
+        if checked_number(name, number) == 0:
+            raise BadRequest(f"{name} is 0; give at least 1")
+        if number and not has_field:
+            raise BadRequest(f"{name} needs a field whose values it ranks; also give by")
+    if top and rarest:
+        raise BadRequest("top and rarest cannot be combined; give one of them")
+    if rarest:
+        return slice(-1, -1 - rarest, -1)  # from the end backwards
+    return slice(top)
 
 
 async def _count_once(
-    request: pb.CountRequest, call: _CountCall, top: int | None, on_progress: OnProgress, max_value_chars: int
+    request: pb.CountRequest, call: _CountCall, kept: slice, on_progress: OnProgress, max_value_chars: int
 ) -> Counts:
     first = await call(request)
     offsets = _offsets_of(request, first)
@@ -225,7 +237,7 @@ async def _count_once(
         response = await call(following)
     ranking = sums.ranking()
     await asyncio.sleep(0)  # lets other tasks run: with many rows, both steps take long
-    rows = sums.rows(ranking[:top])
+    rows = sums.rows(ranking[kept])
     by = tuple(request.by)
     return Counts(
         sums.total, rows, len(ranking), by, request.every_ms, offsets, first.stale, explanation, sums.missing()
@@ -285,7 +297,7 @@ class _Sums:
     def _too_large(self, limit: str) -> BadRequest:
         remedies = ["narrow the query or the time"]
         if self._request.by:
-            remedies.append("count by a field with fewer values (top is cut only at the end)")
+            remedies.append("count by a field with fewer values (top and rarest apply only at the end)")
         if self._request.every_ms:
             remedies.append("give a longer period for every")
         return BadRequest(f"the count has more than {limit}; {', or '.join(remedies)}")

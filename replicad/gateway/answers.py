@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Callable, Iterator
-from dataclasses import replace
 from functools import partial
 from urllib.parse import quote
 
@@ -52,9 +51,9 @@ async def count_parts(cluster: ClusterClient, token: str, options: CountOptions)
     if options.buckets:
         counts = await count_in_buckets(request, call, buckets=options.buckets)
     else:
-        counts = await counting.count_all(request, call, top=options.top, max_value_chars=MAX_VALUE_CHARS)
-    if options.rarest:
-        counts = replace(counts, rows=counts.rows[::-1][: options.rarest])
+        counts = await counting.count_all(
+            request, call, top=options.top, rarest=options.rarest, max_value_chars=MAX_VALUE_CHARS
+        )
     counts = await counting.with_dropped_note(counts, request, read_page)
     counts = await counting.with_further_notes(counts, match, read_page)
     await asyncio.sleep(0)  # lets other requests run between two passes over all rows

@@ -239,7 +239,7 @@ paths:
         - {name: top, in: query, description: Only the most frequent values. Needs `by`., schema: {type: integer, minimum: 1, maximum: 100000}}
         - name: rarest
           in: query
-          description: Only the least frequent values, the rarest first. Needs `by`; not with `top` or `every`.
+          description: Only the least frequent values, the rarest first. Needs `by`; not with `top`.
           schema: {type: integer, minimum: 1, maximum: 100000}
         - name: every
           in: query
@@ -823,11 +823,11 @@ components:
                 description: One for each field of `by`; null for the records without that field.
                 items: {type: string, nullable: true}
               count: {type: integer, format: int64}
-        distinct: {type: integer, description: "The number of different `values`, also those that `top` has cut."}
+        distinct: {type: integer, description: "The number of different `values`, also those that `top` or `rarest` has cut."}
         missing:
           type: integer
           format: int64
-          description: The number of matches whose `values` are all null, also if `top` has cut their rows.
+          description: The number of matches whose `values` are all null, also if their rows were cut.
         from_offset: {$ref: "#/components/schemas/Offset"}
         before_offset: {type: integer, format: int64, description: "To count only later records, pass it as `from`."}
         since: {type: string, nullable: true, description: "That of the request, in RFC 3339."}

@@ -329,10 +329,10 @@ def count_options(request: web.BaseRequest) -> CountOptions:
     """Return what to count."""
     known = ("every", "buckets", "top", "rarest", "from", "before", "scan", "level", "min_offset")
     options, record_filter = _options_and_filter(request, *known, repeatable=("by",))
-    if "rarest" in options and ("by" not in request.query or "top" in options or "every" in options):
-        raise BadRequest("rarest ranks the values of a field; give by, and neither top nor every")
-    if "buckets" in options and any(name in request.query for name in ("every", "by", "top")):
-        raise BadRequest("buckets cannot be combined with every, by or top; give every instead, such as every=1h")
+    if "buckets" in options and any(name in request.query for name in ("every", "by", "top", "rarest")):
+        raise BadRequest(
+            "buckets cannot be combined with every, by, top or rarest; give every instead, such as every=1h"
+        )
     count_request = counting.count_request(
         record_filter,
         by=request.query.getall("by", None),

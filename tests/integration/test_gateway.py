@@ -150,6 +150,8 @@ async def test_each_form_of_an_answer_has_its_explanation(http: Http) -> None:
 
     top = (await http.get(f"/v1/count?{options}&by=user.name&by=run&top=1")).json
     assert (top["total"], top["rows"]) == (3, [{"time": None, "values": ["anna", run], "count": 2}])
+    rarest = (await http.get(f"/v1/count?{options}&by=user.name&rarest=1")).json
+    assert rarest["rows"] == [{"time": None, "values": ["=bo"], "count": 1}]
     days = (await http.get(f"/v1/count?{options}&every=1d")).json
     assert [row["time"] for row in days["rows"]] == [f"2023-05-0{day}T00:00:00.000Z" for day in (1, 2, 3)]
     assert (await http.get(f"/v1/count?{options}&buckets=3")).json["rows"] == days["rows"]

@@ -53,10 +53,11 @@ def listed(form: str, event: object, fields: Sequence[str] = (), *, full: bool =
     return printed(form, lambda output: RecordPrinter(output, fields=fields, full=full).print([record], EXPLANATION))
 
 
-def test_the_number_of_values_says_if_it_includes_none() -> None:
+@pytest.mark.parametrize("cut", ["top", "rarest"])
+def test_the_number_of_values_says_if_it_includes_none(cut: str) -> None:
     counts = Counts(3, (CountRow(None, ("x",), 2),), 2, ("a",), 0, range(3), False, EXPLANATION, missing=1)
-    lines = printed("terminal", lambda output: print_counts(output, counts))
-    assert lines[-1] == "3 records; the top 1 of 2 values, counting (none) as one"
+    lines = printed("terminal", lambda output: print_counts(output, counts, cut=cut))
+    assert lines[-1] == f"3 records; the {cut} 1 of 2 values, counting (none) as one"
 
 
 @pytest.mark.parametrize(

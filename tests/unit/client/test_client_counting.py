@@ -73,6 +73,19 @@ async def test_with_buckets_the_top_is_that_of_all_together() -> None:
     assert rows == [(0, "x", 1), (0, "a", 2), (3, "x", 1), (6, "x", 1)]
 
 
+@pytest.mark.parametrize(("rarest", "values"), [(1, "c"), (2, "ca"), (3, "cax"), (9, "cax")])
+async def test_the_rarest_values_come_first(rarest: int, values: str) -> None:
+    counts = await count_all(BY_USER, Log("aaxxxc", step=3).count, rarest=rarest)
+    assert [row.values for row in counts.rows] == [(value,) for value in values]
+    assert (counts.total, counts.distinct) == (6, 3)
+
+
+async def test_with_buckets_the_rarest_are_those_of_all_together() -> None:
+    request = count_request(Filter(), by=["user"], every=timedelta(milliseconds=3))
+    counts = await count_all(request, Log("aaxxxc", step=2).count, rarest=2)
+    assert counts.rows == (CountRow(0, ("a",), 2), CountRow(3, ("c",), 1))
+
+
 async def test_the_first_response_fixes_the_end() -> None:
     log = Log("aaa", step=1)
     request = count_request(Filter(), level="linearizable")
@@ -128,19 +141,20 @@ async def test_too_many_values_fail_also_with_a_top(count: int, width: int, limi
 
 
 @pytest.mark.parametrize(
-    ("options", "top"),
+    ("options", "cut"),
     [
-        *(({"every": every}, None) for every in (60, "0s", timedelta(0), timedelta(hours=-1))),
-        ({"by": [1]}, None),
-        ({"level": "local"}, None),
-        ({"by": "user"}, 0),
-        ({"by": "user"}, -1),
-        ({}, 1),
+        *(({"every": every}, {}) for every in (60, "0s", timedelta(0), timedelta(hours=-1))),
+        ({"by": [1]}, {}),
+        ({"level": "local"}, {}),
+        *(({"by": "user"}, {name: number}) for name in ("top", "rarest") for number in (0, -1)),
+        ({"by": "user"}, {"top": 1, "rarest": 1}),
+        ({}, {"top": 1}),
+        ({}, {"rarest": 1}),
     ],
 )
-async def test_invalid_arguments_are_refused(options: dict[str, Any], top: int | None) -> None:
+async def test_invalid_arguments_are_refused(options: dict[str, Any], cut: dict[str, Any]) -> None:
     with pytest.raises(BadRequest):
-        await count_all(count_request(Filter(), **options), Log("a", step=1).count, top=top)
+        await count_all(count_request(Filter(), **options), Log("a", step=1).count, **cut)
 
 
 async def test_fields_are_added_up_to_the_limit_with_the_newest_example() -> None:

@@ -51,13 +51,7 @@ def test_an_option_of_a_list_is_never_ignored(options: str) -> None:
         requests.list_options(make_mocked_request("GET", f"/v1/records?{options}"))
 
 
-@pytest.mark.parametrize("options", ["", "&by=a&top=1", "&by=a&every=1h", "&by=a&buckets=9"])
-def test_only_the_values_of_a_field_can_be_the_rarest(options: str) -> None:
-    with pytest.raises(BadRequest):
-        requests.count_options(make_mocked_request("GET", f"/v1/count?rarest=1{options}"))
-
-
-@pytest.mark.parametrize("option", ["every=1h", "by=a", "top=3"])
+@pytest.mark.parametrize("option", ["every=1h", "by=a", "top=3", "rarest=3"])
 def test_buckets_exclude_other_groupings(option: str) -> None:
     with pytest.raises(BadRequest, match="cannot be combined"):
         requests.count_options(make_mocked_request("GET", f"/v1/count?buckets=9&{option}"))
