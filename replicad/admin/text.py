@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import unicodedata
 from collections.abc import Mapping
 
 from replicad.wire.json_text import time_text
+from replicad.wire.visible import is_visible
 
-_JOINERS = "\u200c\u200d"  # invisible, but many scripts and emoji need them
+_JOINERS = "\u200c\u200d"
+_EMOJI_SELECTOR = "\ufe0f"
+_FIRST_JOINING = "\u0600"  # Arabic begins here. The scripts before it, such as Latin and Cyrillic, need no joiners
 _SHORT_ESCAPES = {"\n": "\\n", "\r": "\\r", "\t": "\\t", "\\": "\\\\"}
 
 
@@ -18,7 +22,7 @@ def count_text(count: int, what: str) -> str:
 def escape_payload(payload: bytes) -> str:
     """Return the payload as one line of printable text, from which bash's ``printf %b`` restores the bytes.
 
-    Bytes that are not UTF-8 and characters that are not printable, such as terminal escape sequences, become
+    Bytes that are not UTF-8 and characters that are not visible, such as terminal escape sequences, become
     ``\\xHH``, ``\\n``, ``\\r`` or ``\\t``. A backslash is doubled.
     """
     return escape_text(payload.decode(errors="surrogateescape"))
@@ -26,18 +30,29 @@ def escape_payload(payload: bytes) -> str:
 
 def escape_text(text: str) -> str:
     """Escape text as :func:`escape_payload` does."""
-    if text.isprintable() and "\\" not in text:
+    if is_visible(text) and "\\" not in text:
         return text
-    return "".join([_escape(character) for character in text])
+    return "".join([_escape_at(text, index) for index in range(len(text))])
 
 
-def _escape(character: str) -> str:
+def _escape_at(text: str, index: int) -> str:
+    character = text[index]
     short = _SHORT_ESCAPES.get(character)
     if short is not None:
         return short
-    if character.isprintable() or character in _JOINERS:
+    if is_visible(character) or _shapes_neighbours(text, index):
         return character
     return "".join([f"\\x{byte:02x}" for byte in character.encode(errors="surrogateescape")])
+
+
+def _shapes_neighbours(text: str, index: int) -> bool:
+    """Return whether this invisible character is in a place where a script or an emoji may need it."""
+    if index == 0 or text[index - 1] < _FIRST_JOINING:
+        return False
+    if text[index] == _EMOJI_SELECTOR:
+        return unicodedata.category(text[index - 1]).startswith("S")  # a symbol
+    following = text[index + 1 : index + 2]
+    return text[index] in _JOINERS and following >= _FIRST_JOINING
 
 
 def second_text(time_s: int) -> str:

@@ -12,8 +12,9 @@ from replicad.query.ranges import at_time
 from replicad.query.refusals import check_network, check_quoted_text, check_text, check_value
 from replicad.query.text import pattern_test, quoted_test
 from replicad.query.times import is_date, time_ns
-from replicad.query.tokens import Token, excerpt, invalid_query, is_capitalized_boolean, printable
+from replicad.query.tokens import Token, excerpt, invalid_query, is_capitalized_boolean
 from replicad.query.values import Equals, InNetwork, Pattern
+from replicad.wire.visible import printable
 
 _ONLY_A_WILDCARD = ("", "")
 

@@ -6,6 +6,7 @@ import re
 from dataclasses import dataclass
 
 from replicad.errors import BadRequest, ErrorVariant
+from replicad.wire.visible import printable
 
 KEYWORDS = ("AND", "OR", "NOT")
 #: Operators of other languages. As words to search for, they would silently find nothing.
@@ -75,11 +76,6 @@ def invalid_query(offset: int, message: str) -> BadRequest:
         offset=offset,
         variant=ErrorVariant.INVALID_QUERY,
     )
-
-
-def printable(text: str) -> str:
-    """Return the text with escapes for what is invisible or could control a terminal."""
-    return "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text)
 
 
 def excerpt(text: str) -> str:

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from replicad.wire.json_text import time_text
+from replicad.wire.visible import printable
 
 if TYPE_CHECKING:  # it imports protobuf, which takes long; offline commands do not need it
     from replicad.wire.records import Record
@@ -59,10 +60,8 @@ def fields_csv(cells: Iterable[Sequence[str]]) -> str:
 
 
 def _cell(text: str) -> str:
-    """Return a quoted cell of limited length, with control characters escaped, and an apostrophe before a formula."""
-    text = text[: CELL_CHARS + 1]
-    if not text.isprintable():
-        text = "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text)  # [1:-1]: no quotes
+    """Return a quoted cell of limited length, with hidden characters escaped, and an apostrophe before a formula."""
+    text = printable(text[: CELL_CHARS + 1])
     text = _FORMULA.sub(r"\1'", text)
     encoded = text.encode("utf-16-le")  # Excel counts units of UTF-16, of 2 bytes each
     if len(encoded) > 2 * CELL_CHARS:
