@@ -231,6 +231,30 @@ def test_a_doubt_on_a_field_is_shown_once_and_ends_with_a_page_that_lacks_it(pag
     assert joined == [*notes(5, "a"), "other"]
 
 
+def test_the_list_of_fields_says_how_to_find_an_older_one(page: Browser, site: Site) -> None:
+    query = post_marked(site, [{"outcome": "failure"}, *["plain text"] * 500])
+    visit(page, q=query)
+    page.wait_for("#fields-state", "the newest 500 matches. For another, search for NAME:*")
+    search(page, f"{query} outcome:*")
+    page.wait_for("#field-lists", "outcome")
+    assert page.texts("#fields-state") == []
+
+
+def test_csv_marks_an_event_without_a_time(page: Browser, site: Site, tmp_path: Path) -> None:
+    query = post_marked(site, [{"time": "2025-03-01T10:00:00Z"}, "undated"])
+    visit(page, q=query, clock="event")
+    wait_for_total(page, 2)
+    assert [line[2] for line in downloaded_csv(page, tmp_path)] == ["'@undated", "true", "false"]
+
+
+def test_a_record_says_that_a_reserved_key_is_no_field(page: Browser, site: Site) -> None:
+    name = f"urn:x:{new_id()}"
+    [offset] = post_and_wait(site, [NewMessage({"@id": name})])
+    visit(page, q=f'"{name}"', record=offset)
+    page.wait_for("#record-fields", "keys such as @id are no fields")
+    wait_for_total(page, 1)
+
+
 def test_rows_counts_and_csv_are_of_one_moment(page: Browser, site: Site, tmp_path: Path) -> None:
     mark = new_id()
     offsets = post_and_wait(site, [NewMessage(f"={number}", headers={"mark": mark}) for number in range(1030)])

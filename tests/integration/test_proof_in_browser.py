@@ -389,6 +389,7 @@ def test_a_restore_closes_the_record_and_no_node_is_asked_to_wait_for_it(page: B
     shorter = """(await (await real()).text()).replace(/"commit_size":\\d+/g, '"commit_size":0')"""
     intercept(page, "v1/status", f"""new Response({shorter}.replace('"log_id":"', '$&new'))""")
     wait_until(page, "!document.getElementById('record').open")
+    page.wait_for("#other-log", "The log was restored")
     visit(page, q="@id:none")
     wait = "import('./static/record.js').then((module) => Object.keys(module.minOffsetFor(BigInt(arguments[0]))))"
     assert page.value(wait, site.offset) == []

@@ -50,6 +50,9 @@ async function loadSide(state, question, side, rows) {
     const position = side.areNewer ? { from: side.next, newest_first: false } : { before: side.next };
     const wait = question.size === null ? minOffsetFor(side.next - 1n) : {};
     const page = await question.page({ ...position, ...wait, limit });
+    if (page.begin > BigInt(state.around)) {
+      throw new Error(`record ${state.around} has expired; the log begins at offset ${page.begin}`);
+    }
     const middle = page.records.find((record) => String(record.offset) === state.around);
     if (middle) requireLinkedRecord(middle, state.around_time);
     addRecords(side.areNewer ? page.records.toReversed() : page.records, { areNewer: side.areNewer });

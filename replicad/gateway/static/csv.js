@@ -22,7 +22,9 @@ export function offerCsv(question) {
 async function download(question) {
   downloading = new AbortController();
   const signal = question.signalWith(downloading.signal);
-  const columns = ["@offset", currentState().clock === "event" ? "@event_time" : "@time", ...currentColumns()];
+  // An undated event has the time of its arrival. The table marks that, and so must the file.
+  const times = currentState().clock === "event" ? ["@event_time", "@undated"] : ["@time"];
+  const columns = ["@offset", ...times, ...currentColumns()];
   const parts = [];
   let before = question.size;
   let chars = 0;

@@ -18,7 +18,7 @@ const ALWAYS_LISTED = ["@author", "@stream"];
 
 let question = null;
 let sampled = [];
-let problem = "";
+let limitation = ""; // why the matches may have fields that are not listed
 let drawn = ""; // what the list shows; drawing it again would drop a click that has begun
 const panels = new Map(); // for each open field: { element, isRare, counting }
 
@@ -35,7 +35,7 @@ $("fields-toggle").addEventListener("click", () => {
 /** Count the values for this question from now on; null removes the numbers of the one before. */
 export function setFieldsQuestion(newQuestion) {
   question = newQuestion;
-  problem = "";
+  limitation = "";
   for (const name of panels.keys()) closePanel(name);
   showFields();
 }
@@ -48,10 +48,11 @@ export async function listFields({ hasMore }) {
     const fields = hasMore ? await question.fields(SAMPLE) : []; // otherwise the rows have them all
     sampled = fields.map((field) => field.name);
     for (const name of sampled) rememberField(name, []);
+    if (hasMore) limitation = `These are the fields of the newest ${SAMPLE} matches. For another, search for NAME:*`;
   } catch (error) {
     if (signal.aborted) return;
     sampled = [];
-    problem = `Only the fields of the rows are listed: ${visible(error.message)}.`;
+    limitation = `Only the fields of the rows are listed: ${visible(error.message)}.`;
   }
   showFields();
 }
@@ -66,7 +67,7 @@ export function showFields() {
   const others = knownFields(state).filter((name) => !columns.includes(name) && isWanted(name));
   const listed = others.filter((name, index) => index < MAX_LISTED || state.by.includes(name));
   const unlisted = others.length - listed.length;
-  setText($("fields-state"), unlisted ? `${countText(unlisted, "more field")}: type a part of the name.` : problem);
+  setText($("fields-state"), unlisted ? `${countText(unlisted, "more field")}: type a part of the name.` : limitation);
   $("reset-columns").hidden = !state.column.length;
   const content = JSON.stringify([columns, listed, state.by]);
   if (content === drawn) return;

@@ -16,6 +16,8 @@ const REFUSALS = {
   401: "The cluster does not accept this token. Check that it is complete, and not expired or revoked.",
   403: "This token may not see the status. Use one with the role monitor, reader or admin.",
 };
+const OTHER_LOG =
+  "The log was restored or replaced while this page was open. Records that you saw before may be missing now.";
 
 let isSignedIn = false;
 let logId = null;
@@ -69,6 +71,7 @@ function noteLog(id) {
   if (!id) return;
   if (logId && id !== logId) {
     forgetLog();
+    setText($("other-log"), OTHER_LOG); // it stays until the page is loaded again
     goTo({ record: "", around: "" }, { replace: true, isNewSearch: true });
   }
   logId = id;

@@ -1,8 +1,10 @@
 // One record in full, with its proof. Everything in a record is untrusted.
 
 import { Problem, get } from "./api.js";
+import { toUtf8 } from "./bytes.js";
 import { entryOf } from "./cells.js";
 import { lastCommitted } from "./cluster.js";
+import { payloadFields } from "./payload-fields.js";
 import { indented, kindOf, marked } from "./payload.js";
 import { showProof } from "./proof.js";
 import { filterButtons } from "./query.js";
@@ -192,11 +194,17 @@ function showFacts(record) {
   const unlisted = names.length - MAX_FIELDS;
   if (unlisted > 0) claims.push(plainLine("…", remark(countText(unlisted, "more field"))));
   if (fields.get("@unparsed")[0] === "true") claims.push(plainLine("…", remark("the payload may have more fields")));
+  if (hasReservedKey(record)) claims.push(plainLine("…", remark("keys such as @id are no fields; see the payload")));
   $("record-claims").hidden = !claims.length;
   keepingFocus(dialog, () => {
     $("record-facts").replaceChildren(...facts);
     $("record-fields").replaceChildren(...claims);
   });
+}
+
+/** Return whether the payload has a key with the name of one of the node's own fields. */
+function hasReservedKey({ text }) {
+  return [...payloadFields(toUtf8(text ?? "")).keys()].some(isOwnField);
 }
 
 function plainLine(title, ...content) {
