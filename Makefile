@@ -87,7 +87,7 @@ $(ACTIONLINT_READY): requirements/actionlint.conda.txt
 run: $(RUN_READY)  ## start three nodes, and send, find, prove and archive sample events; Ctrl-C stops them
 	@$(PY) -m scripts.tour $(ARGS)
 
-test: $(READY)  ## run the quick tests, under three minutes (ARGS="..." for pytest)
+test: $(READY)  ## run the quick tests, about three minutes (ARGS="..." for pytest)
 	$(PY) $(PYTEST) $(ARGS)
 
 test-portability:  ## run `make run` and `make test` with the newest Python, without root and .git; needs micromamba
