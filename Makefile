@@ -34,7 +34,7 @@ RELEASE_READY := $(RELEASE_VENV)/.ready
 DOCS_READY := $(DOCS_VENV)/.ready
 ACTIONLINT_READY := $(ACTIONLINT_ENV)/.ready
 
-# The parts of `make test-release`. With `make test` and `make test-cluster`, they run every test.
+# The parts of `make test-release`. With `make test`, `make test-simulation` and `make test-cluster`, they run every test.
 RELEASE_TESTS := test-thorough test-fuzz test-faults test-sources test-archive test-debian test-hosts test-containers test-dist test-molecule
 # The integration tests that depend most on the release of gRPC.
 GRPC_TESTS := tests/integration/test_public_api.py tests/integration/test_compressed_requests.py
@@ -47,7 +47,7 @@ ONE_HOST_TESTS := tests/packaging/test_[abcg]_*.py
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
 .PHONY: help run check format format-check lint lint-ansible lint-workflows types proto check-proto man docs deb dist release molecule
-.PHONY: test test-portability test-cluster test-deb test-programs test-release $(RELEASE_TESTS) bench sim faults fuzz audit lock clean
+.PHONY: test test-simulation test-portability test-cluster test-deb test-programs test-release $(RELEASE_TESTS) bench sim faults fuzz audit lock clean
 
 help:  ## show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -87,10 +87,13 @@ $(ACTIONLINT_READY): requirements/actionlint.conda.txt
 run: $(RUN_READY)  ## start three nodes, and send, find, prove and archive sample events; Ctrl-C stops them
 	@$(PY) -m scripts.tour $(ARGS)
 
-test: $(READY)  ## run the quick tests, about three minutes (ARGS="..." for pytest)
+test: $(READY)  ## run the quick tests, under three minutes (ARGS="..." for pytest)
 	$(PY) $(PYTEST) $(ARGS)
 
-test-portability:  ## run `make run` and `make test` with the newest Python, without root and .git; needs micromamba
+test-simulation: $(READY)  ## test simulated clusters under faults with fixed seeds
+	$(PY) $(PYTEST) tests/simulation $(ARGS)
+
+test-portability:  ## run `make run`, `make test` and the simulations with the newest Python, without root and .git; needs micromamba
 	ARGS="$(ARGS)" scripts/test_portability.sh $(TEST_PYTHON)
 
 test-cluster: $(READY)  ## run the integration tests with real clusters
@@ -129,8 +132,9 @@ test-archive: $(READY)  ## test the archive with a real bucket, query engines an
 	$(PY) $(PYTEST) tests/archive $(ARGS)
 
 # --tb=native avoids a crash of Python 3.11.2 in pytest's own tracebacks (python/cpython#106905).
-test-debian: $(DEBIAN_READY)  ## run the quick tests, or those in ARGS, with Debian's own Python libraries
+test-debian: $(DEBIAN_READY)  ## run the quick tests and the simulations, or those in ARGS, with Debian's own Python libraries
 	$(DEBIAN_VENV)/bin/python $(PYTEST) --tb=native $(ARGS)
+	$(if $(ARGS),,$(DEBIAN_VENV)/bin/python $(PYTEST) --tb=native tests/simulation)
 	$(if $(ARGS),,$(DEBIAN_VENV)/bin/python $(PYTEST) --tb=native $(GRPC_TESTS))
 	$(if $(ARGS),,$(DEBIAN_VENV)/bin/python -m pytest --tb=native $(CALLER_TESTS))
 
@@ -149,7 +153,7 @@ test-dist: $(READY) dist  ## test the tutorial, the wheel, the Ansible collectio
 test-molecule: molecule  ## run the Molecule scenarios (ARGS="default rotation" for some); needs root
 	PATH="$(abspath $(ANSIBLE_VENV))/bin:$$PATH" RELEASES="$(RELEASES)" scripts/test_molecule.sh $(ARGS)
 
-check: format-check lint types check-proto test  ## run the formatter, linters, type checker and quick tests
+check: format-check lint types check-proto test test-simulation  ## run the formatter, linters, type checker, quick tests and simulations
 
 format: $(READY)  ## format the code
 	$(PY) -m ruff format

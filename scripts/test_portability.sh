@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Run `make run` and `make test` as somebody who has downloaded the source: test_portability.sh PYTHON-VERSION
+# Run `make run`, `make test` and the simulations as somebody who has downloaded the source: test_portability.sh PYTHON-VERSION
 #
 # The copy has no .git and a space in its path, and the user is not root. micromamba installs the Python.
-# ARGS goes to pytest.
+# ARGS goes to the pytest of `make test`, and leaves the simulations out.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 version=$1
@@ -28,3 +28,6 @@ export PATH="$home/python/bin:/usr/local/bin:/usr/bin:/bin"
 unset MAKEFLAGS MAKELEVEL PYTHON VENV
 "${as_user[@]}" make run ARGS= </dev/null
 "${as_user[@]}" make test
+if [ -z "${ARGS-}" ]; then
+    "${as_user[@]}" make test-simulation
+fi

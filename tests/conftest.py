@@ -67,10 +67,11 @@ def _rank(item: pytest.Item) -> int:
 
 
 def _is_quick(item: pytest.Item) -> bool:
-    """Return whether the test runs as it does in `make test`."""
+    """Return whether the test runs as it does in `make test` or `make test-simulation`."""
     if item.get_closest_marker("slow") or item.config.getoption("hypothesis_profile", None) == "thorough":
         return False
-    return any(item.path.is_relative_to(HERE.parent / path) for path in item.config.getini("testpaths"))
+    paths = [*item.config.getini("testpaths"), "tests/simulation"]
+    return any(item.path.is_relative_to(HERE.parent / path) for path in paths)
 
 
 @pytest.hookimpl(hookwrapper=True)
