@@ -28,7 +28,7 @@ def play(lab: Path, collections: Path, debs: Path, nodes: int, *arguments: str) 
     first, *others = [(name, {"ansible_host": address}) for name, address in HOSTS.items()][:nodes]
     variables = {"ansible_ssh_private_key_file": str(lab / "id"), "replicad_deb_dir": str(debs)}
     variables |= {"ansible_user": "root", "ansible_python_interpreter": "/usr/bin/python3"}
-    groups = {"master": {"hosts": dict([first])}, "workers": {"hosts": dict(others)}}
+    groups = {"replicad_master": {"hosts": dict([first])}, "replicad_workers": {"hosts": dict(others)}}
     (lab / "hosts.json").write_text(json.dumps({"replicad": {"vars": variables, "children": groups}}))
     env = {"ANSIBLE_COLLECTIONS_PATH": str(collections), "ANSIBLE_PIPELINING": "true", "ANSIBLE_SSH_ARGS": SSH}
     env["ANSIBLE_SSH_CONTROL_PATH_DIR"] = str(lab)

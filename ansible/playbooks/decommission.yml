@@ -2,7 +2,7 @@
 # Stop all nodes, the master first, and remove the packages. Logs, keys and configuration files stay on the hosts unless
 # replicad_decommission_purge is set. If a run fails, run it again.
 - name: Confirm and remove the nodes
-  hosts: "{{ ['master', 'workers', 'gateways', 'archivers'] | select('in', groups) or '!all' }}"
+  hosts: "{{ ['replicad_master', 'replicad_workers', 'replicad_gateways', 'replicad_archivers'] | select('in', groups) or '!all' }}"
   any_errors_fatal: true
   serial: 1
   gather_facts: false
@@ -26,7 +26,7 @@
       ansible.builtin.include_role:
         name: replicad.cluster.replicad_archive
         tasks_from: decommission
-      when: "'archivers' in group_names"
+      when: "'replicad_archivers' in group_names"
 
     - name: Remove the node from this host
       ansible.builtin.include_role:
@@ -38,4 +38,4 @@
       ansible.builtin.include_role:
         name: replicad.cluster.replicad_gateway
         tasks_from: decommission
-      when: "'gateways' in group_names"
+      when: "'replicad_gateways' in group_names"

@@ -29,7 +29,7 @@
         tasks_from: prepare
 
 - name: Deploy the workers one at a time
-  hosts: workers
+  hosts: replicad_workers
   any_errors_fatal: true
   serial: 1
   gather_facts: false
@@ -38,7 +38,7 @@
     - role: replicad.cluster.replicad_worker
 
 - name: Deploy the master
-  hosts: "{{ 'master' if 'master' in groups else '!all' }}"
+  hosts: "{{ 'replicad_master' if 'replicad_master' in groups else '!all' }}"
   any_errors_fatal: true
   gather_facts: false
   become: true

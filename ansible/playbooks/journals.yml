@@ -1,12 +1,12 @@
 ---
-# Send the journals of the hosts in the group journals to a gateway. Deploy the cluster first. Also revokes the tokens of
+# Send the journals of the hosts in the replicad_journals group to a gateway. Deploy the cluster first. Also revokes the tokens of
 # hosts that have left the group. It fails if it has missed a node.
 - name: Check the release of the hosts
   ansible.builtin.import_playbook: parts/check_release.yml
 
 - name: Check the inventory, because the nodes get all its principals
   # The group is optional, and Ansible warns of a pattern with an unknown group.
-  hosts: "{{ 'replicad' if 'journals' in groups else '!all' }}"
+  hosts: "{{ 'replicad' if 'replicad_journals' in groups else '!all' }}"
   any_errors_fatal: true
   gather_facts: false
   tasks:
@@ -16,7 +16,7 @@
         tasks_from: check_inventory
 
 - name: Create a token for each host
-  hosts: "{{ 'journals' if 'journals' in groups else '!all' }}"
+  hosts: "{{ 'replicad_journals' if 'replicad_journals' in groups else '!all' }}"
   gather_facts: false
   tasks:
     - name: Create the token
@@ -25,7 +25,7 @@
         tasks_from: token
 
 - name: Give the nodes the tokens
-  hosts: "{{ 'replicad' if 'journals' in groups else '!all' }}"
+  hosts: "{{ 'replicad' if 'replicad_journals' in groups else '!all' }}"
   gather_facts: false
   become: true
   tasks:
@@ -38,7 +38,7 @@
       ignore_unreachable: true
 
 - name: Set up systemd-journal-upload
-  hosts: "{{ 'replicad:journals' if 'journals' in groups else '!all' }}"
+  hosts: "{{ 'replicad:replicad_journals' if 'replicad_journals' in groups else '!all' }}"
   gather_facts: false
   become: true
   tasks:
@@ -48,7 +48,7 @@
         - name: Set up the host
           ansible.builtin.include_role:
             name: replicad.cluster.replicad_journal
-          when: "'journals' in group_names"
+          when: "'replicad_journals' in group_names"
       always:
         - name: Check that no node was missed
           ansible.builtin.import_role:

@@ -1,9 +1,9 @@
 ---
-# Give the hosts of the group scrapers the current nodes, CA and alerting rules, and print the lines for prometheus.yml.
+# Give the hosts of the replicad_scrapers group the current nodes, CA and alerting rules, and print the lines for prometheus.yml.
 # Playbooks that change one of these import this one.
 - name: Write the files for Prometheus
   # The group is optional, and Ansible warns of a pattern with an unknown group.
-  hosts: "{{ replicad_prometheus_pattern | default('scrapers') if 'scrapers' in groups else '!all' }}"
+  hosts: "{{ replicad_prometheus_pattern | default('replicad_scrapers') if 'replicad_scrapers' in groups else '!all' }}"
   gather_facts: false
   become: true
   roles:

@@ -57,12 +57,12 @@
 - name: Remove the node from the gateways' settings
   ansible.builtin.import_playbook: parts/clients.yml
   vars:
-    replicad_gateway_pattern: "gateways:!{{ worker }}" # its host may be down
+    replicad_gateway_pattern: "replicad_gateways:!{{ worker }}" # its host may be down
 
 - name: Remove the node from the targets of Prometheus
   ansible.builtin.import_playbook: prometheus.yml
   vars:
-    replicad_prometheus_pattern: "scrapers:!{{ worker }}"
+    replicad_prometheus_pattern: "replicad_scrapers:!{{ worker }}"
 
 - name: Show what is left to do
   hosts: "replicad:!{{ worker | default('none') }}"

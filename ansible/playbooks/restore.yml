@@ -55,7 +55,7 @@
         tasks_from: restore
 
 - name: Start the workers one at a time
-  hosts: workers
+  hosts: replicad_workers
   any_errors_fatal: true
   serial: 1
   gather_facts: false
@@ -64,7 +64,7 @@
     - role: replicad.cluster.replicad_worker
 
 - name: Start the master
-  hosts: "{{ 'master' if 'master' in groups else '!all' }}"
+  hosts: "{{ 'replicad_master' if 'replicad_master' in groups else '!all' }}"
   any_errors_fatal: true
   gather_facts: false
   become: true

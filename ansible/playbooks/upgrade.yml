@@ -9,7 +9,7 @@
   become: true
   vars: &packages
     # All packages of a host must have the same version.
-    replicad_more_packages: "{{ ['replicad-gateway'] if 'gateways' in group_names else [] }}"
+    replicad_more_packages: "{{ ['replicad-gateway'] if 'replicad_gateways' in group_names else [] }}"
   tasks:
     - name: Check the inventory
       ansible.builtin.import_role:

@@ -27,31 +27,31 @@ replicad:
     #   - {name: shop, roles: [writer], hash: "sha256:..."}
     #   - {name: anna, roles: [reader], streams: [billing], hash: "sha256:..."} # reads only this stream
   children:
-    master:
+    replicad_master:
       hosts:
         node-1: {ansible_host: node-1.example.org}
-    workers:
+    replicad_workers:
       hosts:
         node-2: {ansible_host: node-2.example.org}
         node-3: {ansible_host: node-3.example.org}
 
 # Optional: hosts that run the HTTP gateway on port 8443.
-# gateways:
+# replicad_gateways:
 #   hosts:
 #     node-2:
 
 # Optional: hosts that archive the log as Parquet files. See "Archive" in README.md.
-# archivers:
+# replicad_archivers:
 #   hosts:
 #     node-3:
 
 # Optional: hosts that run Prometheus. See "Monitoring" in README.md.
-# scrapers:
+# replicad_scrapers:
 #   hosts:
 #     prometheus-1: {ansible_host: prometheus-1.example.org}
 
 # Optional: hosts that send their journals to a gateway. See "Journals" in README.md.
-# journals:
+# replicad_journals:
 #   vars:
 #     replicad_journal_stream: journal
 #   hosts:

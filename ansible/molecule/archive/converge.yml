@@ -1,6 +1,6 @@
 ---
 - name: Let pip trust what the controller trusts, such as the CA of a proxy
-  hosts: archivers
+  hosts: replicad_archivers
   gather_facts: false
   tasks:
     - name: Copy the controller's CAs

@@ -1,6 +1,6 @@
 ---
 - name: Change nothing in a second run, replace the token, and reboot
-  hosts: archivers
+  hosts: replicad_archivers
   gather_facts: false
   any_errors_fatal: true
   tasks:

@@ -1,6 +1,6 @@
 ---
 - name: Check that a new record reaches each archive, and is proved there
-  hosts: archivers
+  hosts: replicad_archivers
   gather_facts: false
   module_defaults:
     replicad.cluster.cli:

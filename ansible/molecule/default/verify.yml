@@ -1,6 +1,6 @@
 ---
 - name: Check that two teams are separated
-  hosts: gateways
+  hosts: replicad_gateways
   gather_facts: false
   module_defaults:
     replicad.cluster.cli:
@@ -60,7 +60,7 @@
       failed_when: ('replicad_node_info{name="' ~ inventory_hostname ~ '"} 1') not in verify_metrics.content
 
 - name: Check the gateways
-  hosts: gateways
+  hosts: replicad_gateways
   gather_facts: false
   tasks:
     - name: Post through the gateway from the controller
@@ -89,7 +89,7 @@
 
 # A read is recorded within 10 s, which the plays above have used.
 - name: Check that the search of a team is recorded
-  hosts: gateways
+  hosts: replicad_gateways
   gather_facts: false
   tasks:
     - name: Wait for a record with the reader and its search word

@@ -67,7 +67,7 @@
         quiet: true
 
 - name: Start a client
-  hosts: master
+  hosts: replicad_master
   gather_facts: false
   tasks:
     - name: Start a client
@@ -205,7 +205,7 @@
       loop: "{{ load_addresses }}"
 
 - name: Reboot hosts one at a time
-  hosts: log-3:master
+  hosts: log-3:replicad_master
   serial: 1
   gather_facts: false
   tasks:
@@ -246,7 +246,7 @@
 
 # Posts continue here only if the restored node has its vote again.
 - name: Lose the disk of the inventory's master
-  hosts: master
+  hosts: replicad_master
   gather_facts: false
   tasks:
     - name: Stop the node
@@ -269,7 +269,7 @@
         playbook_arguments: [--limit=log-1]
 
 - name: Stop the client
-  hosts: master
+  hosts: replicad_master
   gather_facts: false
   tasks:
     - name: Check that every acknowledged post is in every log once

@@ -1,6 +1,6 @@
 ---
 - name: Check the status of a healthy cluster
-  hosts: master
+  hosts: replicad_master
   gather_facts: false
   tasks:
     - name: Run status
@@ -50,7 +50,7 @@
       ansible.builtin.include_tasks: ../shared/tasks/verify_log.yml
 
 - name: Decommission the cluster
-  hosts: master
+  hosts: replicad_master
   gather_facts: false
   tasks:
     - name: Run decommission with a wrong confirmation

@@ -1,6 +1,6 @@
 ---
 - name: Change nothing in a second run, and replace a token
-  hosts: journals
+  hosts: replicad_journals
   gather_facts: false
   any_errors_fatal: true
   tasks:
@@ -78,7 +78,7 @@
         playbook_arguments: ["--limit=web-1,replicad"]
 
 - name: Send to a node whose disk is full
-  hosts: journals
+  hosts: replicad_journals
   gather_facts: false
   any_errors_fatal: true
   tasks:
@@ -122,7 +122,7 @@
       vars: {words: while the disk is full}
 
 - name: Reboot while the gateway is down for five minutes
-  hosts: journals
+  hosts: replicad_journals
   gather_facts: false
   any_errors_fatal: true
   tasks:

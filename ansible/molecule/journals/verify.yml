@@ -1,6 +1,6 @@
 ---
 - name: Compare each journal with the log
-  hosts: journals
+  hosts: replicad_journals
   gather_facts: false
   vars:
     verify_token: "{{ lookup('ansible.builtin.file', replicad_fleet_dir ~ '/journals/journal-' ~ inventory_hostname ~ '.token') }}"

@@ -243,7 +243,7 @@
         expected_texts:
           - "is on log-2, log-3"
 
-    - name: Deploy with an inventory that has no group master
+    - name: Deploy with an inventory that has no replicad_master group
       ansible.builtin.include_tasks: tasks/change.yml
       vars:
         playbook: deploy

@@ -1,6 +1,6 @@
 ---
 - name: Operate the cluster while a client posts
-  hosts: master
+  hosts: replicad_master
   gather_facts: false
   tasks:
     - name: Start a client
@@ -28,7 +28,7 @@
       ansible.builtin.include_tasks: ../shared/tasks/load_stop.yml
 
 - name: Lose all nodes and restore the log from a backup
-  hosts: master
+  hosts: replicad_master
   gather_facts: false
   tasks:
     - name: Back up

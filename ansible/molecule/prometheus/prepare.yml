@@ -1,6 +1,6 @@
 ---
 - name: Begin with only a CA
-  hosts: scrapers
+  hosts: replicad_scrapers
   gather_facts: false
   tasks:
     - name: Remove the files of an earlier run

@@ -1,6 +1,6 @@
 ---
 - name: Check the files for Prometheus
-  hosts: scrapers
+  hosts: replicad_scrapers
   gather_facts: false
   roles:
     - role: replicad.cluster.replicad_prometheus

@@ -38,7 +38,7 @@
       failed_when: verify_stat.stdout != item.who
 
 - name: Check replication over the hosts' network
-  hosts: workers[-1]
+  hosts: replicad_workers[-1]
   gather_facts: false
   module_defaults:
     replicad.cluster.cli:

@@ -9,7 +9,7 @@
         versions_expected: {log-1: old, log-2: old, log-3: old}
 
 - name: Start a client
-  hosts: master
+  hosts: replicad_master
   gather_facts: false
   tasks:
     - name: Start a client
@@ -83,14 +83,14 @@
         versions_expected: {log-1: old, log-2: faulty, log-3: old}
 
 - name: Check that posts continue
-  hosts: master
+  hosts: replicad_master
   gather_facts: false
   tasks:
     - name: Check that posts continue
       ansible.builtin.include_tasks: ../shared/tasks/load_continues.yml
 
 - name: Refuse streams and recorded reads while some nodes are old
-  hosts: master
+  hosts: replicad_master
   gather_facts: false
   tasks:
     - name: Deploy all hosts
@@ -168,7 +168,7 @@
         versions_expected: {log-1: new, log-2: new, log-3: new}
 
 - name: Upgrade again, then downgrade
-  hosts: master
+  hosts: replicad_master
   gather_facts: false
   tasks:
     - name: Run the upgrade again

@@ -3,7 +3,7 @@
   ansible.builtin.import_playbook: ../shared/verify.yml
 
 - name: Check that a second deploy changes nothing
-  hosts: master
+  hosts: replicad_master
   gather_facts: false
   tasks:
     - name: Deploy with the new settings, which posts a new message

@@ -2,7 +2,7 @@
 # Refuse streams and the audit event reads while a host has release 0.4. Each playbook that writes a node's configuration
 # or tokens imports this one first. upgrade writes neither, and is the remedy.
 - name: Check that the release of the hosts knows the settings
-  hosts: "{{ 'replicad:gateways' if 'gateways' in groups else 'replicad' }}"
+  hosts: "{{ 'replicad:replicad_gateways' if 'replicad_gateways' in groups else 'replicad' }}"
   any_errors_fatal: false
   gather_facts: false
   become: true

@@ -2,7 +2,7 @@
 # Deploy the HTTP gateways and the archivers, or give them the current nodes and certificates. Other playbooks import this one.
 - name: Deploy the gateways one at a time
   # The group is optional, and Ansible warns of a pattern with an unknown group.
-  hosts: "{{ replicad_gateway_pattern | default('gateways') if 'gateways' in groups else '!all' }}"
+  hosts: "{{ replicad_gateway_pattern | default('replicad_gateways') if 'replicad_gateways' in groups else '!all' }}"
   any_errors_fatal: true
   serial: 1
   gather_facts: false
@@ -11,7 +11,7 @@
     - role: replicad.cluster.replicad_gateway
 
 - name: Deploy the archivers
-  hosts: "{{ 'archivers' if 'archivers' in groups else '!all' }}"
+  hosts: "{{ 'replicad_archivers' if 'replicad_archivers' in groups else '!all' }}"
   gather_facts: false
   become: true
   roles:

@@ -27,9 +27,9 @@ def inventory_problems(groups, peers, variables, worker=""):
 
 
 def _group_problems(groups, peers, failover, worker):
-    masters, workers = groups.get("master", []), groups.get("workers", [])
+    masters, workers = groups.get("replicad_master", []), groups.get("replicad_workers", [])
     if len(masters) > 1 or (not masters and failover == "manual"):
-        yield f"The inventory's group master must have one host. It has {_listed(masters) or 'none'}"
+        yield f"The inventory's replicad_master group must have one host. It has {_listed(masters) or 'none'}"
     if ungrouped := set(groups["replicad"]) - {*masters, *workers}:
         yield f"{_listed(ungrouped)} is in the group replicad but not in master or workers. Add it to one of them"
     if twice := set(masters) & set(workers):
@@ -114,7 +114,7 @@ def _is_stream(value, *, form=STREAM_NAME):
 
 def journal_problems(groups, hostvars):
     """Check the streams of the hosts that send their journals. A host without one may write to all streams."""
-    senders = groups.get("journals", [])
+    senders = groups.get("replicad_journals", [])
     # The nodes count too: a sender does not see a variable that is set for the group replicad.
     uses_streams = any(JOURNAL_STREAM in hostvars[host] for host in [*groups["replicad"], *senders])
     for host in senders:
@@ -125,7 +125,7 @@ def journal_problems(groups, hostvars):
         elif mistyped := get_close_matches(JOURNAL_STREAM, list(variables), cutoff=0.9):
             return [f"{host} has the unknown variable {mistyped[0]}. Use {JOURNAL_STREAM}"]
         elif uses_streams:
-            return [f"{host} lacks {JOURNAL_STREAM}, which other hosts have. Set it in the vars of the group journals"]
+            return [f"{host} lacks {JOURNAL_STREAM}, which other hosts have. Set it in the vars of the replicad_journals group"]
     return []
 
 
@@ -138,7 +138,7 @@ def new_settings(groups, hostvars):
             settings.add("streams")
         if "reads" in (hostvars[host].get("replicad_audit_events") or []):
             settings.add("reads")
-    if any(JOURNAL_STREAM in hostvars[host] for host in groups.get("journals", [])):
+    if any(JOURNAL_STREAM in hostvars[host] for host in groups.get("replicad_journals", [])):
         settings.add("streams")
     return sorted(settings)
 
@@ -184,7 +184,7 @@ def node_list_problems(peers, configured):
             " replicad.cluster.add_worker or replicad.cluster.remove_worker to change the nodes"
         ]
     if not configured and not any(peer["role"] == "master" for peer in peers):
-        return ["A new cluster needs one host in the inventory's group master: its node begins the log"]
+        return ["A new cluster needs one host in the inventory's replicad_master group: its node begins the log"]
     return []
 
 
@@ -235,7 +235,7 @@ def id_key_problems(hosts, key, *, file, may_change):
 
 def worker_problems(groups, worker, *, change, reachable, failover):
     """Check the host that is added or removed (``change``), and the hosts that need a new configuration for it."""
-    masters, hosts = groups.get("master", []), [*groups.get("master", []), *groups.get("workers", [])]
+    masters, hosts = groups.get("replicad_master", []), [*groups.get("replicad_master", []), *groups.get("replicad_workers", [])]
     if worker not in hosts:
         return [f"{worker or 'No host'} is not a node in the inventory. Give the host to {change}: -e worker=HOST"]
     if hosts == [worker]:

@@ -59,7 +59,7 @@ def _peer(host, role, variables, fleet_dir):
 
 
 def rolling_order(groups, without=""):
-    """Return the hosts for a change of one node at a time: the group master last. Ansible refuses an empty list."""
+    """Return the hosts for a change of one node at a time: the replicad_master group last. Ansible refuses an empty list."""
     return [host for group in ("workers", "master") for host in groups.get(group, ()) if host != without] or ["!all"]
 
 
@@ -74,7 +74,7 @@ def leading_host(groups, hostvars, without):
 def gateways(groups, hostvars):
     """Return HOST:PORT of each gateway that other hosts can call with the cluster's CA."""
     found = []
-    for host in groups.get("gateways", ()):
+    for host in groups.get("replicad_gateways", ()):
         variables = hostvars[host]
         has_own_tls = variables.get("replicad_gateway_tls_certificate") or _is_true(
             variables.get("replicad_gateway_plain_http")

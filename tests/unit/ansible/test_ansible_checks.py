@@ -17,7 +17,7 @@ from tests.unit.ansible.test_ansible_modules import row
 checks, fleet = plugin("filter.checks"), plugin("plugin_utils.fleet")
 
 NAMES = ["n1", "n2", "n3"]
-GROUPS = {"master": ["n1"], "workers": ["n2", "n3"], "replicad": NAMES}
+GROUPS = {"replicad_master": ["n1"], "replicad_workers": ["n2", "n3"], "replicad": NAMES}
 PEERS = [{"host": name, "name": name, "role": "master" if name == "n1" else "worker", "stage": ""} for name in NAMES]
 WORKERS = [peer | {"role": "worker"} for peer in PEERS]
 SHOP = {"name": "shop", "roles": ["writer"]}
@@ -45,12 +45,12 @@ def assert_problem(problems: list[str], expected: str) -> None:
     ("groups", "variables", "expected"),
     [
         ({}, {}, ""),
-        ({"master": [], "workers": NAMES}, {}, ""),
-        ({"master": [], "workers": NAMES}, {"failover": "manual"}, "must have one host. It has none"),
-        ({"master": ["n1", "n2"], "workers": ["n3"]}, {}, "must have one host. It has n1, n2"),
-        ({"workers": NAMES}, {}, "n1 is in both groups"),
+        ({"replicad_master": [], "replicad_workers": NAMES}, {}, ""),
+        ({"replicad_master": [], "replicad_workers": NAMES}, {"failover": "manual"}, "must have one host. It has none"),
+        ({"replicad_master": ["n1", "n2"], "replicad_workers": ["n3"]}, {}, "must have one host. It has n1, n2"),
+        ({"replicad_workers": NAMES}, {}, "n1 is in both groups"),
         ({"replicad": [*NAMES, "n9"]}, {}, "n9 is in the group replicad but not"),
-        ({"workers": ["n2", "n3", "n4"]}, {}, "n4 was removed from the cluster"),
+        ({"replicad_workers": ["n2", "n3", "n4"]}, {}, "n4 was removed from the cluster"),
         ({}, {"fleet_dir": "fleet"}, "Set an absolute path"),
         ({}, {"sources": ["/srv"]}, "would read /srv/fleet as an inventory"),
         ({}, {"sources": ["/srv"], "ignored": ["^fleet$"]}, ""),
@@ -99,11 +99,11 @@ def test_the_inventory_refuses_the_streams_that_a_node_refuses(streams: object) 
         ({}, {STREAM: None}, "Use one name"),
         ({}, {STREAM: "journal.*"}, "Use one name"),
         ({}, {"replicad_journal_streams": ["web"]}, "has the unknown variable replicad_journal_streams"),
-        ({STREAM: "journal"}, {}, "Set it in the vars of the group journals"),
+        ({STREAM: "journal"}, {}, "Set it in the vars of the replicad_journals group"),
     ],
 )
 def test_a_mistake_in_the_stream_of_a_journal_is_named(node: object, sender: object, expected: str) -> None:
-    groups = {"replicad": ["n1"], "journals": ["web"]}
+    groups = {"replicad": ["n1"], "replicad_journals": ["web"]}
     assert_problem(checks.journal_problems(groups, {"n1": node, "web": sender}), expected)
 
 
@@ -121,7 +121,7 @@ def test_a_mistake_in_the_stream_of_a_journal_is_named(node: object, sender: obj
 def test_streams_and_reads_wait_for_the_upgrade(variables: object, old: str, expected: str) -> None:
     versions = dict.fromkeys(["package", "process", "gateway"], "0.5.0") | {old: "0.4.0"}
     problems = checks.release_problems(
-        checks.new_settings({"replicad": ["n1"], "journals": ["n1"]}, {"n1": variables}),
+        checks.new_settings({"replicad": ["n1"], "replicad_journals": ["n1"]}, {"n1": variables}),
         packages={"n1": {"replicad": versions["package"]}, "n3": {}, "web": {"replicad-gateway": versions["gateway"]}},
         statuses=[row(2, version=versions["process"]), row(3, reachable=False, version=None)],
         node_hosts=NAMES,

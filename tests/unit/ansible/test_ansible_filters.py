@@ -13,7 +13,7 @@ from replicad.config.sections import keys_of
 from tests.unit.ansible.collection import ROOT, plugin
 
 ROLE = ROOT / "ansible/roles/replicad"
-GROUPS = {"workers": ["log-2", "log-3"], "master": ["log-1"], "replicad": ["log-2", "log-3", "log-1"]}
+GROUPS = {"replicad_workers": ["log-2", "log-3"], "replicad_master": ["log-1"], "replicad": ["log-2", "log-3", "log-1"]}
 
 
 filters, EVENTS = plugin("filter.nodes"), plugin("plugin_utils.fleet").EVENTS
@@ -207,7 +207,7 @@ def test_the_leading_host_is_the_first_other_one_that_may_be_elected() -> None:
 
 def test_a_rolling_change_ends_with_the_group_master() -> None:
     assert filters.rolling_order(GROUPS, "log-2") == ["log-3", "log-1"]
-    assert filters.rolling_order({"master": ["log-1"]}, "log-1") == ["!all"]
+    assert filters.rolling_order({"replicad_master": ["log-1"]}, "log-1") == ["!all"]
 
 
 def test_the_package_files_must_be_complete_and_of_one_version(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -39,4 +39,4 @@ def test_only_gateways_on_the_network_with_a_certificate_of_the_cluster_are_used
         "plain": {"replicad_gateway_plain_http": "yes"},
         "local": {"replicad_gateway_listen_address": "127.0.0.1"},
     }
-    assert FILTERS["gateways"]({"gateways": list(hostvars)}, hostvars) == ["[2001:db8::1]:9443", "b:8443"]
+    assert FILTERS["gateways"]({"replicad_gateways": list(hostvars)}, hostvars) == ["[2001:db8::1]:9443", "b:8443"]

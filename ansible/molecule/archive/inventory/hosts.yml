@@ -7,11 +7,11 @@ all:
   children:
     replicad:
       children:
-        master:
+        replicad_master:
           hosts:
             log-1: {ansible_host: 198.18.32.11, lab_release: bookworm}
-        workers:
-    archivers:
+        replicad_workers:
+    replicad_archivers:
       hosts:
         log-1:
         vault-1:

@@ -8,10 +8,10 @@ all:
   children:
     replicad:
       children:
-        master:
+        replicad_master:
           hosts:
             log-1: {ansible_host: 198.18.80.11, lab_release: trixie}
-        workers:
+        replicad_workers:
           hosts:
             log-2: {ansible_host: 198.18.80.12, lab_release: bookworm}
             log-3: {ansible_host: 198.18.80.13, lab_release: trixie}

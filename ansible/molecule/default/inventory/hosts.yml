@@ -13,16 +13,16 @@ all:
           - {name: team-billing, roles: [reader, writer], streams: [billing], token: "{{ team_tokens.billing }}"}
           - {name: team-hr, roles: [reader, writer], streams: [hr, "hr.*"], token: "{{ team_tokens.hr }}"}
       children:
-        master:
+        replicad_master:
           hosts:
             log-1: {ansible_host: 198.18.20.11, lab_release: bookworm}
-        workers:
+        replicad_workers:
           hosts:
             log-2:
               ansible_host: 198.18.20.12
               # The newest release in make's RELEASES: CI builds only the image of Debian 12.
               lab_release: "{{ lookup('ansible.builtin.env', 'RELEASES') | default('trixie', true) | split | last }}"
             log-3: {ansible_host: 198.18.20.13, lab_release: bookworm, replicad_priority: 0}
-    gateways:
+    replicad_gateways:
       hosts:
         log-2:

@@ -5,14 +5,14 @@ all:
   children:
     replicad:
       children:
-        master:
+        replicad_master:
           hosts:
             log-1: {ansible_host: 198.18.31.11, lab_release: bookworm}
-        workers:
-    gateways:
+        replicad_workers:
+    replicad_gateways:
       hosts:
         log-1:
-    journals:
+    replicad_journals:
       vars:
         replicad_journal_stream: "journal.{{ inventory_hostname }}"
       hosts:

@@ -2,10 +2,10 @@
 # The cluster at the start.
 replicad:
   children:
-    master:
+    replicad_master:
       hosts:
         log-1:
-    workers:
+    replicad_workers:
       hosts:
         log-2:
         log-3:

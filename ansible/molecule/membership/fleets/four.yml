@@ -2,10 +2,10 @@
 # The cluster with all four hosts.
 replicad:
   children:
-    master:
+    replicad_master:
       hosts:
         log-1:
-    workers:
+    replicad_workers:
       hosts:
         log-2:
         log-3:

@@ -2,10 +2,10 @@
 # The cluster after log-4 has replaced log-2.
 replicad:
   children:
-    master:
+    replicad_master:
       hosts:
         log-1:
-    workers:
+    replicad_workers:
       hosts:
         log-3:
         log-4:

@@ -1,7 +1,7 @@
 ---
 replicad:
   children:
-    workers:
+    replicad_workers:
       hosts:
         log-2:
         log-3:

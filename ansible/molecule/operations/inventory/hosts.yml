@@ -10,10 +10,10 @@ all:
   children:
     replicad:
       children:
-        master:
+        replicad_master:
           hosts:
             log-1: {ansible_host: 198.18.50.11, lab_release: bookworm}
-        workers:
+        replicad_workers:
           hosts:
             log-2: {ansible_host: 198.18.50.12, lab_release: trixie}
             log-3: {ansible_host: 198.18.50.13, lab_release: bookworm}

@@ -9,17 +9,17 @@ all:
           - {name: shop, roles: [writer, monitor], token: rpcd_the-token-of-the-shop-0123456789}
           - {name: prometheus, roles: [monitor], token: rpcd_the-token-of-prometheus-0123456789}
       children:
-        master:
+        replicad_master:
           hosts:
             log-1: {ansible_host: log-1.example.org}
-        workers:
+        replicad_workers:
           hosts:
             log-2: {replicad_address: "2001:db8::2", replicad_metrics_port: 9500}
-    gateways:
+    replicad_gateways:
       hosts:
         log-1:
         hooks: {replicad_gateway_tls_certificate: public.crt}
-    scrapers:
+    replicad_scrapers:
       hosts:
         scraper:
           ansible_connection: local

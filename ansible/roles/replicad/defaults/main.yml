@@ -4,7 +4,7 @@
 # Cluster and node.
 replicad_cluster: replicad
 replicad_node: "{{ inventory_hostname }}"
-replicad_role: "{{ 'master' if inventory_hostname in groups['master'] | default([]) else 'worker' }}"
+replicad_role: "{{ 'master' if inventory_hostname in groups['replicad_master'] | default([]) else 'worker' }}"
 replicad_voter: true
 replicad_priority: 1
 replicad_failover: automatic

@@ -37,7 +37,7 @@ argument_specs:
       replicad_failover:
         description: >-
           With automatic, three or more voters elect a new master when the master fails. With manual, an operator
-          promotes one, and the playbooks keep the master on the host in the group master.
+          promotes one, and the playbooks keep the master on the host in the replicad_master group.
         type: str
         choices: [automatic, manual]
         default: automatic

@@ -69,11 +69,11 @@ replicad_archiver_token: >-
 replicad_archiver_secret: "{{ replicad_fleet_dir }}/archiver.secret"
 # Only a run that deploys nodes may create that file: it also gives the archivers the new token.
 replicad_has_archiver_token: >-
-  {{ groups['archivers'] | default([]) != [] and (replicad_key is defined or replicad_archiver_secret is exists) }}
+  {{ groups['replicad_archivers'] | default([]) != [] and (replicad_key is defined or replicad_archiver_secret is exists) }}
 # The inventory has these principals, so a missing file in the fleet directory must not revoke them.
 replicad_kept_principals: >-
-  {{ groups['journals'] | default([]) | map('replicad.cluster.journal_name')
-     + (['archiver'] if groups['archivers'] | default([]) else []) }}
+  {{ groups['replicad_journals'] | default([]) | map('replicad.cluster.journal_name')
+     + (['archiver'] if groups['replicad_archivers'] | default([]) else []) }}
 
 # The gateways' id key; empty if the cluster has none.
 replicad_id_key_file: "{{ replicad_fleet_dir }}/id.key"

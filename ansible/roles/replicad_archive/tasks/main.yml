@@ -19,7 +19,7 @@
     tasks_from: install
   vars:
     replicad_packages: [python3-replicad]
-  when: not replicad_archive_is_node and 'gateways' not in group_names
+  when: not replicad_archive_is_node and 'replicad_gateways' not in group_names
 
 - name: Report the service in check mode
   ansible.builtin.debug:

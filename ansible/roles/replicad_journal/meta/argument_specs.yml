@@ -12,7 +12,7 @@ argument_specs:
       replicad_journal_stream:
         description: >-
           The stream of the host's entries, to which its token is limited. Set it in the inventory, for all hosts of the
-          group journals or for none. By default the entries have no stream, and the token may write to all streams.
+          group replicad_journals or for none. By default the entries have no stream, and the token may write to all streams.
         type: str
       replicad_journal_ca:
         description: >-

@@ -6,7 +6,7 @@
       - replicad_journal_url is match('https://[^/@]+/?$')
     quiet: true
     fail_msg: >-
-      {{ inventory_hostname }} has no gateway to send to. Add a host to the group gateways, and run replicad.cluster.deploy. For a
+      {{ inventory_hostname }} has no gateway to send to. Add a host to the replicad_gateways group, and run replicad.cluster.deploy. For a
       gateway with your own certificate or behind a proxy, set replicad_journal_url to https://HOST:PORT, and replicad_journal_ca
 
 - name: Create the host's token on the controller
