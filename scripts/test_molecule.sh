@@ -17,7 +17,7 @@ if [ $# -eq 0 ]; then
 fi
 for name; do
     shift
-    if [[ $name = upgrade || $name = operations ]] && ! ../packaging/previous-release.sh >/dev/null; then
+    if [[ $name = upgrade || $name = operations || $name = fleet ]] && ! ../packaging/previous-release.sh >/dev/null; then
         echo "molecule $name: SKIPPED, the previous release is not in the git history"
         continue
     fi

@@ -1,11 +1,11 @@
 ---
 # Add a node: ansible-playbook replicad.cluster.add_worker -e worker=node-4, a host in the inventory. The node gets a
 # vote only after it has caught up, so the majority does not grow while it copies the log. If a run fails, run it again.
-- name: Check the release of the hosts
-  ansible.builtin.import_playbook: parts/check_release.yml
-
-- name: Check which hosts are reachable
-  ansible.builtin.import_playbook: parts/check_reachable.yml
+- name: Run the preflight check
+  ansible.builtin.import_playbook: parts/preflight.yml
+  vars:
+    replicad_playbook: add_worker
+    replicad_playbook_groups: [replicad_gateways, replicad_archivers, replicad_scrapers]
 
 - name: Check all nodes before any change
   hosts: replicad
@@ -27,7 +27,8 @@
 - name: Create the new node's signing key
   hosts: "{{ worker | default('none') }}"
   any_errors_fatal: true
-  gather_facts: false
+  gather_facts: true
+  gather_subset: [network]
   become: true
   tasks:
     - name: Install the packages and create the signing key
@@ -103,4 +104,4 @@
   ansible.builtin.import_playbook: parts/clients.yml
 
 - name: Add the node to the targets of Prometheus
-  ansible.builtin.import_playbook: prometheus.yml
+  ansible.builtin.import_playbook: parts/prometheus.yml

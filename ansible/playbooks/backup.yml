@@ -1,8 +1,10 @@
 ---
 # Back up the log to a file on the controller while the cluster accepts posts: from the worker with the most records, or
 # with -e node=node-2 from that node.
-- name: Check which hosts are reachable
-  ansible.builtin.import_playbook: parts/check_reachable.yml
+- name: Run the preflight check
+  ansible.builtin.import_playbook: parts/preflight.yml
+  vars:
+    replicad_playbook: backup
 
 - name: Choose the node to back up
   hosts: "{{ groups['replicad_reachable'] | default([]) | sort | first | default('localhost') }}"

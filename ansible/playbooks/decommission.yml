@@ -1,6 +1,12 @@
 ---
 # Stop all nodes, the master first, and remove the packages. Logs, keys and configuration files stay on the hosts unless
 # replicad_decommission_purge is set. If a run fails, run it again.
+- name: Run the preflight check
+  ansible.builtin.import_playbook: parts/preflight.yml
+  vars:
+    replicad_playbook: decommission
+    replicad_playbook_groups: [replicad_gateways, replicad_archivers]
+
 - name: Confirm and remove the nodes
   hosts: "{{ ['replicad_master', 'replicad_workers', 'replicad_gateways', 'replicad_archivers'] | select('in', groups) or '!all' }}"
   any_errors_fatal: true
@@ -39,3 +45,22 @@
         name: replicad.cluster.replicad_gateway
         tasks_from: decommission
       when: "'replicad_gateways' in group_names"
+
+- name: Record that the log is gone
+  hosts: replicad
+  gather_facts: false
+  tasks:
+    # Without a purge, or with --limit, the log still exists and deploy must find it again.
+    - name: Let the next deployment start a new log
+      replicad.cluster.fleet_cluster:
+        directory: "{{ replicad_decommission_fleet }}"
+        log_id: ""
+      run_once: true
+      vars:
+        replicad_decommission_fleet: "{{ replicad_fleet_dir | default(inventory_dir ~ '/fleet') }}"
+        replicad_decommission_nodes: >-
+          {{ groups | replicad.cluster.peers(hostvars, replicad_decommission_fleet)
+             | selectattr('host', 'in', ansible_play_hosts) | map(attribute='name') }}
+      when:
+        - replicad_decommission_purge | default('') != ''
+        - replicad_decommission_fleet | replicad.cluster.current_nodes is subset(replicad_decommission_nodes)

@@ -1,32 +1,36 @@
 ---
 # Deploy a cluster, or apply changed variables to one. If a run fails, run it again.
-- name: Check the release of the hosts
-  ansible.builtin.import_playbook: parts/check_release.yml
+- name: Run the preflight check
+  ansible.builtin.import_playbook: parts/preflight.yml
+  vars:
+    replicad_playbook: deploy
+    replicad_playbook_groups: [replicad_gateways, replicad_archivers, replicad_scrapers]
 
-- name: Check all hosts, and create the signing keys, which every node's configuration lists
+- name: Install the packages and create the signing keys, which every node's configuration lists
   hosts: replicad
   any_errors_fatal: true
   gather_facts: true
   gather_subset: [network]
   become: true
   tasks:
-    - name: Check the inventory
-      ansible.builtin.import_role:
-        name: replicad.cluster.replicad
-        tasks_from: check_nodes
-
     - name: Create the CA on the controller
       ansible.builtin.import_role:
         name: replicad.cluster.replicad_pki
-
-    - name: Create the operator's token on the controller
-      replicad.cluster.fleet_token:
-        path: "{{ replicad_operator_token_file }}"
 
     - name: Install the packages and create the signing key
       ansible.builtin.import_role:
         name: replicad.cluster.replicad
         tasks_from: prepare
+
+    # The majority check before a restart must be able to query every node. If this fails, the next plays repair the node.
+    - name: Install a new operator token on all nodes first # noqa: ignore-errors
+      ansible.builtin.import_role:
+        name: replicad.cluster.replicad
+        tasks_from: tokens
+      ignore_errors: true
+      when:
+        - replicad_host.unit == 'active'
+        - dict(token=replicad_operator_token) | replicad.cluster.principal_fingerprint not in replicad_host.principals
 
 - name: Deploy the workers one at a time
   hosts: replicad_workers
@@ -52,7 +56,7 @@
   ansible.builtin.import_playbook: parts/clients.yml
 
 - name: Write the files for Prometheus
-  ansible.builtin.import_playbook: prometheus.yml
+  ansible.builtin.import_playbook: parts/prometheus.yml
 
 - name: Show how a client connects
   ansible.builtin.import_playbook: parts/connect.yml

@@ -1,10 +1,10 @@
 ---
 # Give the hosts of the replicad_scrapers group the current nodes, CA and alerting rules, and print the lines for prometheus.yml.
-# Playbooks that change one of these import this one.
+- name: Run the preflight check
+  ansible.builtin.import_playbook: parts/preflight.yml
+  vars:
+    replicad_playbook: prometheus
+    replicad_playbook_groups: [replicad_scrapers]
+
 - name: Write the files for Prometheus
-  # The group is optional, and Ansible warns of a pattern with an unknown group.
-  hosts: "{{ replicad_prometheus_pattern | default('replicad_scrapers') if 'replicad_scrapers' in groups else '!all' }}"
-  gather_facts: false
-  become: true
-  roles:
-    - role: replicad.cluster.replicad_prometheus
+  ansible.builtin.import_playbook: parts/prometheus.yml

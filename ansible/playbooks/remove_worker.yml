@@ -1,11 +1,11 @@
 ---
 # Remove a node: ansible-playbook replicad.cluster.remove_worker -e worker=node-2. It may be the master, and its host may
 # be down. Its log stays there. If a run fails, run it again. Afterwards remove the host from the inventory.
-- name: Check the release of the hosts
-  ansible.builtin.import_playbook: parts/check_release.yml
-
-- name: Check which hosts are reachable
-  ansible.builtin.import_playbook: parts/check_reachable.yml
+- name: Run the preflight check
+  ansible.builtin.import_playbook: parts/preflight.yml
+  vars:
+    replicad_playbook: remove_worker
+    replicad_playbook_groups: [replicad_gateways, replicad_archivers, replicad_scrapers]
 
 - name: Check the remaining nodes before any change
   hosts: "replicad:!{{ worker | default('none') }}"
@@ -60,7 +60,7 @@
     replicad_gateway_pattern: "replicad_gateways:!{{ worker }}" # its host may be down
 
 - name: Remove the node from the targets of Prometheus
-  ansible.builtin.import_playbook: prometheus.yml
+  ansible.builtin.import_playbook: parts/prometheus.yml
   vars:
     replicad_prometheus_pattern: "replicad_scrapers:!{{ worker }}"
 

@@ -2,8 +2,11 @@
 # Restore the log from a backup after all nodes were lost: ansible-playbook replicad.cluster.restore -e backup=FILE, a
 # file on the controller. The hosts must have no log. The playbook deploys the cluster like replicad.cluster.deploy, and
 # every node starts with the restored log. If a run fails, run it again with the same file.
-- name: Check the release of the hosts
-  ansible.builtin.import_playbook: parts/check_release.yml
+- name: Run the preflight check
+  ansible.builtin.import_playbook: parts/preflight.yml
+  vars:
+    replicad_playbook: restore
+    replicad_playbook_groups: [replicad_gateways, replicad_archivers, replicad_scrapers]
 
 - name: Check all hosts before any change
   hosts: replicad
@@ -18,11 +21,6 @@
         cluster's name to confirm
       private: false
   tasks:
-    - name: Check the inventory
-      ansible.builtin.import_role:
-        name: replicad.cluster.replicad
-        tasks_from: check
-
     - name: Check that the log can be restored
       ansible.builtin.import_role:
         name: replicad.cluster.replicad
@@ -31,10 +29,6 @@
     - name: Create the CA on the controller
       ansible.builtin.import_role:
         name: replicad.cluster.replicad_pki
-
-    - name: Create the operator's token on the controller
-      replicad.cluster.fleet_token:
-        path: "{{ replicad_operator_token_file }}"
 
 - name: Create the signing keys, and restore the log on every node
   hosts: replicad
@@ -91,7 +85,7 @@
   ansible.builtin.import_playbook: parts/clients.yml
 
 - name: Write the files for Prometheus
-  ansible.builtin.import_playbook: prometheus.yml
+  ansible.builtin.import_playbook: parts/prometheus.yml
 
 - name: Show how a client connects
   ansible.builtin.import_playbook: parts/connect.yml

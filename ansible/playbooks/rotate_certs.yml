@@ -1,8 +1,13 @@
 ---
 # Renew the TLS keys and certificates of all nodes without a restart. To replace the CA, run this three times with -e
 # replicad_pki_ca_stage=trust, then issue, then drop. If a run fails, run it again.
-- name: Check the release of the hosts
-  ansible.builtin.import_playbook: parts/check_release.yml
+- name: Run the preflight check
+  ansible.builtin.import_playbook: parts/preflight.yml
+  vars:
+    replicad_playbook: "{{ 'rotate_ca' if replicad_pki_ca_stage is defined else 'rotate_certs' }}"
+    replicad_playbook_groups: >-
+      {{ ['replicad_gateways', 'replicad_archivers', 'replicad_scrapers']
+         + (['replicad_journals'] if replicad_pki_ca_stage is defined else []) }}
 
 - name: Check all nodes before any change
   hosts: replicad
@@ -11,10 +16,10 @@
   gather_subset: [network]
   become: true
   tasks:
-    - name: Check the inventory
+    - name: Read the state of the host, and load the role variables
       ansible.builtin.import_role:
         name: replicad.cluster.replicad
-        tasks_from: check_nodes
+        tasks_from: inspect
 
     - name: Check that the cluster's CA issues the certificate
       ansible.builtin.assert:
@@ -73,11 +78,11 @@
     replicad_gateway_renews: "{{ replicad_pki_ca_stage | default('issue') == 'issue' }}"
 
 - name: Give the hosts that send their journals the current CA
-  ansible.builtin.import_playbook: journals.yml
+  ansible.builtin.import_playbook: parts/journals.yml
   when: replicad_pki_ca_stage is defined
 
 - name: Give Prometheus the current CA
-  ansible.builtin.import_playbook: prometheus.yml
+  ansible.builtin.import_playbook: parts/prometheus.yml
 
 - name: Show the next step
   hosts: replicad[0]

@@ -1,8 +1,10 @@
 ---
 # Replace the signing keys of all nodes, or with -e node=node-2 of one node, while the cluster accepts posts. If a run
 # fails, run it again; it finishes the interrupted rotation first.
-- name: Check the release of the hosts
-  ansible.builtin.import_playbook: parts/check_release.yml
+- name: Run the preflight check
+  ansible.builtin.import_playbook: parts/preflight.yml
+  vars:
+    replicad_playbook: rotate_keys
 
 - name: Check all nodes before any change
   hosts: replicad
@@ -11,11 +13,6 @@
   gather_subset: [network]
   become: true
   tasks:
-    - name: Check the inventory
-      ansible.builtin.import_role:
-        name: replicad.cluster.replicad
-        tasks_from: check_nodes
-
     - name: Check the name of the node
       ansible.builtin.assert:
         that: node is not defined or node in replicad_peers | map(attribute='name')

@@ -1,24 +1,14 @@
 ---
 # Show the status of all hosts and nodes. Changes nothing, and fails if there is a problem.
-- name: Check which hosts are reachable
-  ansible.builtin.import_playbook: parts/check_reachable.yml
-
-- name: Read the state of each host
-  hosts: replicad
-  gather_facts: false
-  any_errors_fatal: false
-  become: true
-  tasks:
-    - name: Read the state of this host
-      ansible.builtin.include_role:
-        name: replicad.cluster.replicad
-        tasks_from: inspect
-      when: "'replicad_reachable' in group_names"
+- name: Run the preflight check
+  ansible.builtin.import_playbook: parts/preflight.yml
+  vars:
+    replicad_playbook: status
 
 # Prefer a host with an active unit: it has replicad-cli.
 - name: Read the status of the cluster from a reachable host
   hosts: >-
-    {{ hostvars | dict2items | selectattr('value.replicad_host', 'defined')
+    {{ hostvars | dict2items | selectattr('key', 'in', groups['replicad_reachable'] | default([]))
        | sort(attribute='value.replicad_host.unit,key') | map(attribute='key') | first | default('localhost') }}
   any_errors_fatal: true
   gather_facts: false
@@ -26,7 +16,7 @@
   tasks:
     - name: Check that a host is reachable
       ansible.builtin.assert:
-        that: replicad_host is defined
+        that: "'replicad_reachable' in group_names"
         fail_msg: >-
           SSH reaches none of the hosts {{ groups['replicad'] | join(', ') }}. Check that they run and that the
           inventory has their addresses

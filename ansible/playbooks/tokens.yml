@@ -1,18 +1,15 @@
 ---
 # Give all nodes the principals of the inventory, without a restart. It fails if it has missed a node.
-- name: Check the release of the hosts
-  ansible.builtin.import_playbook: parts/check_release.yml
+- name: Run the preflight check
+  ansible.builtin.import_playbook: parts/preflight.yml
+  vars:
+    replicad_playbook: tokens
 
 - name: Give the nodes the tokens
   hosts: replicad
   gather_facts: false
   become: true
   tasks:
-    - name: Check the inventory
-      ansible.builtin.import_role:
-        name: replicad.cluster.replicad
-        tasks_from: check_inventory
-
     # A node that fails must not keep a revoked token on the others.
     - name: Write and reload the tokens file # noqa: ignore-errors
       ansible.builtin.import_role:

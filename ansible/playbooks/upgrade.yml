@@ -1,6 +1,12 @@
 ---
 # Upgrade one node at a time while the cluster accepts posts. The packages come from replicad_deb_dir or
 # apt, as in replicad.cluster.deploy. If a run fails, run it again.
+- name: Run the preflight check
+  ansible.builtin.import_playbook: parts/preflight.yml
+  vars:
+    replicad_playbook: upgrade
+    replicad_playbook_groups: [replicad_gateways, replicad_archivers]
+
 - name: Check all nodes before any change
   hosts: replicad
   any_errors_fatal: true
@@ -11,11 +17,6 @@
     # All packages of a host must have the same version.
     replicad_more_packages: "{{ ['replicad-gateway'] if 'replicad_gateways' in group_names else [] }}"
   tasks:
-    - name: Check the inventory
-      ansible.builtin.import_role:
-        name: replicad.cluster.replicad
-        tasks_from: check
-
     - name: Update the package lists
       ansible.builtin.apt:
         update_cache: true
@@ -29,11 +30,6 @@
         wanted: "{{ replicad_debs.version if replicad_deb_dir else replicad_package_version }}"
         downgrade: "{{ replicad_downgrade }}"
       register: replicad_upgrade_before
-
-    - name: Check the free space for the conversion of the log
-      replicad.cluster.check_conversion:
-        data_dir: "{{ replicad_data_dir }}"
-      when: replicad_upgrade_before.wanted is not match('0[.]4[.]')
 
     - name: Store whether the node must be restarted
       ansible.builtin.set_fact:
@@ -55,7 +51,6 @@
     replicad_is_rolling: true
     replicad_remedy: >-
       To return to the old version, if CHANGELOG.md allows it, set the old packages and -e replicad_downgrade=true.
-      Release 0.4 cannot open a log that was converted: see docs/operate/upgrade.md.
   tasks:
     - name: Install the packages, and explain a failure
       block:

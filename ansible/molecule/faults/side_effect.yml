@@ -32,7 +32,7 @@
       ansible.builtin.assert:
         that:
           - "'replicad_tls_renew_days (30) must be less than replicad_tls_days (20)' in played.words"
-          - "'log-9 is in the group replicad but not in master or workers' in played.words"
+          - "'log-9 is in the replicad group but not in replicad_master' in played.words"
         fail_msg: "{{ played.text }}"
         quiet: true
 
@@ -61,7 +61,7 @@
     - name: Check that no new CA was created
       ansible.builtin.assert:
         that:
-          - "'the nodes have a CA that is not in' in played.words"
+          - "'is not its fleet directory' in played.words"
           - played.changes | max == 0
         fail_msg: "{{ played.text }}"
         quiet: true

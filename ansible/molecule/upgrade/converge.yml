@@ -1,5 +1,16 @@
 ---
-- name: Deploy the previous release
-  ansible.builtin.import_playbook: replicad.cluster.deploy
-  vars:
-    replicad_deb_dir: "{{ lab_project }}/build/deb-previous"
+- name: Prepare the archivers
+  ansible.builtin.import_playbook: ../shared/trust_controller.yml
+
+- name: Deploy the previous release with its own collection
+  hosts: replicad_master
+  gather_facts: false
+  tasks:
+    - name: Deploy
+      ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
+      vars:
+        fleet: previous
+        playbook: deploy
+        playbook_collections: "{{ lab_previous }}/.config"
+        playbook_inventories: "{{ fleet_inventories }}"
+        playbook_arguments: ["--extra-vars={{ {'replicad_deb_dir': lab_project ~ '/build/deb-previous'} | to_json }}"]

@@ -27,7 +27,7 @@
 
     - name: Check that a change is reported for each host
       ansible.builtin.assert:
-        that: played.changes | length == 3 and played.changes | min > 0
+        that: played.changes | length == 4 and played.changes | min > 0
         quiet: true
 
     - name: Check that every host still has the previous release
@@ -89,18 +89,6 @@
     - name: Check that posts continue
       ansible.builtin.include_tasks: ../shared/tasks/load_continues.yml
 
-- name: Refuse streams and recorded reads while some nodes are old
-  hosts: replicad_master
-  gather_facts: false
-  tasks:
-    - name: Deploy all hosts
-      ansible.builtin.include_tasks: tasks/refused.yml
-      vars: {playbook: deploy, refused_limit: all, refused_nodes: "log-1, log-3"}
-
-    - name: Give the tokens only to the upgraded host
-      ansible.builtin.include_tasks: tasks/refused.yml
-      vars: {playbook: tokens, refused_limit: log-2, refused_nodes: "log-1, log-3"}
-
 - name: Refuse to restart a worker while another one is down
   hosts: log-2
   gather_facts: false
@@ -160,7 +148,6 @@
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
       vars:
         playbook: upgrade
-        playbook_arguments: ["--extra-vars={{ new_settings | to_json }}"] # they must not stop the remedy
 
     - name: Check that every host has the new release
       ansible.builtin.include_tasks: tasks/versions.yml
@@ -178,7 +165,7 @@
 
     - name: Check that nothing was changed
       ansible.builtin.assert:
-        that: played.changes == [0, 0, 0]
+        that: played.changes == [0, 0, 0, 0]
         fail_msg: "{{ played.text }}"
         quiet: true
 

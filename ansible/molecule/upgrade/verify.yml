@@ -6,23 +6,42 @@
   hosts: replicad_master
   gather_facts: false
   tasks:
-    - name: Deploy with the new settings, which posts a new message
+    - name: Deploy, which posts a new message
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
       vars:
         playbook: deploy
-        playbook_arguments: ["--extra-vars={{ new_settings | to_json }}"]
 
     - name: Deploy again
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
       vars:
         playbook: deploy
-        playbook_arguments: ["--extra-vars={{ new_settings | to_json }}"]
 
     - name: Check that nothing has changed
       ansible.builtin.assert:
-        that: played.changes == [0, 0, 0]
+        that: played.changes == [0, 0, 0, 0]
         fail_msg: "{{ played.text }}"
         quiet: true
+
+- name: Check the upgraded gateway
+  hosts: replicad_gateways
+  gather_facts: false
+  tasks:
+    - name: Check the package version
+      ansible.builtin.command: dpkg-query --show --showformat=${Version} replicad-gateway
+      register: verify_gateway
+      changed_when: false
+      failed_when: verify_gateway.stdout != versions.new
+
+    - name: Read the status through the gateway
+      ansible.builtin.uri:
+        url: https://{{ ansible_host }}:8443/v1/status
+        headers:
+          Authorization: Bearer {{ lookup('ansible.builtin.file', replicad_fleet_dir ~ '/operator.token') }}
+        ca_path: /etc/replicad-gateway/ca.crt
+        use_proxy: false
+
+- name: Check that the archive continues across the upgrade
+  ansible.builtin.import_playbook: ../shared/verify_archive.yml
 
 - name: Verify the logs
   hosts: replicad

@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
+from ..module_utils.data_dir import log_id_of
+
 
 def backup_source(peers, hosts, rows, node=""):
     """Return the node to back up: ``node``, or the worker with the most records; {} if none is possible.
@@ -21,15 +23,18 @@ def backup_source(peers, hosts, rows, node=""):
     return order[0] if order else {}
 
 
-def old_backups(directory, cluster, nodes, keep):
+def old_backups(directory, cluster, nodes, keep, newest):
     """Return the backups of a cluster in a directory except for the newest ``keep``; with 0, none.
 
     The files are named CLUSTER-NODE-TIME.backup. ``nodes`` are all current and former nodes: without them, backups of
-    a cluster whose name begins with this one's and a dash would match too.
+    a cluster whose name begins with this one's and a dash would match too. Even all names can be identical, so only
+    backups of the same log as the file ``newest`` count.
     """
     wanted = re.compile(f"{re.escape(cluster)}-(?:{'|'.join(map(re.escape, nodes))})-([0-9]{{8}}T[0-9]{{6}}Z)\\.backup")
     named = [(match[1], path) for path in Path(directory).glob("*.backup") if (match := wanted.fullmatch(path.name))]
-    return [str(path) for _, path in sorted(named, reverse=True)[keep:]] if keep > 0 else []
+    log_id = log_id_of(Path(newest))
+    backups = [str(path) for _, path in sorted(named, reverse=True) if log_id_of(path) == log_id]
+    return backups[keep:] if keep > 0 else []
 
 
 class FilterModule:

@@ -4,14 +4,11 @@ from __future__ import annotations
 
 import re
 from difflib import get_close_matches
-from pathlib import Path, PurePath
-
-import yaml
+from pathlib import PurePath
 
 from ..module_utils.cluster import Status
-from ..module_utils.id_key import GATEWAY_ID_KEY, id_key_fingerprint
 from .journals import JOURNAL_STREAM
-from .nodes import node_names
+from .nodes import MASTER, WORKERS
 
 TOKEN_KEYS = ("name", "roles", "token", "hash", "certificate", "expires", "rate", "rate_bytes", "streams")
 
@@ -21,26 +18,37 @@ STREAM_NAME = "[a-z0-9._-]{1,64}"
 STREAM_RULE = "1 to 64 characters of a-z 0-9 . _ -, other than replicad"
 
 
-def inventory_problems(groups, peers, variables, worker=""):
-    """Check the groups, and ``variables``: those of one host, without the prefix replicad_."""
-    return [*_group_problems(groups, peers, variables["failover"], worker), *_variable_problems(variables)]
+def group_problems(groups):
+    """Check that every node is in the replicad group, and in exactly one of its two child groups."""
+    nodes = set(groups.get("replicad", []))
+    masters = set(groups.get(MASTER, []))
+    workers = set(groups.get(WORKERS, []))
+    ungrouped = nodes - masters - workers
+    if ungrouped & {*groups.get("master", []), *groups.get("workers", [])}:
+        return [
+            "The inventory uses the group names of release 0.5. Rename master to replicad_master and workers to"
+            " replicad_workers. Add the same prefix to the cluster's gateways, archivers, journals and scrapers groups,"
+            " and to their files in group_vars"
+        ]
+    if ungrouped:
+        return [f"{listed(ungrouped)} is in the replicad group but not in {MASTER} or {WORKERS}. Add it to one of them"]
+    if not nodes or (masters | workers) - nodes:
+        return [f"The inventory needs a replicad group whose children are {MASTER} and {WORKERS}"]
+    if len(masters) > 1:
+        return [f"The {MASTER} group must have one host. It has {listed(masters)}. Use one inventory per cluster"]
+    if masters & workers:
+        return [f"{listed(masters)} is in both groups {MASTER} and {WORKERS}. Remove it from one of them"]
+    return []
 
 
-def _group_problems(groups, peers, failover, worker):
-    masters, workers = groups.get("replicad_master", []), groups.get("replicad_workers", [])
-    if len(masters) > 1 or (not masters and failover == "manual"):
-        yield f"The inventory's replicad_master group must have one host. It has {_listed(masters) or 'none'}"
-    if ungrouped := set(groups["replicad"]) - {*masters, *workers}:
-        yield f"{_listed(ungrouped)} is in the group replicad but not in master or workers. Add it to one of them"
-    if twice := set(masters) & set(workers):
-        yield f"{_listed(twice)} is in both groups master and workers. Remove it from one of them"
-    elif len({peer["name"] for peer in peers}) < len(peers):
-        yield f"Two hosts have the same replicad_node. The names are {_listed(peer['name'] for peer in peers)}"
-    if removed := {*masters, *workers} - {worker, *(peer["host"] for peer in peers)}:
-        yield (
-            f"{_listed(removed)} was removed from the cluster. Take it out of the inventory, or add it again with"
-            " replicad.cluster.add_worker"
-        )
+def variable_problems(peers, variables):
+    """Check the ``variables`` of one node, named without the replicad_ prefix."""
+    problems = list(_variable_problems(variables))
+    if variables["failover"] == "manual" and not any(peer["role"] == "master" for peer in peers):
+        problems.append(f"With manual failover, the {MASTER} group must have one host. It has none")
+    if len({peer["name"] for peer in peers}) < len(peers):
+        problems.append(f"Two hosts have the same replicad_node: {listed(peer['name'] for peer in peers)}")
+    return problems
 
 
 def _variable_problems(given):
@@ -66,21 +74,26 @@ def _variable_problems(given):
         yield f"replicad_port and replicad_mutual_port are both {given['port']}. Set two different ports"
     if given["firewall_has_metrics"] and not given["metrics_networks"]:
         yield "The firewall would block the metrics. Set replicad_metrics_networks to the addresses of Prometheus"
-    if not isinstance(given["tokens"], list) or not all(isinstance(entry, dict) for entry in given["tokens"]):
-        yield "replicad_tokens must be a list of entries. To revoke the last token, write replicad_tokens: []"
-        return
-    if any(each != given["tokens_by_host"][0] for each in given["tokens_by_host"]):
-        yield "replicad_tokens differs between the nodes. Set it only in the vars of the group replicad"
-    for number, entry in enumerate(given["tokens"], 1):
-        if problem := _entry_problem(entry):
-            yield f"The entry {entry.get('name', number)} in replicad_tokens {problem}"
+
+
+def principal_problems(tokens, tokens_by_host):
+    """Check one node's replicad_tokens, and that the inventory sets the same value for all nodes."""
+    if not isinstance(tokens, list) or not all(isinstance(entry, dict) for entry in tokens):
+        return ["replicad_tokens must be a list of entries. To revoke the last token, write replicad_tokens: []"]
+    if any(other != tokens_by_host[0] for other in tokens_by_host):
+        return ["replicad_tokens differs between the nodes. Set it only in the vars of the replicad group"]
+    return [
+        f"The entry {entry.get('name', number)} in replicad_tokens {problem}"
+        for number, entry in enumerate(tokens, 1)
+        if (problem := _entry_problem(entry))
+    ]
 
 
 def _entry_problem(entry):
     """Return what is wrong with an entry of replicad_tokens, without its token; "" if nothing is."""
     roles, remedy = entry.get("roles"), "Create one with replicad-cli tokens create"
     if unknown := {str(key) for key in entry} - set(TOKEN_KEYS):  # a mistyped `expires` would last for ever
-        return f"has the unknown key {_listed(key[:16] for key in unknown)}. Use {', '.join(TOKEN_KEYS)}"
+        return f"has the unknown key {listed(key[:16] for key in unknown)}. Use {', '.join(TOKEN_KEYS)}"
     if "name" not in entry or not isinstance(roles, list):
         return "needs a name, and a list of roles such as roles: [writer]"
     if entry["name"] == "operator":
@@ -116,7 +129,7 @@ def journal_problems(groups, hostvars):
     """Check the streams of the hosts that send their journals. A host without one may write to all streams."""
     senders = groups.get("replicad_journals", [])
     # The nodes count too: a sender does not see a variable that is set for the group replicad.
-    uses_streams = any(JOURNAL_STREAM in hostvars[host] for host in [*groups["replicad"], *senders])
+    uses_streams = any(JOURNAL_STREAM in hostvars[host] for host in [*groups.get("replicad", []), *senders])
     for host in senders:
         variables = hostvars[host]
         if JOURNAL_STREAM in variables:
@@ -125,117 +138,14 @@ def journal_problems(groups, hostvars):
         elif mistyped := get_close_matches(JOURNAL_STREAM, list(variables), cutoff=0.9):
             return [f"{host} has the unknown variable {mistyped[0]}. Use {JOURNAL_STREAM}"]
         elif uses_streams:
-            return [f"{host} lacks {JOURNAL_STREAM}, which other hosts have. Set it in the vars of the replicad_journals group"]
+            return [f"{host} lacks {JOURNAL_STREAM}, which other hosts have. Set it for the replicad_journals group"]
     return []
-
-
-def new_settings(groups, hostvars):
-    """Return which of "streams" and "reads" the inventory uses. Release 0.4 refuses a file with either."""
-    settings = set()
-    for host in groups["replicad"]:
-        entries = hostvars[host].get("replicad_tokens") or []  # inventory_problems checks their form later
-        if any(isinstance(entry, dict) and "streams" in entry for entry in entries):
-            settings.add("streams")
-        if "reads" in (hostvars[host].get("replicad_audit_events") or []):
-            settings.add("reads")
-    if any(JOURNAL_STREAM in hostvars[host] for host in groups.get("replicad_journals", [])):
-        settings.add("streams")
-    return sorted(settings)
-
-
-def release_problems(settings, *, packages, statuses, node_hosts):
-    """Check that no host has release 0.4, if it cannot work with the settings.
-
-    A host that is down is no problem: it must not prevent the revocation of a token on the others.
-
-    Args:
-        settings: The result of new_settings.
-        packages: For each host of a node or gateway in this run, the version of each installed package.
-        statuses: Rows of `replicad-cli status`. They also show nodes outside of the run, or without a restart.
-        node_hosts: The hosts of the nodes.
-    """
-    old = {row["node"] for row in statuses if row["reachable"] and row["version"].startswith("0.4.")}
-    for host, versions in packages.items():
-        # An old gateway puts no stream before the ids of a source, so the nodes would refuse its events.
-        is_affected = host in node_hosts or "streams" in settings
-        if is_affected and any(version.startswith("0.4.") for version in versions.values()):
-            old.add(host)
-    if not old:
-        return []
-    names = {"reads": "The audit event reads needs", "streams": "Streams need"}
-    return [
-        f"{names[setting]} release 0.5, but 0.4 is on {_listed(old)}. Run replicad.cluster.upgrade first"
-        for setting in settings
-    ]
-
-
-def node_list_problems(peers, configured):
-    """Check that a run keeps the names that the nodes have ``configured`` now: they define the majority."""
-    names = [peer["name"] for peer in peers]
-    for peer in peers:
-        if peer["stage"]:
-            return [
-                f"{peer['name']} is {peer['stage']}: an earlier run was interrupted. Finish it first with replicad."
-                f"cluster.{'add' if peer['stage'] == 'joining' else 'remove'}_worker -e worker={peer['host']}"
-            ]
-    if configured and sorted(configured) != sorted(names):
-        return [
-            f"The cluster has the nodes {_listed(configured)}, but the inventory has {_listed(names)}. Use"
-            " replicad.cluster.add_worker or replicad.cluster.remove_worker to change the nodes"
-        ]
-    if not configured and not any(peer["role"] == "master" for peer in peers):
-        return ["A new cluster needs one host in the inventory's replicad_master group: its node begins the log"]
-    return []
-
-
-def fleet_problems(hosts, fleet_dir):
-    """Check that the fleet directory is that of the nodes. ``hosts`` has results of the module host_info."""
-    trusted = _certificates("".join(each.get("ca", "") for each in hosts if node_names(each.get("config", ""))))
-    file = Path(fleet_dir) / "ca.crt"
-    if not trusted or (file.exists() and trusted & _certificates(file.read_text(encoding="utf-8"))):
-        return []
-    return [
-        f"Nothing was changed: the nodes have a CA that is not in {file}. Restore this directory, or set"
-        " replicad_fleet_dir to it. If it is lost, run deploy with -e replicad_new_fleet=true: all clients then need"
-        " the new ca.crt, and the operator's token changes"
-    ]
-
-
-def _certificates(pem):
-    return {"".join(each.split()) for each in re.findall("-----BEGIN CERTIFICATE-----([^-]+)", pem)}
-
-
-def id_key_problems(hosts, key, *, file, may_change):
-    """Check that a run does not add, replace or remove the id key by accident.
-
-    Args:
-        hosts: Results of the module host_info.
-        key: The text of the key on the controller; "" without one.
-        file: The file of that key.
-        may_change: Whether the operator has asked to install this key.
-    """
-    remedy = f"Restore the file from your backup, or from {GATEWAY_ID_KEY} of a gateway"
-    if key and not re.fullmatch("[0-9a-f]{64}", key):
-        return [f"{file} is not an id key. {remedy}"]
-    in_use = {host["gateway_id_key"] for host in hosts if host.get("gateway_id_key")}
-    for host in hosts:
-        if node_names(host.get("config", "")):
-            in_use.add(yaml.safe_load(host["config"]).get("id_key_fingerprint", ""))
-    others = in_use - {id_key_fingerprint(key)}
-    if not others or (key and may_change):
-        return []
-    if not key:
-        return [f"The cluster has the id key {_listed(others)}, but {file} is missing or empty. {remedy}"]
-    return [
-        f"{file} is not the id key that the cluster has now ({_listed(other or 'none' for other in others)}). With a"
-        " new key, events that are sent again are stored twice. To install it, let the senders finish and stop them,"
-        " and run replicad.cluster.deploy with -e replicad_new_id_key=true"
-    ]
 
 
 def worker_problems(groups, worker, *, change, reachable, failover):
     """Check the host that is added or removed (``change``), and the hosts that need a new configuration for it."""
-    masters, hosts = groups.get("replicad_master", []), [*groups.get("replicad_master", []), *groups.get("replicad_workers", [])]
+    masters = groups.get(MASTER, [])
+    hosts = [*masters, *groups.get(WORKERS, [])]
     if worker not in hosts:
         return [f"{worker or 'No host'} is not a node in the inventory. Give the host to {change}: -e worker=HOST"]
     if hosts == [worker]:
@@ -244,7 +154,7 @@ def worker_problems(groups, worker, *, change, reachable, failover):
         return [f"{worker} is the master, because replicad_failover is manual. First swap its group with another host"]
     if missing := [host for host in hosts if host not in reachable and (change, host) != ("remove", worker)]:
         return [
-            f"SSH does not reach {_listed(missing)}, and every node needs the new configuration. Start the host. If it"
+            f"SSH does not reach {listed(missing)}, and every node needs the new configuration. Start the host. If it"
             f" is permanently lost, first run replicad.cluster.remove_worker -e worker={missing[0]}"
         ]
     return []
@@ -258,7 +168,7 @@ def membership_problems(peers, node, *, change, configured, info, anyway):
     # Only one node may change at a time, so that an interrupted run can be finished.
     if others := (set(configured) ^ {peer["name"] for peer in peers}) - {node}:
         return [
-            f"The inventory and the cluster also differ in {_listed(others)}. Add or remove that node first, with"
+            f"The inventory and the cluster also differ in {listed(others)}. Add or remove that node first, with"
             " replicad.cluster.add_worker or replicad.cluster.remove_worker"
         ]
     if not status.has_master:
@@ -281,14 +191,15 @@ def token_problems(peers, results):
         result = results.get(peer["host"])
         if not result:
             missed.append(f"{peer['host']}: it was not part of this run")
-        elif result.get("unreachable"):
+        elif result.get("unreachable") or result.get("skipped"):
             missed.append(f"{peer['host']}: SSH does not reach it")
         elif result.get("failed"):
             missed.append(f"{peer['host']}: {result.get('msg', 'the task failed')}")
     return missed
 
 
-def _listed(names):
+def listed(names):
+    """Return the names for a message, sorted and separated by commas."""
     return ", ".join(sorted(names))
 
 
@@ -297,13 +208,10 @@ class FilterModule:
 
     def filters(self):
         checks = (
-            inventory_problems,
+            group_problems,
+            variable_problems,
+            principal_problems,
             journal_problems,
-            new_settings,
-            release_problems,
-            node_list_problems,
-            fleet_problems,
-            id_key_problems,
             worker_problems,
             membership_problems,
             token_problems,

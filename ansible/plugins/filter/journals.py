@@ -27,14 +27,12 @@ def journal_token_file(host, fleet_dir):
 
 
 def journal_principals(hosts, hostvars, fleet_dir):
-    """Return an entry for the tokens file for each of these hosts that has a token. Raises ValueError."""
+    """Return a tokens file entry for each host with a token. The template reads ``file``, which may be encrypted."""
     principals = []
     for host in sorted(hosts):
-        if (file := Path(journal_token_file(host, fleet_dir))).exists():
-            token = file.read_text(encoding="utf-8").strip()
-            if not re.fullmatch("rpcd_[A-Za-z0-9]{43}", token):
-                raise ValueError(f"{file} is damaged or encrypted; delete it, and run the playbook journals")
-            principal = {"name": journal_name(host), "roles": ["writer"], "token": token}
+        file = journal_token_file(host, fleet_dir)
+        if Path(file).exists():
+            principal = {"name": journal_name(host), "roles": ["writer"], "file": file}
             if JOURNAL_STREAM in hostvars[host]:
                 principal["streams"] = [hostvars[host][JOURNAL_STREAM]]
             principals.append(principal)

@@ -8,8 +8,9 @@ from pathlib import Path
 
 import yaml
 
+from ..module_utils.credentials import principal_fingerprint
 from ..module_utils.id_key import id_key_fingerprint
-from ..plugin_utils.fleet import fleet_node
+from ..plugin_utils.fleet import fleet_node, fleet_nodes, is_encrypted
 
 # As in the role's defaults, which hostvars do not contain.
 PORT = 50052
@@ -17,6 +18,9 @@ MUTUAL_PORT = 50152
 METRICS_PORT = 9469
 PRIORITY = 1
 GATEWAY_PORT = 8443
+
+MASTER = "replicad_master"
+WORKERS = "replicad_workers"
 
 EXAMPLE = "+PUT-THE-LINE-OF-"  # in packaging/examples
 
@@ -28,12 +32,16 @@ def peers(groups, hostvars, fleet_dir):
     added or removed; it has no vote then. ``rotating``: its signing key is being replaced. ``source_addresses``: the
     addresses from which it calls the others. ``metrics_address`` is "" if other hosts cannot read its metrics.
     """
-    found = [
+    return [peer for peer in inventory_nodes(groups, hostvars, fleet_dir) if peer["stage"] != "left"]
+
+
+def inventory_nodes(groups, hostvars, fleet_dir):
+    """Like ``peers``, but including removed nodes that are still in the inventory."""
+    return [
         _peer(host, role, hostvars[host], Path(fleet_dir))
-        for role, group in (("master", "master"), ("worker", "workers"))
+        for role, group in (("master", MASTER), ("worker", WORKERS))
         for host in groups.get(group, ())
     ]
-    return [peer for peer in found if peer["stage"] != "left"]
 
 
 def _peer(host, role, variables, fleet_dir):
@@ -59,13 +67,13 @@ def _peer(host, role, variables, fleet_dir):
 
 
 def rolling_order(groups, without=""):
-    """Return the hosts for a change of one node at a time: the replicad_master group last. Ansible refuses an empty list."""
-    return [host for group in ("workers", "master") for host in groups.get(group, ()) if host != without] or ["!all"]
+    """Return the hosts for a rolling change, the inventory's master last. Ansible rejects an empty list."""
+    return [host for group in (WORKERS, MASTER) for host in groups.get(group, ()) if host != without] or ["!all"]
 
 
 def leading_host(groups, hostvars, without):
     """Return the first host, except for ``without``, whose node may be the master; "" if there is no other host."""
-    hosts = [host for group in ("master", "workers") for host in groups.get(group, ()) if host != without]
+    hosts = [host for group in (MASTER, WORKERS) for host in groups.get(group, ()) if host != without]
     voters = [host for host in hosts if _is_true(hostvars[host].get("replicad_voter", True))]
     willing = [host for host in voters if int(hostvars[host].get("replicad_priority", PRIORITY))]
     return [*willing, *voters, *hosts, ""][0]
@@ -88,32 +96,35 @@ def _address(host, variables):
     return bracketed(variables.get("replicad_address", variables.get("ansible_host", host)))
 
 
+def current_nodes(fleet_dir):
+    """Return the names of the nodes that the fleet directory records and that have not been removed."""
+    return [name for name, record in fleet_nodes(fleet_dir).items() if record.get("stage") != "left"]
+
+
 def removed_nodes(fleet_dir):
     """Return the removed nodes for the section ``former_nodes`` of the configuration."""
     found = []
-    for path in sorted((Path(fleet_dir) / "nodes").glob("*.yml")):
-        known = fleet_node(fleet_dir, path.stem)
+    for name, known in fleet_nodes(fleet_dir).items():
         if known.get("stage") == "left":
             last = {"public_key": known["public_key"], "until": known["left_at"]}
-            found.append({"name": path.stem, "keys": [last, *known.get("former_keys", [])]})
+            found.append({"name": name, "keys": [last, *known.get("former_keys", [])]})
     return found
 
 
+def parse_config(text):
+    """Return a node's configuration, or {} if it is missing, malformed or the package's example."""
+    try:
+        config = yaml.safe_load(text)
+    except yaml.YAMLError:
+        return {}
+    if EXAMPLE in text or not isinstance(config, dict) or not isinstance(config.get("nodes"), list):
+        return {}
+    return config if all(isinstance(node, dict) and "name" in node for node in config["nodes"]) else {}
+
+
 def node_names(text):
-    """Return the names of the nodes in a configuration file; [] for the package's example."""
-    config = yaml.safe_load(text)
-    nodes = config.get("nodes", []) if isinstance(config, dict) else []
-    return [] if EXAMPLE in text else [node["name"] for node in nodes if isinstance(node, dict) and "name" in node]
-
-
-def is_new_cluster(hosts, fleet_nodes):
-    """Return whether no node has existed yet.
-
-    Args:
-        hosts: Results of the module host_info.
-        fleet_nodes: The nodes that the fleet directory records.
-    """
-    return not fleet_nodes and not any(host.get("has_log") or node_names(host.get("config", "")) for host in hosts)
+    """Return the names of the nodes in a configuration file."""
+    return [node["name"] for node in parse_config(text).get("nodes", [])]
 
 
 def config_entries(peers_list):
@@ -202,7 +213,9 @@ class FilterModule:
             "gateways": gateways,
             "config_entries": config_entries,
             "node_names": node_names,
-            "is_new_cluster": is_new_cluster,
+            "is_encrypted": is_encrypted,
+            "current_nodes": current_nodes,
+            "principal_fingerprint": principal_fingerprint,
             "id_key_fingerprint": id_key_fingerprint,
             "fleet_node": fleet_node,
             "removed_nodes": removed_nodes,

@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 
-def stage(stats):
-    """Return a ``description`` and the ``possible`` stages from stat of ca.key, ca-next.key, ca-next.crt."""
-    key, next_key, next_certificate = stats[:3]
-    if not key["exists"]:
+def stage(files):
+    """Return a ``description`` and the ``possible`` stages.
+
+    Args:
+        files: The decrypted content of ca.key, ca-next.key and ca-next.crt by file name, if they exist.
+    """
+    if "ca.key" not in files:
         return {
             "description": "there is no ca.key: your own PKI issues the certificates, so replace the CA there",
             "possible": [],
         }
-    if not (next_key["exists"] and next_certificate["exists"]):
+    if "ca-next.key" not in files or "ca-next.crt" not in files:
         return {"description": "no new CA exists yet", "possible": ["trust"]}
-    if key["checksum"] != next_key["checksum"]:
+    if files["ca.key"] != files["ca-next.key"]:
         return {
             "description": "both CAs are trusted and the old one issues certificates",
             "possible": ["trust", "issue"],

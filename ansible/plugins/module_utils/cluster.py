@@ -18,8 +18,6 @@ class Status:
     """The output of `replicad-cli status`: ``nodes``, or the message ``error`` if no node answers."""
 
     def __init__(self, nodes, error=""):
-        if nodes and "verdict" not in nodes[0]:
-            raise ModuleError("This host has replicad 0.3 or older. Upgrade to 0.4 first, with the collection of 0.4")
         self.nodes = nodes
         self.error = error
         masters = [node for node in self.nodes if node["reachable"] and node["role"] == "master"]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 from pathlib import Path
 
@@ -11,6 +12,7 @@ TOKENS = "/etc/replicad/tokens.yaml"
 CA = "/etc/replicad/ca.crt"
 UNIT = "replicad.service"
 PACKAGES = ("python3-replicad", "replicad", "replicad-cli", "replicad-gateway")
+OLDEST_RELEASE = "0.5"  # that this release can upgrade from, and run next to
 RUNNING = ("active", "reloading")
 _PROPERTIES = "LoadState,ActiveState,UnitFileState,NeedDaemonReload,StatusText,ExecMainStartTimestamp"
 
@@ -74,11 +76,17 @@ class Host:
         return {**shown, "started_s": int(started) if started.isdigit() else 0}
 
 
+def is_supported(version):
+    """Return whether a package version is OLDEST_RELEASE or later."""
+    return [int(number) for number in re.findall("[0-9]+", version)] >= list(map(int, OLDEST_RELEASE.split(".")))
+
+
 def run_module(options, work):
     """Run an Ansible module with these options. ``work(host, **params)`` returns its result, or raises ModuleError."""
     from ansible.module_utils.basic import AnsibleModule  # noqa: PLC0415 - the unit tests run without Ansible
 
     module = AnsibleModule(options, supports_check_mode=True)
+    os.umask(0o022)  # with a hardened umask, the service could not enter the directories that we create
     try:
         result = work(Host(check_mode=module.check_mode), **module.params)
     except ModuleError as error:

@@ -8,9 +8,11 @@ import os
 import pwd
 import re
 import stat
-from pathlib import PurePath
 
+from ..module_utils.credentials import HISTORY, installed_credentials
+from ..module_utils.data_dir import data_dir_of
 from ..module_utils.host import CA, CONFIG, RUNNING, TOKENS, UNIT, ModuleError, run_module
+from ..module_utils.paths import data_dir_problem
 from ..module_utils.reload import reload as reload_node
 
 DOCUMENTATION = r"""
@@ -23,8 +25,8 @@ description:
 options:
   ca: {description: The text of /etc/replicad/ca.crt., type: str}
   tokens: {description: "The text of /etc/replicad/tokens.yaml, which has only hashes.", type: str}
-  keep_principals:
-    description: Names of principals. The module fails without a change if the node has one that the new tokens lack.
+  revoked:
+    description: Fingerprints of credentials that other nodes have revoked, for this node's history.
     type: list
     elements: str
     default: []
@@ -44,7 +46,7 @@ files: {description: The files that were changed., type: list}
 OPTIONS = {
     "ca": {"type": "str"},
     "tokens": {"type": "str", "no_log": True},  # Ansible writes the other options to the host's journal
-    "keep_principals": {"type": "list", "elements": "str", "default": []},
+    "revoked": {"type": "list", "elements": "str", "default": []},
     "config": {"type": "str"},
     "reload": {"type": "bool", "default": False},
 }
@@ -59,19 +61,22 @@ ReadWritePaths={0}
 """
 
 
-def configure(host, *, ca, tokens, config, reload, keep_principals=()):
+def configure(host, *, ca, tokens, config, reload, revoked=()):
     if not (host.has_node or host.check_mode):
         raise ModuleError("replicad is not installed on this host; run replicad.cluster.deploy")
-    if tokens is not None:
-        _check_principals(host, tokens, keep_principals)
     files = _Files(host)
     if config is not None:
-        _check_data_dir(host, data_dir_of(config))
+        if problem := data_dir_problem(host, data_dir_of(config)):
+            raise ModuleError(f"Nothing was changed on this host: {problem}")
         files.prepare_data_dir(data_dir_of(config))
+    # Old credentials enter the history before they are replaced, and new ones only after they are installed.
+    # Otherwise, an interruption would forget a revocation or make a new token look revoked.
+    _extend_history(host, revoked)
     if ca is not None:
         files.write(CA, ca)
     if tokens is not None:
         files.write(TOKENS, tokens, group="replicad", mode=0o640, check=("replicad-cli", "tokens", "list", "--file"))
+    _extend_history(host)
     if config is not None:  # last, because the check reads the other files
         files.write(CONFIG, config, check=("replicad", "--check-config", "--config"))
     applied = False
@@ -87,36 +92,11 @@ def configure(host, *, ca, tokens, config, reload, keep_principals=()):
     return {"changed": applied or bool(changed), "files": changed, "diff": files.diff}
 
 
-def data_dir_of(config):
-    """Return the data directory in the text of a configuration; "" if there is none."""
-    found = re.search(r"^data_dir: *(.*?) *(?: #.*)?$", config, re.MULTILINE)
-    return str(PurePath(found[1].strip("'\""))) if found else ""
-
-
-def _check_data_dir(host, wanted):
-    """Refuse to leave a log behind: a node that later starts with it could vote, and lose records."""
-    present = data_dir_of(host.text(CONFIG)) or wanted
-    if present != wanted and host.path(f"{present}/log.db").exists():
-        raise ModuleError(
-            f"Nothing was changed on this host: its log is in {present}, but replicad_data_dir is {wanted}. To move"
-            f" it, stop {UNIT}, move the directory, and run replicad.cluster.deploy with --limit for this host"
-        )
-
-
-def _check_principals(host, tokens, keep_principals):
-    """Refuse to revoke a token only because its file on the controller is missing."""
-    revoked = _principals_of(host.text(TOKENS)) - _principals_of(tokens)
-    if lost := sorted(revoked.intersection(keep_principals)):
-        raise ModuleError(
-            f"Nothing was changed on this host: it would revoke {', '.join(lost)}, whose token is missing in the fleet"
-            " directory. Restore the file, or create a new token with replicad.cluster.journals (for the archiver:"
-            " replicad.cluster.deploy). To revoke the token, take its host out of the group"
-        )
-
-
-def _principals_of(tokens):
-    """Return the names in the text of a tokens file."""
-    return set(re.findall(r'^ *- name: "?([\w.-]+)', tokens, re.MULTILINE))
+def _extend_history(host, revoked=()):
+    """Add the installed credentials to the history. This does not count as a change of the node."""
+    history = {*host.text(HISTORY).split(), *installed_credentials(host), *revoked}
+    if history:
+        _Files(host).write(HISTORY, "".join(f"{fingerprint}\n" for fingerprint in sorted(history)), mode=0o600)
 
 
 class _Files:

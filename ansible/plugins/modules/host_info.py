@@ -3,10 +3,14 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 
-from ..module_utils.host import CA, CONFIG, run_module
+from ..module_utils import credentials
+from ..module_utils.data_dir import data_dir_of, log_id_of
+from ..module_utils.host import CA, CONFIG, TOKENS, run_module
 from ..module_utils.id_key import GATEWAY_ID_KEY, id_key_fingerprint
+from ..module_utils.paths import data_dir_problem, directory_problem
 
 DOCUMENTATION = r"""
 module: host_info
@@ -14,6 +18,7 @@ short_description: Report the packages, the configuration and the unit of a host
 description: Changes nothing. The host needs no package of replicad.
 options:
   data_dir: {description: The data directory., type: str, required: true}
+  archive_dir: {description: The archiver's directory., type: str, default: ""}
 author: replicad maintainers
 """
 EXAMPLES = r"""
@@ -32,12 +37,21 @@ has_unit: {description: Whether that unit is installed., type: bool}
 status_text: {description: The unit's status line., type: str}
 has_firewall: {description: Whether replicad-firewall.service is installed., type: bool}
 has_log: {description: Whether the data directory has a log., type: bool}
+log_id: {description: "The log ID; empty if no log has started, and C(unknown) if it is unreadable.", type: str}
+principals: {description: "The name of each installed token, by fingerprint.", type: dict}
+revoked: {description: The fingerprints of revoked tokens and CAs., type: list}
+has_history: {description: Whether the node keeps a credential history yet., type: bool}
+clients: {description: "The fingerprint of the credential of the gateway, archiver and journal uploader.", type: dict}
+data_dir_problem: {description: Why the node cannot use O(data_dir); empty if it can., type: str}
+archive_dir_problem: {description: The same for O(archive_dir); missing without that option., type: str}
 free: {description: The free space of its disk in percent; missing without the directory., type: int}
 """
+OPTIONS = {"data_dir": {"type": "str", "required": True}, "archive_dir": {"type": "str", "default": ""}}
 
 
-def host_info(host, *, data_dir):
+def host_info(host, *, data_dir, archive_dir):
     unit, directory = host.unit(), host.path(data_dir)
+    configured_dir = host.path(data_dir_of(host.text(CONFIG)) or data_dir)
     info = {
         "versions": {name: version for name, (status, version) in host.packages().items() if status == "installed"},
         "config": host.text(CONFIG),
@@ -48,12 +62,34 @@ def host_info(host, *, data_dir):
         "status_text": unit["StatusText"],
         "has_firewall": host.path("/etc/systemd/system/replicad-firewall.service").exists(),
         "has_log": (directory / "log.db").exists(),
+        "log_id": log_id_of(configured_dir / "log.db") or log_id_of(directory / "log.db"),
+        "principals": credentials.principals_of(host.text(TOKENS)),
+        "revoked": sorted(credentials.revoked_credentials(host)),
+        "has_history": host.path(credentials.HISTORY).exists(),
+        "clients": _clients(host),
+        "data_dir_problem": data_dir_problem(host, data_dir),
     }
+    if archive_dir:
+        problem = directory_problem(host, archive_dir, variable="replicad_archive_target", user="replicad-archive")
+        info["archive_dir_problem"] = problem
     if directory.exists():
         disk = shutil.disk_usage(directory)
         info["free"] = 100 * disk.free // (disk.used + disk.free)  # without root's reserve, as df counts
     return info
 
 
+def _clients(host):
+    """Return a fingerprint that identifies the cluster of each client service on the host, by inventory group."""
+    clients = {
+        "gateways": credentials.bundle_fingerprint(host.text("/etc/replicad-gateway/ca.crt")),
+        "archivers": credentials.bundle_fingerprint(host.text("/etc/replicad-archive/ca.crt")),
+    }
+    if match := re.search(
+        "URL=https://journal:([^@]+)@", host.text("/etc/systemd/journal-upload.conf.d/replicad.conf")
+    ):
+        clients["journals"] = credentials.principal_fingerprint({"token": match[1]})
+    return {group: fingerprint for group, fingerprint in clients.items() if fingerprint}
+
+
 if __name__ == "__main__":
-    run_module({"data_dir": {"type": "str", "required": True}}, host_info)
+    run_module(OPTIONS, host_info)

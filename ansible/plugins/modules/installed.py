@@ -3,14 +3,14 @@
 
 from __future__ import annotations
 
-from ..module_utils.host import RUNNING, ModuleError, run_module
+from ..module_utils.host import OLDEST_RELEASE, RUNNING, ModuleError, is_supported, run_module
 
 DOCUMENTATION = r"""
 module: installed
 short_description: Check what an upgrade must do on a host
 description:
   - Detects an interrupted installation, a missing restart and a stopped node. Changes nothing.
-  - Fails if replicad is not installed, if the wanted version is older, or if the installed one is too old to upgrade.
+  - Fails if replicad is not installed, if the wanted version is older, or if either version is unsupported.
 options:
   packages: {description: "The packages, which must have the same version.", type: list, elements: str, required: true}
   wanted: {description: The wanted version. Default is the newest version in apt., type: str, default: ""}
@@ -36,7 +36,6 @@ OPTIONS = {
     "wanted": {"type": "str", "default": ""},
     "downgrade": {"type": "bool", "default": False},
 }
-OLDEST_UPGRADABLE = "0.4"
 LISTS = "/var/lib/dpkg/info"  # dpkg writes a package's file list after unpacking it
 JOURNAL = "/var/lib/dpkg/updates"  # not empty after an interrupted dpkg run
 
@@ -52,7 +51,9 @@ def installed(host, *, packages, wanted, downgrade):
                 f"This host has replicad {version}, and {wanted} is older. An older version may be unable to read the"
                 " data. If CHANGELOG.md says that it can, add -e replicad_downgrade=true"
             )
-    _check_upgradable(host, versions)
+    for version in filter(None, (*versions, wanted)):
+        if not is_supported(version):
+            raise ModuleError(f"replicad {version} is not supported. Use the {OLDEST_RELEASE} collection for it")
     whole = [name for name, (status, _) in found.items() if status == "installed"]
     complete = len(versions) == 1 and len(whole) == len(packages) and not any(host.path(JOURNAL).iterdir())
     unit, lists = host.unit(), [host.path(f"{LISTS}/{name}.list") for name in whole]
@@ -72,16 +73,6 @@ def _candidate(host):
     """Return the version that apt would install; "" for none."""
     rows = map(str.split, host.run("apt-cache", "policy", "replicad").stdout.splitlines())
     return next((row[1] for row in rows if row[:1] == ["Candidate:"] and row[1] != "(none)"), "")
-
-
-def _check_upgradable(host, versions):
-    """Refuse to skip a release: the new one would not open the data directory."""
-    for version in versions:
-        if host.run("dpkg", "--compare-versions", version, "lt", OLDEST_UPGRADABLE).returncode == 0:
-            raise ModuleError(
-                f"Nothing was changed: this host has replicad {version}. Upgrade to {OLDEST_UPGRADABLE} first, with the"
-                " collection of that release"
-            )
 
 
 if __name__ == "__main__":

@@ -30,16 +30,18 @@ options:
     choices: [started, restarted, master, restartable, drained]
     default: started
   majority:
-    description: Before a restart, whether the other voters must be a majority, or are only given time to catch up.
+    description:
+      - Before a restart, V(required) demands a majority of other voters, and V(preferred) only lets them catch up.
+      - V(preserved) demands one only while there is a master, because otherwise the restart may be the repair.
     type: str
-    choices: [required, preferred, ignored]
+    choices: [required, preserved, preferred, ignored]
     default: ignored
-  had_master: {description: RV(had_master) of a former task that drained the node., type: bool, default: false}
   new_cluster:
     description: The names of all nodes. If they all answer and none has a record, this node begins the log.
     type: list
     elements: str
     default: []
+  needs_master: {description: Whether to fail unless there is a master at the end., type: bool, default: false}
   lead: {description: Whether to make this node the master at the end., type: bool, default: false}
   majority_timeout: {description: Seconds to wait for that majority., type: int, default: 60}
   ready_timeout: {description: "Seconds to wait for an answer, or for a master.", type: int, default: 120}
@@ -58,6 +60,7 @@ EXAMPLES = r"""
 RETURN = r"""
 actions: {description: What was done., type: list}
 master: {description: The master that this host reaches at the end; empty if there is none., type: str}
+log_id: {description: The ID of that master's log., type: str}
 had_master: {description: Whether the cluster had an open master before the restart., type: bool}
 timed_out: {description: Whether the module failed because it waited in vain for other nodes., type: bool}
 """
@@ -69,8 +72,8 @@ OPTIONS = {
         "choices": ["started", "restarted", "master", "restartable", "drained"],
         "default": "started",
     },
-    "majority": {"type": "str", "choices": ["required", "preferred", "ignored"], "default": "ignored"},
-    "had_master": {"type": "bool", "default": False},
+    "majority": {"type": "str", "choices": ["required", "preserved", "preferred", "ignored"], "default": "ignored"},
+    "needs_master": {"type": "bool", "default": False},
     "new_cluster": {"type": "list", "elements": "str", "default": []},
     "lead": {"type": "bool", "default": False},
     "majority_timeout": {"type": "int", "default": 60},
@@ -79,10 +82,11 @@ OPTIONS = {
 }
 
 
-def node(host, *, name, addresses, token, state, majority, had_master, new_cluster, lead, **timeouts):
+def node(host, *, name, addresses, token, state, majority, needs_master, new_cluster, lead, **timeouts):
     if host.check_mode and state not in ("restartable", "drained"):
         return {"changed": state == "restarted" or host.unit()["ActiveState"] not in RUNNING, "master": ""}
     own, status = _Node(host, Cluster(host, addresses, token), name, **timeouts), None
+    had_master = False
     with host.path("/run/replicad-ansible.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)  # the module of an interrupted run may still work
         if state == "restartable":
@@ -92,12 +96,18 @@ def node(host, *, name, addresses, token, state, majority, had_master, new_clust
         elif state == "drained":
             had_master = own.drain(majority)
         else:
-            had_master = own.apply(majority, restart=state == "restarted") or had_master
-            status = own.wait_in_sync(needs_master=had_master)
+            had_master = own.apply(majority, restart=state == "restarted")
+            status = own.wait_in_sync(needs_master=needs_master or had_master)
             status = own.begin_log(status, new_cluster) if new_cluster else status
             status = own.lead(status) if lead else status
-    master = status.master.get("node", "") if status else ""
-    return {"changed": bool(own.actions), "actions": own.actions, "had_master": had_master, "master": master}
+    master = status.master if status else {}
+    return {
+        "changed": bool(own.actions),
+        "actions": own.actions,
+        "had_master": had_master,
+        "master": master.get("node", ""),
+        "log_id": master.get("log_id") or "",
+    }
 
 
 class _Node:
@@ -111,6 +121,8 @@ class _Node:
         """Return a current status."""
 
         def can_restart(status):
+            if majority == "preserved":
+                return not status.has_master or self._is_spare(status)
             return status.of(self._name).get("can_restart", status.has_master)
 
         def is_at_its_best(status):
@@ -118,12 +130,19 @@ class _Node:
 
         timeout_s = 0 if majority == "ignored" else self._majority_s
         status = self._cluster.wait(lambda status: can_restart(status) or is_at_its_best(status), timeout_s)
-        if majority == "required" and not can_restart(status):
+        if majority in ("required", "preserved") and not can_restart(status):
             raise ModuleError(
                 f"{self._name} cannot be restarted now, because no majority would remain. {status}. Repair that first."
                 " If posts may wait, add -e replicad_roll_anyway=true"
             )
         return status
+
+    def _is_spare(self, status):
+        """Return whether the cluster keeps its majority even if the new configuration prevents the node's start."""
+        if status.master["node"] == self._name and status.behind:
+            # can_restart assumes that a master comes back, but it is as indispensable as any other voter.
+            return all(row.get("can_restart", True) for row in status.nodes)
+        return status.of(self._name).get("can_restart", True)
 
     def drain(self, majority):
         """Let a master hand over, so that posts wait only for that. Return whether there was a master.

@@ -1,7 +1,8 @@
-"""The fleet directory on the controller: tokens, the id key, and a record of each current and former node."""
+"""The fleet directory on the controller: secrets, and records of the cluster and of its current and former nodes."""
 
 from __future__ import annotations
 
+import json
 import os
 import secrets
 import string
@@ -9,19 +10,102 @@ from pathlib import Path
 
 import yaml
 
+from ..module_utils.credentials import bundle_fingerprint
+
 STAGES = ["joining", "", "leaving", "left"]
+CLUSTER_FILE = "cluster.yml"
+
+
+def is_encrypted(path):
+    """Return whether a file exists and is encrypted with Ansible Vault."""
+    return Path(path).exists() and Path(path).read_bytes().startswith(b"$ANSIBLE_VAULT")
+
+
+def plain_text(path):
+    """Return the content of a file that is not secret, or "" if it is missing. Raises ValueError."""
+    if is_encrypted(path):
+        raise ValueError(f"{path} is not secret and must not be encrypted. Run ansible-vault decrypt {path}")
+    return path.read_text(encoding="utf-8") if path.exists() else ""
+
+
+def _read_record(path, required):
+    if not path.exists():
+        return {}
+    try:
+        record = yaml.safe_load(plain_text(path))
+    except yaml.YAMLError:
+        record = None
+    if not isinstance(record, dict) or not all(key in record for key in required):
+        raise ValueError(f"{path} is malformed. Resolve any merge conflict in it, or restore it from a backup")
+    return record
+
+
+def fleet_cluster(fleet_dir):
+    """Return the record of the cluster, or {} for a new or 0.5 directory. Raises ValueError."""
+    return _read_record(Path(fleet_dir) / CLUSTER_FILE, required=("cluster", "log_id", "addresses", "fingerprints"))
+
+
+def write_cluster(fleet_dir, record, *, check_mode=False):
+    """Replace the record of the cluster, and return whether it changed."""
+    record = json.loads(json.dumps(record))  # PyYAML cannot dump Ansible's types
+    changed = record != fleet_cluster(fleet_dir)
+    if changed and not check_mode:
+        heading = "# Identifies the cluster that this directory belongs to. Written by the playbooks. Not secret.\n"
+        _write(Path(fleet_dir) / CLUSTER_FILE, heading + yaml.safe_dump(record, sort_keys=False), 0o644, replace=True)
+    return changed
+
+
+def update_cluster(fleet_dir, *, log_id=None, check_mode=False):
+    """Add the current CA bundle, and optionally a log ID, to an existing record. Return whether it changed."""
+    record = fleet_cluster(fleet_dir)
+    if not record:
+        return False
+    bundle = bundle_fingerprint(plain_text(Path(fleet_dir) / "ca.crt"))
+    record["fingerprints"] = sorted({*record["fingerprints"], bundle} - {""})
+    if log_id is not None:
+        record["log_id"] = log_id
+    return write_cluster(fleet_dir, record, check_mode=check_mode)
 
 
 def fleet_node(fleet_dir, name):
-    """Return the record of a node; {} without one."""
-    path = _node_file(fleet_dir, name)
-    return (yaml.safe_load(path.read_text(encoding="utf-8")) or {}) if path.exists() else {}
+    """Return the record of a node, or {}. Raises ValueError."""
+    return _read_record(_node_file(fleet_dir, name), required=("public_key",))
+
+
+def fleet_nodes(fleet_dir):
+    """Return the records of all current and former nodes by name. Raises ValueError."""
+    return {path.stem: fleet_node(fleet_dir, path.stem) for path in sorted(Path(fleet_dir).glob("nodes/*.yml"))}
+
+
+def records_of(config):
+    """Rebuild the node records from the ``nodes`` and ``former_nodes`` of a parsed configuration."""
+    records = {}
+    for node in config.get("former_nodes") or []:
+        last, *former = node["keys"]
+        keys = {"public_key": last["public_key"], "former_keys": former}
+        records[node["name"]] = {**keys, "stage": "left", "left_at": last.get("until")}
+    for node in config.get("nodes", []):
+        former = node.get("former_keys") or []
+        records[node["name"]] = {"public_key": node.get("public_key", ""), "former_keys": former}
+        if any("until" not in key for key in former):
+            records[node["name"]]["rotating"] = True
+    return records
+
+
+def key_limits(records):
+    """Map each public key in the node records to the offset at which it stops being valid, or to None."""
+    limits = {}
+    for record in filter(None, records.values()):
+        limits |= dict.fromkeys(record.get("previous_log_keys", []))
+        limits |= {key["public_key"]: key.get("until") for key in record.get("former_keys", [])}
+        limits[record["public_key"]] = record["left_at"] if record.get("stage") == "left" else None
+    return limits
 
 
 def record_event(fleet_dir, name, event, value=None, *, check_mode=False):
     """Apply one of EVENTS to the record of a node, and return whether that changes it. Raises ValueError."""
     known = fleet_node(fleet_dir, name)
-    if not known and event not in ("key", "joining", "restored"):
+    if not known and event not in ("key", "joining", "restored", "new_log", "recovered"):
         return check_mode and event == "sources"  # check mode has not stored the key
     if (record := EVENTS[event](known, value)) != known and not check_mode:
         heading = f"# Public keys and addresses of {name} for all nodes' configurations. Not secret.\n"
@@ -29,11 +113,11 @@ def record_event(fleet_dir, name, event, value=None, *, check_mode=False):
     return record != known
 
 
-def create_token(path, *, check_mode=False):
+def create_token(path, *, prefix="rpcd_", check_mode=False):
     """Create a file with a new token unless it exists, and return whether it was missing."""
     if (is_missing := not Path(path).exists()) and not check_mode:
         token = "".join(secrets.choice(string.ascii_letters + string.digits) for _ in range(43))
-        return _write(Path(path), f"rpcd_{token}\n", 0o600, replace=False)
+        return _write(Path(path), f"{prefix}{token}\n", 0o600, replace=False)
     return is_missing
 
 
@@ -83,12 +167,26 @@ def _key(known, public_key):
     return known
 
 
-def _restored(known, public_key):
-    """The host has this key before a restore. A lost key stays valid, until the end of the backup is known."""
-    if not known or known["public_key"] == public_key:
+def _new_log(known, public_key):
+    """The host has this key for a new log. Its previous key is set aside, because old backups still need it."""
+    if not known or public_key in key_limits({"": known}):
         return _key(known, public_key)
-    former = [{"public_key": known["public_key"]}, *known.get("former_keys", [])]
-    return {**known, "public_key": public_key, "former_keys": former}
+    previous = [known["public_key"], *known.get("previous_log_keys", [])]
+    return {**known, "public_key": public_key, "previous_log_keys": previous}
+
+
+def _restored(known, public_key):
+    """The host has this key before a restore. Lost keys stay valid until the end of the backup is known."""
+    if not known:
+        return _key(known, public_key)
+    lost = [key for key in (known["public_key"], *known.get("previous_log_keys", [])) if key != public_key]
+    former = [*({"public_key": key} for key in lost), *known.get("former_keys", [])]
+    return {**_without(known, "previous_log_keys"), "public_key": public_key, "former_keys": former}
+
+
+def _recovered(known, record):
+    """The nodes' configurations have newer keys than the fleet directory."""
+    return {key: known[key] for key in ("source_addresses", "previous_log_keys") if key in known} | record
 
 
 def _keys_end(known, size):
@@ -123,7 +221,9 @@ def _rotated(known, result):
 EVENTS = {
     "key": _key,
     "sources": lambda known, addresses: {**known, "source_addresses": addresses},
+    "new_log": _new_log,
     "restored": _restored,
+    "recovered": _recovered,
     "keys_end": _keys_end,
     "joining": _joining,
     "voting": lambda known, _: _without(known, "stage") if known.get("stage") == "joining" else known,

@@ -4,9 +4,6 @@ all:
     lab_number: 70
     replicad_firewall: true
     replicad_client_networks: [198.18.70.1]
-    # The inventories with another file of fleets/.
-    fleet_file: "{{ lookup('ansible.builtin.env', 'MOLECULE_SCENARIO_DIRECTORY') }}/fleets/{{ fleet }}.yml"
-    fleet_inventories: "{{ ansible_inventory_sources | reject('search', '/fleets/') + [fleet_file] }}"
   children:
     lab:
       hosts:

@@ -6,21 +6,3 @@
   vars:
     playbook_inventories: "{{ fleet_inventories }}"
     playbook_arguments: "{{ (['--extra-vars=worker=' ~ worker] if worker is defined else []) + more | default([]) }}"
-
-- name: Check the output
-  ansible.builtin.assert:
-    that: part in played.words
-    fail_msg: "{{ part }} is not in: {{ played.text }}"
-    quiet: true
-  loop: "{{ expected_texts | default([]) }}"
-  loop_control:
-    loop_var: part
-  run_once: true
-
-- name: Check that nothing was changed
-  ansible.builtin.assert:
-    that: played.changes | max == 0
-    fail_msg: "{{ played.text }}"
-    quiet: true
-  when: unchanged | default(false)
-  run_once: true

@@ -1,8 +1,10 @@
 ---
 all:
   children:
-    replicad: # never contacted
+    replicad:
       vars:
+        ansible_host: 127.0.0.1 # the nodes are down
+        ansible_port: 1
         replicad_cluster: prod
         replicad_metrics_listen_address: 0.0.0.0
         replicad_tokens:
@@ -11,7 +13,7 @@ all:
       children:
         replicad_master:
           hosts:
-            log-1: {ansible_host: log-1.example.org}
+            log-1: {replicad_address: log-1.example.org}
         replicad_workers:
           hosts:
             log-2: {replicad_address: "2001:db8::2", replicad_metrics_port: 9500}

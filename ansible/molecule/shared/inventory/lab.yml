@@ -14,6 +14,11 @@ all:
     ansible_ssh_private_key_file: "{{ lab_dir }}/id"
     replicad_fleet_dir: "{{ lab_dir }}/fleet"
     replicad_deb_dir: "{{ lab_project }}/build/deb"
+    # The source tree of the previous release, from upgrade/create.yml.
+    lab_previous: "{{ lab_dir }}/previous"
+    # The inventories with the groups of the scenario's fleets/<fleet>.yml.
+    fleet_file: "{{ lookup('ansible.builtin.env', 'MOLECULE_SCENARIO_DIRECTORY') }}/fleets/{{ fleet }}.yml"
+    fleet_inventories: "{{ ansible_inventory_sources | reject('search', '/fleets/') + [fleet_file] }}"
     # For shared/tasks/repository.yml.
     lab_repository_dir: "{{ lab_dir }}/apt"
     lab_repository_uri: http://198.18.{{ lab_number }}.1:8000/

@@ -3,7 +3,8 @@
 # `playbook_arguments`; `playbook_directory`;
 # `playbook_inventories` (default: the scenario's); `playbook_fails`; `playbook_killed_at`, the name
 # of a task at which the run is killed, at its `playbook_killed_time`-th occurrence (default: 1). The result is in
-# `played`; `played.changes` has the number of changes for each host.
+# `played`; `played.changes` has the number of changes for each host. The output must contain each of `expected_texts`,
+# and with `unchanged`, the run must change nothing. `playbook_collections` selects another release of the collection.
 - name: Run {{ playbook }}
   ansible.builtin.command:
     argv: >-
@@ -16,6 +17,7 @@
   environment: # no colour codes in the text that is checked
     ANSIBLE_FORCE_COLOR: "false"
     ANSIBLE_NOCOLOR: "true"
+    ANSIBLE_COLLECTIONS_PATH: "{{ playbook_collections | default(lab_project ~ '/.config') }}"
   register: played_raw
   changed_when: true
   failed_when: false
@@ -43,4 +45,22 @@
     fail_msg: "{{ playbook }} succeeded but should have failed: {{ played.text }}"
     quiet: true
   when: playbook_fails | default(false)
+  run_once: true
+
+- name: Check the output
+  ansible.builtin.assert:
+    that: part in played.words
+    fail_msg: "{{ part }} is not in: {{ played.text }}"
+    quiet: true
+  loop: "{{ expected_texts | default([]) }}"
+  loop_control:
+    loop_var: part
+  run_once: true
+
+- name: Check that nothing was changed
+  ansible.builtin.assert:
+    that: played.changes | max == 0
+    fail_msg: "{{ played.text }}"
+    quiet: true
+  when: unchanged | default(false)
   run_once: true

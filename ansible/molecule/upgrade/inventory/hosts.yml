@@ -2,9 +2,10 @@
 all:
   vars:
     lab_number: 40
-    new_settings: # which the previous release does not know
-      replicad_tokens: [{name: anna, roles: [reader], certificate: anna, streams: [billing]}]
-      replicad_audit_events: [reads]
+    replicad_tokens: [{name: anna, roles: [reader], certificate: anna, streams: [billing]}]
+    replicad_audit_events: [reads]
+    replicad_archive_every: 5s
+    replicad_archive_pip_args: --cert /etc/ssl/controller.crt
     versions:
       old: "{{ (lookup('fileglob', lab_project ~ '/build/deb-previous/replicad_*.deb') | basename).split('_')[1] }}"
       new: "{{ (lookup('fileglob', lab_project ~ '/build/deb/replicad_*.deb') | basename).split('_')[1] }}"
@@ -18,3 +19,9 @@ all:
           hosts:
             log-2: {ansible_host: 198.18.40.12, lab_release: trixie}
             log-3: {ansible_host: 198.18.40.13, lab_release: bookworm}
+    replicad_gateways:
+      hosts:
+        web-1: {ansible_host: 198.18.40.14, lab_release: bookworm}
+    replicad_archivers:
+      hosts:
+        log-1:

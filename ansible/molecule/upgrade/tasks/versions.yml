@@ -23,34 +23,6 @@
     versions_expected_here: >-
       {{ {'old': ['old', 'old'], 'new': ['new', 'new'], 'faulty': ['new', 'old']}[versions_expected[inventory_hostname]] }}
 
-- name: Read the conversions of the log
-  ansible.builtin.command:
-    argv: [journalctl, --unit=replicad, EVENT=converted, --output=cat, --output-fields=EVENT, --quiet]
-  changed_when: false
-  register: versions_conversions
-
-- name: Read the format of the log
-  replicad.cluster.check_conversion:
-    data_dir: /var/lib/replicad
-  register: versions_log
-
-- name: List the log and its copies
-  ansible.builtin.find:
-    paths: /var/lib/replicad
-    patterns: [log.db, log.db.*, "*.unfinished"]
-    file_type: any
-  register: versions_files
-
-- name: Check that the new release has converted the log once, and has left no copy
-  ansible.builtin.assert:
-    that:
-      - versions_conversions.stdout_lines | length == (1 if versions_expected[inventory_hostname] == 'new' else 0)
-      - versions_log.converts == (versions_expected[inventory_hostname] != 'new')
-      - versions_files.files | map(attribute='path') | list == ['/var/lib/replicad/log.db']
-      - versions_files.files[0].pw_name == 'replicad'
-      - versions_files.files[0].mode == '0600'
-    quiet: true
-
 - name: Check that the node was restarted once for the new release
   ansible.builtin.assert:
     that: versions_started.stdout_lines | select('eq', versions.new) | length == 1

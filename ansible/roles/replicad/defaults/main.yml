@@ -66,9 +66,15 @@ replicad_sync_timeout: 600
 # Rolling changes.
 replicad_downgrade: false
 replicad_roll_anyway: false
-replicad_new_fleet: false
-replicad_new_id_key: false
 replicad_majority_timeout: 60
+
+# Overrides of the preflight check.
+replicad_new_fleet: false
+replicad_new_hosts: false
+replicad_new_id_key: false
+replicad_new_log: false
+replicad_reinstate: []
+replicad_unrelated_groups: []
 
 # Monitoring.
 replicad_metrics_listen_address: 127.0.0.1

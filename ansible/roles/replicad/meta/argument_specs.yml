@@ -5,7 +5,7 @@ argument_specs:
     description:
       - Everything that master and workers share. The roles replicad_worker and replicad_master add what they don't.
       - Each step is a task file of its own, for include_role with tasks_from; README.md has the list.
-    options: &options
+    options:
       replicad_cluster:
         description: >-
           Name of the cluster, the same on all nodes. It is part of every signature and cannot be changed later.
@@ -312,16 +312,36 @@ argument_specs:
         default: false
       replicad_new_id_key:
         description: >-
-          Whether deploy may give an existing cluster the id.key of the fleet directory, although it has another key or
-          none. Events that are sent again are then stored twice, so stop the senders first.
+          Install the fleet directory's id.key even though the cluster uses another key or none, and generate the file
+          if it is missing. Stop the senders first, because resent events would be stored twice.
         type: bool
         default: false
       replicad_new_fleet:
         description: >-
-          Whether deploy may give a running cluster the CA and the tokens of a new fleet directory, because the old one
-          is lost. All clients then need the new CA.
+          Make an empty or outdated fleet directory authoritative, because the current one is lost. Public keys are
+          recovered from the nodes, and the directory's CA and tokens replace theirs. Revoked credentials stay revoked.
         type: bool
         default: false
+      replicad_new_hosts:
+        description: Confirm that the fleet directory's cluster has moved, although none of its node addresses remains.
+        type: bool
+        default: false
+      replicad_new_log:
+        description: >-
+          Abandon the log that the fleet directory records. If the nodes store another log, its ID is recorded. If they
+          are all empty, deploy starts a new one.
+        type: bool
+        default: false
+      replicad_reinstate:
+        description: Principals whose revoked tokens may become valid again. Use the name ca.crt for a removed CA.
+        type: list
+        elements: str
+        default: []
+      replicad_unrelated_groups:
+        description: Inventory groups that have a name from release 0.5, such as gateways, but serve another purpose.
+        type: list
+        elements: str
+        default: []
       replicad_majority_timeout:
         description: Seconds to wait for a majority of the other nodes before a restart.
         type: int
@@ -355,7 +375,3 @@ argument_specs:
           configuration.
         type: str
         default: ""
-  preflight:
-    short_description: Check the variables
-    description: Include this in the first play of a playbook, before any change.
-    options: *options

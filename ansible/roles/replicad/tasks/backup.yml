@@ -123,13 +123,14 @@
   ansible.builtin.file:
     path: "{{ replicad_backup_old }}"
     state: absent
-  loop: "{{ replicad_backup_path | replicad.cluster.old_backups(replicad_cluster, replicad_fleet_nodes, replicad_backup_keep | int) }}"
+  loop: >-
+    {{ [] if ansible_check_mode else replicad_backup_path | replicad.cluster.old_backups(
+         replicad_cluster, replicad_fleet_nodes, replicad_backup_keep | int, replicad_backup_destination) }}
   loop_control:
     loop_var: replicad_backup_old
   delegate_to: localhost
   become: false
   vars: *controller
-  when: not ansible_check_mode
 
 - name: Show the backup
   ansible.builtin.debug:

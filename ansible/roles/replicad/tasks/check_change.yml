@@ -1,5 +1,5 @@
 ---
-# As check.yml, before the host `worker` is added or removed: replicad_change is add or remove.
+# Additional checks before the host `worker` is added or removed: replicad_change is add or remove.
 - name: Check that the hosts are reachable
   ansible.builtin.assert:
     that: replicad_problems == []
@@ -10,9 +10,6 @@
     replicad_problems: >-
       {{ groups | replicad.cluster.worker_problems(worker | default(''), change=replicad_change,
            reachable=groups['replicad_reachable'] | default([]), failover=replicad_failover) }}
-
-- name: Check the inventory and read the state of the host
-  ansible.builtin.import_tasks: check.yml
 
 - name: Read the status of the cluster
   replicad.cluster.cluster_info:
@@ -42,6 +39,3 @@
     replicad_roll_anyway: true
   run_once: true
   when: replicad_status.nodes | selectattr('voter') | rejectattr('node', 'eq', replicad_change_node) | length <= 2
-
-- name: Check the id key
-  ansible.builtin.import_tasks: check_id_key.yml

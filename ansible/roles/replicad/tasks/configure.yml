@@ -1,5 +1,5 @@
 ---
-# Write the node's files and its firewall. Requires check.yml. Only main.yml writes the CA and the tokens, too.
+# Write the node's files and its firewall. Requires preflight.yml. Only main.yml writes the CA and the tokens, too.
 - name: Check that all public keys are known
   ansible.builtin.assert:
     that: ansible_check_mode or replicad_peers_unknown == []
@@ -12,7 +12,7 @@
   replicad.cluster.configure:
     ca: "{{ replicad_ca if replicad_key is defined else omit }}"
     tokens: "{{ lookup('ansible.builtin.template', 'tokens.yaml.j2') if replicad_key is defined else omit }}"
-    keep_principals: "{{ [] if replicad_new_fleet | bool else replicad_kept_principals }}"
+    revoked: "{{ replicad_preflight.revoked }}"
     config: "{{ lookup('ansible.builtin.template', 'replicad.yaml.j2') }}"
     reload: "{{ replicad_reloads | default(false) }}"
 

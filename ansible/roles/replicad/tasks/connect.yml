@@ -8,6 +8,7 @@
       - To use replicad-cli or the library on this machine, run
       - export REPLICAD_ADDRESS={{ replicad_addresses | join(',') | quote }}
       - export REPLICAD_CA={{ (replicad_fleet_dir ~ '/ca.crt') | quote }}
-      - export AUTH_TOKEN=$(cat {{ replicad_operator_token_file | quote }})
+      - export AUTH_TOKEN=$({{ replicad_reader }} {{ replicad_operator_token_file | quote }})
       - That token has all roles. Give each program its own, with replicad_tokens and replicad.cluster.tokens.
     replicad_page: The HTTP API and the page are at https://\1/
+    replicad_reader: "{{ 'ansible-vault view' if replicad_operator_token_file | replicad.cluster.is_encrypted else 'cat' }}"

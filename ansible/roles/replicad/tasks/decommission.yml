@@ -8,9 +8,6 @@
       Nothing was changed: replicad_decommission_purge is {{ replicad_decommission_purge }}. To delete logs and keys,
       set it to the cluster's name, {{ replicad_cluster }}
 
-- name: Read the state of the host
-  ansible.builtin.import_tasks: inspect.yml
-
 - name: Stop and disable the node
   ansible.builtin.systemd_service:
     name: replicad.service
@@ -40,12 +37,18 @@
   loop_control:
     loop_var: replicad_leave_file
 
-- name: Delete the log, the keys and the configuration
+# The directory itself cannot be removed if it is a mount point.
+- name: Delete the log
+  ansible.builtin.command:
+    argv: [sh, -ec, 'find "$1/" -mindepth 1 -delete; rmdir "$1" || true', sh, "{{ replicad_data_dir }}"]
+    removes: "{{ replicad_data_dir }}"
+  when: replicad_decommission_purge | length > 0
+
+- name: Delete the keys and the configuration
   ansible.builtin.file:
     path: "{{ replicad_purge_path }}"
     state: absent
   loop:
-    - "{{ replicad_data_dir }}"
     - /etc/replicad
     - "{{ replicad_config_file }}"
   loop_control:

@@ -4,7 +4,7 @@
   when: ansible_failed_result.timed_out | default(false)
   block:
     - name: Check which hosts are reachable
-      ansible.builtin.wait_for_connection: # see check_nodes.yml
+      ansible.builtin.wait_for_connection: # any other module would end the run if the host is down
         timeout: 5
       loop: "{{ replicad_peers | map(attribute='host') }}"
       loop_control:

@@ -1,9 +1,8 @@
 ---
 - name: Install nftables
-  ansible.builtin.apt:
-    name: nftables
-    install_recommends: false
-    lock_timeout: 60
+  ansible.builtin.import_tasks: install_system.yml
+  vars:
+    replicad_system_packages: [nftables]
 
 # nftables would resolve names when it loads the rules, at boot before the network is up.
 - name: Resolve the nodes' addresses

@@ -10,6 +10,8 @@
 
 - name: Install the files
   when: replicad_missing_packages != [] or replicad_package_state == 'latest'
+  vars:
+    replicad_deb_copies: "{{ replicad_debs.files | map('basename') | map('regex_replace', '^', '/var/cache/replicad-deb/') }}"
   block:
     - name: Create a directory for the files
       ansible.builtin.file:
@@ -31,12 +33,23 @@
         loop_var: replicad_deb_file
         label: "{{ replicad_deb_file | basename }}"
 
+    - name: Check whether dependencies must be downloaded # noqa: command-instead-of-module
+      ansible.builtin.command:
+        argv: "{{ ['apt-get', 'install', '-qq', '--allow-downgrades', '--print-uris'] + replicad_deb_copies }}"
+      register: replicad_deb_downloads
+      changed_when: false
+      failed_when: false
+
+    # If this fails, the installation below names the missing dependencies.
     - name: Update the package lists
       ansible.builtin.apt:
         update_cache: true
-        cache_valid_time: 3600
+        update_cache_retries: 2
       changed_when: false
-      when: not ansible_check_mode
+      failed_when: false
+      when:
+        - not ansible_check_mode
+        - replicad_deb_downloads.rc != 0 or replicad_deb_downloads.stdout_lines | select('match', "'(?!file:)") != []
 
     # The apt module installs one file at a time, but each package requires the same version of the others.
     - name: Install all files in one step # noqa: command-instead-of-module
@@ -44,7 +57,7 @@
         argv: >-
           {{ ['apt-get', 'install', '--yes', '--quiet', '--option=Dpkg::Options::=--force-confold',
               '--option=DPkg::Lock::Timeout=60'] + (['--allow-downgrades'] if replicad_downgrade | bool else [])
-             + (replicad_debs.files | map('basename') | map('regex_replace', '^', '/var/cache/replicad-deb/')) }}
+             + replicad_deb_copies }}
       environment:
         DEBIAN_FRONTEND: noninteractive
         LC_ALL: C.UTF-8

@@ -1,10 +1,11 @@
 ---
-# deploy.yml runs these three steps on all hosts before the first node is started.
-- name: Check and prepare the host
-  ansible.builtin.include_tasks: "{{ replicad_step }}.yml"
-  loop: [check, check_id_key, prepare]
-  loop_control:
-    loop_var: replicad_step
+# The collection's playbooks run the first two steps on all hosts before they start any node.
+- name: Run the preflight check
+  ansible.builtin.include_tasks: preflight.yml
+  when: replicad_preflight is not defined
+
+- name: Prepare the host
+  ansible.builtin.include_tasks: prepare.yml
   when: replicad_key is not defined
 
 - name: Install a certificate
@@ -16,4 +17,11 @@
 - name: Start the node
   ansible.builtin.import_tasks: start.yml
   vars:
-    replicad_begins_log: "{{ replicad_role == 'master' }}"
+    replicad_needs_master: "{{ replicad_role == 'master' and not replicad_preflight.new_log }}"
+    replicad_begins_log: "{{ replicad_role == 'master' and replicad_preflight.new_log }}"
+
+- name: Record the ID of the new log
+  replicad.cluster.fleet_cluster:
+    directory: "{{ replicad_fleet_dir }}"
+    log_id: "{{ replicad_started.log_id }}"
+  when: replicad_preflight.new_log and replicad_started.log_id | default('') != ''

@@ -65,6 +65,12 @@
         state: absent
       when: replicad_restore_temp_dir.path is defined
 
+- name: Record the ID of the restored log
+  replicad.cluster.fleet_cluster:
+    directory: "{{ replicad_fleet_dir }}"
+    log_id: "{{ replicad_restore_log_id }}"
+  run_once: true
+
 - name: Limit the validity of a lost key
   when:
     - not ansible_check_mode

@@ -1,5 +1,5 @@
 ---
-# Requires check.yml.
+# Requires preflight.yml.
 - name: Check that the backup exists
   ansible.builtin.assert:
     that: backup is defined and replicad_restore_path is file
@@ -62,6 +62,3 @@
     fail_msg: >-
       Nothing was changed: separate runs with --limit gave {{ inventory_hostname }} another log id than other hosts. Stop
       replicad.service on all hosts, move {{ replicad_data_dir }} away, and restore all hosts in one run
-
-- name: Check the id key
-  ansible.builtin.import_tasks: check_id_key.yml

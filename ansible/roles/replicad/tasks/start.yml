@@ -7,9 +7,8 @@
         addresses: "{{ replicad_addresses }}"
         token: "{{ replicad_operator_token }}"
         state: "{{ 'restarted' if replicad_restarts | default(false) else 'started' }}"
-        # Without a rolling change, the restart may be the repair, such as a new address.
-        majority: "{{ replicad_majority if replicad_is_rolling | default(false) else 'ignored' }}"
-        had_master: "{{ replicad_drained.had_master | default(false) }}"
+        majority: "{{ replicad_majority if replicad_is_rolling | default(false) else replicad_deploy_majority }}"
+        needs_master: "{{ replicad_needs_master | default(false) or replicad_drained.had_master | default(false) }}"
         new_cluster: "{{ replicad_peers | map(attribute='name') if replicad_begins_log | default(false) else [] }}"
         lead: "{{ replicad_leads | default(replicad_role == 'master' and replicad_failover == 'manual') }}"
         majority_timeout: "{{ replicad_majority_timeout }}"

@@ -32,7 +32,7 @@
         csr_content: "{{ replicad_tls_request.csr }}"
         provider: ownca
         ownca_path: "{{ replicad_fleet_dir }}/ca.crt"
-        ownca_privatekey_path: "{{ replicad_fleet_dir }}/ca.key"
+        ownca_privatekey_content: "{{ lookup('ansible.builtin.file', replicad_fleet_dir ~ '/ca.key') }}" # decrypts a vault
         ownca_not_before: -1h # other machines' clocks may be slow
         ownca_not_after: "+{{ replicad_tls_days }}d"
       register: replicad_tls_signed

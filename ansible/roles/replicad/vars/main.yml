@@ -12,9 +12,20 @@ replicad_peers: "{{ groups | replicad.cluster.peers(hostvars, replicad_fleet_dir
 replicad_peers_unknown: "{{ replicad_peers | rejectattr('public_key') | map(attribute='name') }}"
 replicad_addresses: "{{ replicad_peers | map(attribute='address') }}"
 
+replicad_other_hosts: "{{ groups['replicad'] | reject('in', ansible_play_batch) }}"
+
+# A mistake in a variable must not stop a playbook that does not use it, such as a revocation or a backup.
 replicad_inventory_problems: >-
-  {{ [groups | replicad.cluster.inventory_problems(replicad_peers, replicad_checked, worker | default('')),
-      groups | replicad.cluster.journal_problems(hostvars)] | flatten }}
+  {{ groups | replicad.cluster.group_problems
+     + (replicad_token_problems if replicad_checks_tokens else [])
+     + (replicad_peers | replicad.cluster.variable_problems(replicad_checked) if replicad_checks_variables else []) }}
+replicad_checks_tokens: "{{ 'replicad' in group_names and replicad_playbook | default('') != 'backup' }}"
+replicad_checks_variables: >-
+  {{ replicad_checks_tokens and replicad_playbook | default('') not in ['tokens', 'status', 'decommission'] }}
+replicad_token_problems: >-
+  {{ replicad_tokens | replicad.cluster.principal_problems(
+       groups['replicad'] | map('extract', hostvars) | map(attribute='replicad_tokens', default=[]))
+     + groups | replicad.cluster.journal_problems(hostvars) }}
 replicad_checked:
   node: "{{ replicad_node }}"
   failover: "{{ replicad_failover }}"
@@ -25,8 +36,6 @@ replicad_checked:
   tls_key: "{{ replicad_tls_key }}"
   tls_days: "{{ replicad_tls_days }}"
   tls_renew_days: "{{ replicad_tls_renew_days }}"
-  tokens: "{{ replicad_tokens }}"
-  tokens_by_host: "{{ groups['replicad'] | map('extract', hostvars) | map(attribute='replicad_tokens', default=[]) }}"
   firewall_has_metrics: "{{ replicad_firewall | bool and replicad_metrics_on_network }}"
   metrics_networks: "{{ replicad_metrics_networks }}"
   sources: "{{ ansible_inventory_sources }}"
@@ -38,17 +47,13 @@ replicad_installed_version: >-
   {{ replicad_packages | select('in', replicad_host.versions) | map('extract', replicad_host.versions) | unique | join(' ') }}
 # Whether check mode runs on a host without packages. Steps that need the packages are skipped there.
 replicad_lacks_packages: "{{ ansible_check_mode and replicad_missing_packages != [] }}"
-# The nodes in this host's configuration, or else in that of another host of the play.
-replicad_configured_nodes: >-
-  {{ replicad_host.config | replicad.cluster.node_names
-     or ansible_play_hosts | map('extract', hostvars, ['replicad_host', 'config']) | map('replicad.cluster.node_names')
-        | select | first | default([]) }}
 
 # For add_worker.yml and remove_worker.yml: the node that they change, another host, and the nodes in its configuration.
 replicad_change_node: "{{ hostvars[worker].replicad_node | default(worker) }}"
 replicad_leading_host: "{{ groups | replicad.cluster.leading_host(hostvars, worker) }}"
 replicad_running_nodes: "{{ hostvars[replicad_leading_host].replicad_host.config | replicad.cluster.node_names }}"
 replicad_majority: "{{ 'preferred' if replicad_roll_anyway | bool else 'required' }}"
+replicad_deploy_majority: "{{ 'ignored' if replicad_roll_anyway | bool else 'preserved' }}"
 
 replicad_debs: "{{ replicad_packages | replicad.cluster.debs(replicad_deb_dir) }}"
 
@@ -62,28 +67,13 @@ replicad_ca: >-
 replicad_operator_token: >-
   {{ 'rpcd_NEW' if ansible_check_mode and replicad_operator_token_file is not exists
      else lookup('ansible.builtin.file', replicad_operator_token_file) | trim }}
-# The lookup creates its file at the first use.
-replicad_archiver_token: >-
-  rpcd_{{ 'NEW' if ansible_check_mode and replicad_archiver_secret is not exists
-          else lookup('ansible.builtin.password', replicad_archiver_secret, length=43, chars=['ascii_letters', 'digits']) }}
 replicad_archiver_secret: "{{ replicad_fleet_dir }}/archiver.secret"
-# Only a run that deploys nodes may create that file: it also gives the archivers the new token.
-replicad_has_archiver_token: >-
-  {{ groups['replicad_archivers'] | default([]) != [] and (replicad_key is defined or replicad_archiver_secret is exists) }}
-# The inventory has these principals, so a missing file in the fleet directory must not revoke them.
-replicad_kept_principals: >-
-  {{ groups['replicad_journals'] | default([]) | map('replicad.cluster.journal_name')
-     + (['archiver'] if groups['replicad_archivers'] | default([]) else []) }}
+replicad_has_archiver_token: "{{ groups['replicad_archivers'] | default([]) != [] and replicad_archiver_secret is exists }}"
+replicad_archiver_token: "rpcd_{{ lookup('ansible.builtin.file', replicad_archiver_secret) | trim }}"
 
 # The gateways' id key; empty if the cluster has none.
 replicad_id_key_file: "{{ replicad_fleet_dir }}/id.key"
 replicad_id_key: "{{ lookup('ansible.builtin.file', replicad_id_key_file) | trim if replicad_id_key_file is exists else '' }}"
-replicad_id_key_problems: >-
-  {{ [replicad_host, replicad_other_host | default({})]
-     | replicad.cluster.id_key_problems(replicad_id_key, file=replicad_id_key_file, may_change=replicad_new_id_key | bool) }}
-replicad_is_new_cluster: >-
-  {{ (ansible_play_batch | map('extract', hostvars, 'replicad_host') + [replicad_other_host | default({})])
-     | replicad.cluster.is_new_cluster(replicad_fleet_nodes) }}
 
 replicad_config:
   cluster: "{{ replicad_cluster }}"

@@ -6,6 +6,12 @@
     quiet: true
     fail_msg: replicad_archive_target must be s3://BUCKET/PREFIX, or an absolute directory without replicad_archive_lock
 
+- name: Run the preflight check
+  ansible.builtin.include_role:
+    name: replicad.cluster.replicad
+    tasks_from: preflight
+  when: replicad_preflight is not defined
+
 - name: Read the state of the host, and load the variables of the role replicad
   ansible.builtin.include_role:
     name: replicad.cluster.replicad

@@ -1,10 +1,10 @@
 ---
 - name: Install what a virtual environment needs
-  ansible.builtin.apt:
-    name: [python3-venv, python3-packaging, ca-certificates]
-    install_recommends: false
-    cache_valid_time: 3600
-    lock_timeout: 60
+  ansible.builtin.include_role:
+    name: replicad.cluster.replicad
+    tasks_from: install_system
+  vars:
+    replicad_system_packages: [python3-venv, python3-packaging, ca-certificates]
 
 - name: Create the user
   ansible.builtin.user:

@@ -11,16 +11,17 @@
       Set both replicad_gateway_tls_certificate and replicad_gateway_tls_key, or neither. With
       replicad_pki_ca_certificate, set both
 
+- name: Run the preflight check
+  ansible.builtin.include_role:
+    name: replicad.cluster.replicad
+    tasks_from: preflight
+  when: replicad_preflight is not defined
+
 - name: Read the state of the host, and load the variables of the role replicad
   ansible.builtin.include_role:
     name: replicad.cluster.replicad
     tasks_from: inspect
     public: true
-
-- name: Check the id key
-  ansible.builtin.include_role:
-    name: replicad.cluster.replicad
-    tasks_from: check_id_key
 
 # Another version would upgrade the node too, without the checks of upgrade.yml.
 - name: Choose the version of the node on this host

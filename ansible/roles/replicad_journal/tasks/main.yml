@@ -1,11 +1,10 @@
 ---
 - name: Install systemd-journal-upload
-  ansible.builtin.apt:
-    name: [systemd-journal-remote, ca-certificates]
-    install_recommends: false
-    cache_valid_time: 3600
-    lock_timeout: 60
-  register: replicad_journal_package
+  ansible.builtin.include_role:
+    name: replicad.cluster.replicad
+    tasks_from: install_system
+  vars:
+    replicad_system_packages: [systemd-journal-remote, ca-certificates]
 
 - name: Create the directories
   ansible.builtin.file:
@@ -62,4 +61,4 @@
     state: >-
       {{ 'restarted' if [replicad_journal_trust, replicad_journal_unit, replicad_journal_settings] | select('changed')
          else 'started' }}
-  when: not (ansible_check_mode and replicad_journal_package is changed)
+  when: not (ansible_check_mode and replicad_system_install is changed)

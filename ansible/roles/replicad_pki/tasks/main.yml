@@ -37,3 +37,7 @@
       vars:
         replicad_pki_ca_path: "{{ replicad_pki_dir }}/ca"
       when: replicad_pki_ca_certificate | length == 0
+
+    - name: Record the CA bundle
+      replicad.cluster.fleet_cluster:
+        directory: "{{ replicad_pki_dir }}"

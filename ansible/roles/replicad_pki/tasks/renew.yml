@@ -11,17 +11,14 @@
     ansible_python_interpreter: "{{ ansible_playbook_python }}"
     ansible_become: false # an inventory variable would override the keyword
   block:
-    - name: Read the checksums of the CA files
-      ansible.builtin.stat:
-        path: "{{ replicad_pki_dir }}/{{ replicad_pki_file }}"
-      loop: [ca.key, ca-next.key, ca-next.crt]
-      loop_control:
-        loop_var: replicad_pki_file
-      register: replicad_pki_files
-
     - name: Store the current stage
       ansible.builtin.set_fact:
-        replicad_pki_stage: "{{ replicad_pki_files.results | map(attribute='stat') | replicad.cluster.ca_stage }}"
+        replicad_pki_stage: >-
+          {{ dict(replicad_pki_files | map('basename') | zip(query('ansible.builtin.file', *replicad_pki_files)))
+             | replicad.cluster.ca_stage }}
+      vars:
+        replicad_pki_files: >-
+          {{ [replicad_pki_dir] | product(['ca.key', 'ca-next.key', 'ca-next.crt']) | map('path_join') | select('exists') }}
 
     - name: Check that the stage is possible now
       ansible.builtin.assert:
@@ -37,3 +34,7 @@
     - name: Change the CA files
       ansible.builtin.include_tasks: "renew_{{ replicad_pki_ca_stage }}.yml"
       when: not ansible_check_mode
+
+    - name: Record the CA bundle
+      replicad.cluster.fleet_cluster:
+        directory: "{{ replicad_pki_dir }}"

@@ -19,8 +19,8 @@
   vars:
     replicad_pki_next:
       trust: >-
-        All nodes trust both CAs. Copy {{ replicad_pki_dir }}/ca.crt, which contains both, to all clients. Then run
-        replicad.cluster.rotate_certs -e replicad_pki_ca_stage=issue
+        All nodes trust both CAs. Copy {{ replicad_pki_dir }}/ca.crt, which contains both, to all clients. If you use
+        Ansible Vault, encrypt the new ca-next.key. Then run replicad.cluster.rotate_certs -e replicad_pki_ca_stage=issue
       issue: >-
         The new CA has issued all nodes' certificates. Issue new certificates for clients that use one. Then run
         replicad.cluster.rotate_certs -e replicad_pki_ca_stage=drop

@@ -1,0 +1,46 @@
+---
+- name: Deploy two clusters from one fleet directory with release 0.5
+  hosts: log-1
+  any_errors_fatal: true
+  gather_facts: false
+  tasks:
+    - name: Mount the data disks
+      ansible.builtin.shell: |
+        set -e
+        mkdir -p /srv/disk /srv/log
+        mount --bind /srv/disk /srv/log
+      delegate_to: "{{ item }}"
+      loop: "{{ groups['production'] }}"
+      changed_when: true
+
+    - name: Deploy staging
+      ansible.builtin.include_tasks: tasks/run.yml
+      vars:
+        playbook: deploy
+        fleet: staging-0.5
+        playbook_collections: "{{ lab_previous }}/.config"
+        extra_vars:
+          replicad_deb_dir: "{{ lab_project }}/build/deb-previous"
+
+    - name: Deploy production
+      ansible.builtin.include_tasks: tasks/run.yml
+      vars:
+        playbook: deploy
+        fleet: production-0.5
+        playbook_collections: "{{ lab_previous }}/.config"
+        extra_vars:
+          replicad_deb_dir: "{{ lab_project }}/build/deb-previous"
+
+    - name: Post a record
+      replicad.cluster.cli:
+        arguments: [post, --write-concern, all, evidence]
+        addresses: ["198.18.34.11:50052"]
+        token: "{{ operator_token }}"
+
+    - name: Replace the key that signed it
+      ansible.builtin.include_tasks: tasks/run.yml
+      vars:
+        playbook: rotate_keys
+        fleet: production-0.5
+        playbook_collections: "{{ lab_previous }}/.config"
+        extra_vars: {node: log-1}

@@ -1,0 +1,10 @@
+---
+replicad:
+  children:
+    master:
+      hosts:
+        log-1:
+    workers:
+      hosts:
+        log-2:
+        log-3:

@@ -1,0 +1,6 @@
+---
+replicad:
+  children:
+    master:
+      hosts:
+        test-1:

@@ -1,0 +1,6 @@
+---
+replicad:
+  children:
+    replicad_master:
+      hosts:
+        test-1:

@@ -1,0 +1,21 @@
+"""The action of the fleet_cluster module. It runs on the controller."""
+
+from __future__ import annotations
+
+from ansible.plugins.action import ActionBase
+
+from ..plugin_utils.fleet import update_cluster
+
+OPTIONS = {"directory": {"type": "str", "required": True}, "log_id": {"type": "str"}}
+
+
+class ActionModule(ActionBase):
+    """Loaded by Ansible."""
+
+    _requires_connection = False
+
+    def run(self, tmp=None, task_vars=None):
+        result = super().run(tmp, task_vars)
+        _, options = self.validate_argument_spec(OPTIONS)
+        changed = update_cluster(options["directory"], log_id=options["log_id"], check_mode=self._task.check_mode)
+        return {**result, "changed": changed}

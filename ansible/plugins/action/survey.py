@@ -1,0 +1,27 @@
+"""Run host_info, and report a host that cannot be inspected instead of removing it from the run."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from ansible.errors import AnsibleError
+
+from ansible.plugins.action import ActionBase
+
+
+class ActionModule(ActionBase):
+    """Loaded by Ansible."""
+
+    def run(self, tmp=None, task_vars=None):
+        super().run(tmp, task_vars)
+        try:
+            result = self._execute_module(module_name="replicad.cluster.host_info", task_vars=task_vars)
+        except AnsibleError as error:
+            return {"error": str(error)}
+        if result.get("failed"):
+            return {"error": f"{result.get('msg', '')} {result.get('module_stderr', '')}".strip()}
+        return result
+
+    def cleanup(self, force=False):
+        with suppress(AnsibleError):
+            super().cleanup(force)

@@ -1,0 +1,61 @@
+"""Fingerprints of the credentials that a node accepts, and of those it has revoked.
+
+Each node keeps a history of the tokens, client certificate names and CA certificates that its cluster has used. A
+credential is revoked if it is in the history but no longer installed, which also covers revocations made by hand.
+"""
+
+from __future__ import annotations
+
+import re
+from hashlib import sha256
+
+from .host import CA, TOKENS
+
+HISTORY = "/etc/replicad/credential-history"
+
+
+def _fingerprint(kind, text):
+    return f"{kind}-{sha256(text.encode()).hexdigest()[:16]}"
+
+
+def principal_fingerprint(entry):
+    """Return the fingerprint of a principal's ``token``, ``hash`` or ``certificate``. A token equals its hash."""
+    if "token" in entry:
+        return _fingerprint("token", f"sha256:{sha256(str(entry['token']).encode()).hexdigest()}")
+    return _fingerprint("token", str(entry.get("hash") or entry.get("certificate")))
+
+
+def principals_of(tokens_text):
+    """Map the fingerprint of each entry in a tokens file to its name. Hosts may not have a YAML parser."""
+    principals = {}
+    without_comments = re.sub(r"(?m)(^|\s)#.*", "", tokens_text)
+    for item in re.split(r"(?m)^\s*-\s+(?=\{|\w+:)", without_comments):
+        entry = dict(re.findall(r"""\b(name|hash|certificate): *["']?([^\s"',}]+)""", item))
+        if "name" in entry:
+            principals[principal_fingerprint(entry)] = entry["name"]
+    return principals
+
+
+def ca_fingerprints(pem):
+    """Return the fingerprint of each certificate in a bundle, in order."""
+    bodies = re.findall("-----BEGIN CERTIFICATE-----([^-]+)", pem)
+    return [_fingerprint("ca", "".join(body.split())) for body in bodies]
+
+
+def bundle_fingerprint(pem):
+    """Return the fingerprint of a CA bundle, or "". Order matters, because it tells the stages of a rotation apart."""
+    certificates = ca_fingerprints(pem)
+    return _fingerprint("bundle", " ".join(certificates)) if certificates else ""
+
+
+def installed_credentials(host):
+    """Return the fingerprints of the credentials that the node accepts."""
+    return {*principals_of(host.text(TOKENS)), *ca_fingerprints(host.text(CA))}
+
+
+def revoked_credentials(host):
+    """Return the fingerprints of the credentials that the node no longer accepts."""
+    installed = installed_credentials(host)
+    # A lost or empty file is not a revocation, and deploy must be able to repair it.
+    kinds = tuple({fingerprint.split("-")[0] for fingerprint in installed})
+    return {fingerprint for fingerprint in host.text(HISTORY).split() if fingerprint.startswith(kinds)} - installed

@@ -1,1 +1,0 @@
-../../../replicad/storage/sqlite/version4_space.py

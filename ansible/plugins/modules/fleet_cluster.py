@@ -1,0 +1,18 @@
+#!/usr/bin/python3
+"""The documentation of plugins/action/fleet_cluster.py."""
+
+DOCUMENTATION = r"""
+module: fleet_cluster
+short_description: Record the current CA bundle and the log ID in the fleet directory
+description: Updates the cluster.yml that the preflight check has created.
+options:
+  directory: {description: The fleet directory., type: str, required: true}
+  log_id: {description: The log ID. An empty string lets the next deployment start a new log., type: str}
+author: replicad maintainers
+"""
+EXAMPLES = r"""
+- name: Record the log ID
+  replicad.cluster.fleet_cluster:
+    directory: "{{ replicad_fleet_dir }}"
+    log_id: 1f2e3d4c5b6a7988
+"""

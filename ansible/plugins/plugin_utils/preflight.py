@@ -1,0 +1,174 @@
+"""The check that every playbook runs before it changes anything.
+
+It compares the inventory and the fleet directory with the files on the hosts. It never calls a node, so it needs no
+master, majority or valid token. Two records make the comparison possible:
+
+- cluster.yml in the fleet directory identifies the cluster and its log, and lists the fingerprint of every generated
+  token and CA bundle that the directory has held. If a node uses a secret that is not listed, somebody installed it
+  from a newer copy. If it uses a listed one that is no longer current, it has merely missed a rotation.
+- Each node remembers revoked credentials (module_utils/credentials.py), which also catches a stale inventory.
+
+A secret is recorded before any node receives it, so an interrupted run never makes the directory look stale.
+
+A rule rejects only the playbooks that could do the harm it describes. For example, the tokens playbook does not touch
+the log, so a missing log must not delay a revocation.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from ..filter.checks import listed
+from ..filter.journals import journal_name
+from ..module_utils.credentials import bundle_fingerprint, ca_fingerprints
+from ..module_utils.data_dir import UNKNOWN_LOG
+from . import fleet
+from . import site_checks as rules
+from .site import is_generated
+
+_TOKENS = (rules.stale_tokens, rules.revoked_tokens, rules.old_token_groups, rules.old_group_vars)
+_FLEET = (rules.shared_fleet, rules.stale_ca, rules.stale_signing_keys, rules.old_groups)
+_CLIENTS = (*_TOKENS, *_FLEET, rules.foreign_clients)
+_NODES = (*_CLIENTS, rules.changed_id_key, rules.removed_nodes, rules.old_releases, rules.unusable_directories)
+_ROLLING = (*_NODES, rules.unreachable_nodes, rules.wrong_log)
+
+
+@dataclass(frozen=True)
+class Policy:
+    """How the check treats one playbook."""
+
+    rejects: tuple = ()
+    warns: tuple = (rules.ignored_groups,)
+    generates: tuple = ()  # which of "operator", "archiver", "journals" and "id_key" it creates if they are missing
+    updates_fleet: bool = True
+
+
+POLICIES = {
+    "deploy": Policy((*_ROLLING, rules.changed_nodes), generates=("operator", "archiver", "id_key")),
+    "restore": Policy((*_NODES, rules.unreachable_nodes, rules.surviving_log), generates=("operator", "archiver")),
+    "upgrade": Policy(_ROLLING),
+    "rotate_keys": Policy((*_ROLLING, rules.changed_nodes)),
+    "rotate_certs": Policy((*_ROLLING, rules.changed_nodes)),
+    "rotate_ca": Policy((*_ROLLING, rules.changed_nodes), generates=("journals",)),
+    "add_worker": Policy((*_NODES, rules.wrong_log)),
+    "remove_worker": Policy((*_NODES, rules.wrong_log)),
+    "tokens": Policy(_TOKENS, warns=_FLEET, generates=("operator",)),
+    "journals": Policy(_CLIENTS, generates=("journals",)),
+    "prometheus": Policy((*_FLEET, rules.revoked_tokens, rules.old_group_vars), updates_fleet=False),
+    "decommission": Policy(
+        (rules.unreachable_nodes, rules.old_groups, rules.foreign_clients, rules.unusable_directories),
+    ),
+    "backup": Policy(warns=(rules.wrong_log,), updates_fleet=False),
+    "status": Policy(warns=(*_TOKENS, *_FLEET, rules.wrong_log), updates_fleet=False),
+}
+
+
+@dataclass(frozen=True)
+class Outcome:
+    """The result of a check that passed. modules/preflight.py describes the fields."""
+
+    warnings: list
+    revoked: list
+    changed: bool = False
+    new_log: bool = False
+
+
+def preflight(site, playbook, *, check_mode=False):
+    """Check the site for a playbook, then update the fleet directory.
+
+    Returns:
+        The Outcome.
+
+    Raises:
+        ValueError: The playbook must not run. The message lists the reasons, and no file has been changed.
+    """
+    policy = POLICIES[playbook]
+    generated = _generated_principals(site, policy)
+    # For the wrong cluster, the other rules would only suggest harmful overrides.
+    problems = _apply(site, (rules.mixed_fleet_directories, rules.wrong_cluster)) or _apply(site, policy.rejects)
+    if not problems and rules.stale_tokens in policy.rejects:
+        problems = list(rules.missing_tokens(site, generated))
+    if problems:
+        raise ValueError("\n".join(problems))
+    warnings = _apply(site, policy.warns)
+    warnings += [
+        f"Cannot inspect {host}: {survey['error']}" for host, survey in site.surveys.items() if "error" in survey
+    ]
+    if not policy.updates_fleet:
+        return Outcome(warnings, revoked=[])
+    if rules.changed_id_key in policy.rejects:
+        site.text(site.directory / "ca.key")  # a missing vault password must fail now, and not during a renewal
+
+    changed = _generate_secrets(site, policy, generated, check_mode=check_mode)
+    log_id = _log_id(site, may_change=site.settings.new_log and rules.wrong_log in policy.rejects)
+    # A 0.5 directory is adopted only after it has been compared with a node, and never while it is shared.
+    if site.members and not list(rules.shared_fleet(site)):
+        changed |= _record(site, playbook, log_id, check_mode=check_mode)
+
+    wanted = site.wanted_principals()
+    removed = {name for key, name in site.installed_principals.items() if key not in wanted}
+    if removed and policy.generates:
+        warnings.append(f"This run revokes a token of {listed(removed)}")
+    revoked = (site.revoked | set(site.installed_principals)) - set(wanted) - set(ca_fingerprints(site.wanted_ca))
+    return Outcome([*warnings, *rules.unencrypted_secrets(site)], sorted(revoked), changed, new_log=not log_id)
+
+
+def _apply(site, checks):
+    return list(dict.fromkeys(problem for check in checks for problem in check(site)))
+
+
+def _generated_principals(site, policy):
+    """Return the principals whose tokens this run can deliver, and therefore may create."""
+    names = set(policy.generates)
+    if "journals" in names:
+        names.update(map(journal_name, site.in_run))
+    return names & set(site.token_files)
+
+
+def _generate_secrets(site, policy, principals, *, check_mode):
+    """Create the missing secrets, and return whether there were any."""
+    changed = False
+    for name in principals:
+        prefix = "" if name == "archiver" else "rpcd_"  # archiver.secret has always been stored without it
+        changed |= fleet.create_token(site.token_files[name], prefix=prefix, check_mode=check_mode)
+    if site.settings.new_id_key or (site.is_new and "id_key" in policy.generates):
+        changed |= fleet.create_id_key(site.directory / "id.key", check_mode=check_mode)
+    return changed
+
+
+def _log_id(site, *, may_change):
+    """Return the log ID to record. An empty one permits a new log."""
+    expected = rules.expected_log(site)
+    if not site.log_ids:
+        # A node that is down may hold the only copy.
+        return "" if may_change and site.members.keys() == site.nodes.keys() else expected
+    candidates = site.log_ids - {expected, UNKNOWN_LOG}
+    if len(candidates) == 1 and (may_change or expected in ("", UNKNOWN_LOG)):
+        return candidates.pop()
+    return expected or UNKNOWN_LOG
+
+
+def _record(site, playbook, log_id, *, check_mode):
+    """Write cluster.yml, recover public keys from the nodes if requested, and return whether anything changed."""
+    fingerprints = site.known_secrets()
+    if site.settings.new_fleet or not (site.record or list(rules.stale_tokens(site))):
+        fingerprints.update(key for key, name in site.installed_principals.items() if is_generated(name))
+    recovered = {}
+    if site.settings.new_fleet:
+        fingerprints.update(bundle_fingerprint(survey["ca"]) for survey in site.configured.values())
+        recovered = rules.newer_node_records(site)
+    clients = {group: sorted({*site.group(group), *rules.left_behind(site, group)}) for group in rules.CLIENT_GROUPS}
+    nodes = [node for host, node in site.nodes.items() if node["stage"] != "left" and host != site.worker]
+    if playbook == "add_worker" or not nodes:
+        nodes = site.nodes.values()
+    record = {
+        "cluster": site.settings.cluster,
+        "log_id": log_id,
+        "addresses": sorted(node["address"] for node in nodes),
+        "clients": clients,
+        "fingerprints": sorted(fingerprints - {""}),
+    }
+    changed = fleet.write_cluster(site.directory, record, check_mode=check_mode)
+    for name, node_record in recovered.items():
+        changed |= fleet.record_event(site.directory, name, "recovered", node_record, check_mode=check_mode)
+    return changed

@@ -1,0 +1,162 @@
+"""The inputs of the preflight check: the inventory, the fleet directory, and the state of the hosts."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass, field
+from functools import cached_property
+from pathlib import Path
+
+from ..filter.journals import journal_name, journal_token_file
+from ..filter.nodes import inventory_nodes, parse_config
+from ..module_utils.credentials import bundle_fingerprint, ca_fingerprints, principal_fingerprint
+from . import fleet
+
+
+@dataclass(frozen=True)
+class Settings:
+    """The role variables that the check uses, without their replicad_ prefix."""
+
+    cluster: str
+    fleet_dir: str
+    operator_token_file: str
+    pki_ca_certificate: str = ""
+    tokens: list = field(default_factory=list)
+    former_nodes: list = field(default_factory=list)
+    new_fleet: bool = False
+    new_hosts: bool = False
+    new_log: bool = False
+    new_id_key: bool = False
+    reinstate: list = field(default_factory=list)
+    unrelated_groups: list = field(default_factory=list)
+
+
+class Site:
+    """A read-only view of a cluster from the controller.
+
+    Args:
+        settings: The cluster's variables.
+        groups: Ansible's variable of that name.
+        hostvars: Ansible's variable of that name.
+        surveys: The survey result of every node, and of the other hosts in the run.
+        in_run: The hosts that the playbook may change.
+        worker: The host that is being added or removed, if any.
+        read: Returns the text of a file, decrypted if necessary.
+
+    Raises:
+        ValueError: A file in the fleet directory is malformed.
+    """
+
+    def __init__(self, settings, *, groups, hostvars, surveys, in_run, read, worker=""):
+        self.settings = settings
+        self.groups = groups
+        self.hostvars = hostvars
+        self.surveys = surveys
+        self.in_run = in_run
+        self.worker = worker
+        self._read = read
+        self.directory = Path(settings.fleet_dir)
+        self.record = fleet.fleet_cluster(self.directory)
+        self.node_records = fleet.fleet_nodes(self.directory)
+        self.nodes = {node["host"]: node for node in inventory_nodes(groups, hostvars, self.directory)}
+        self.reached = {host: survey for host, survey in surveys.items() if "error" not in survey}
+        configs = {host: parse_config(self.reached[host]["config"]) for host in self.nodes if host in self.reached}
+        self.configs = {host: config for host, config in configs.items() if config}
+
+    def group(self, name):
+        """Return the hosts of the group replicad_NAME."""
+        return list(self.groups.get(f"replicad_{name}", []))
+
+    def text(self, path):
+        """Return the content of a file on the controller, or "" if it is missing."""
+        return self._read(path).strip() if Path(path).exists() else ""
+
+    def is_foreign(self, host):
+        """Return whether the host is configured as a node of another cluster."""
+        config = self.configs.get(host)
+        if not config:
+            return False
+        # Names can be identical, but two clusters never share a signing key.
+        shares_key = bool(fleet.key_limits(fleet.records_of(config)).keys() & fleet.key_limits(self.node_records))
+        return str(config.get("cluster")) != self.settings.cluster or (bool(self.node_records) and not shares_key)
+
+    @cached_property
+    def members(self):
+        """The surveys of the cluster's reachable nodes. A removed node is left out, because its files are outdated."""
+        return {
+            host: self.reached[host]
+            for host, node in self.nodes.items()
+            if host in self.reached and node["stage"] != "left" and not self.is_foreign(host)
+        }
+
+    @cached_property
+    def configured(self):
+        """The surveys of the members that have been deployed, except for a node that is joining or leaving."""
+        return {host: survey for host, survey in self.members.items() if host in self.configs and host != self.worker}
+
+    @cached_property
+    def log_ids(self):
+        """The IDs of the logs that the members store."""
+        return {survey["log_id"] for survey in self.members.values()} - {""}
+
+    @property
+    def is_new(self):
+        """Whether there is no trace of an earlier deployment."""
+        return not (self.node_records or self.configured or self.log_ids)
+
+    @cached_property
+    def installed_principals(self):
+        """The name of each token that any node accepts, by fingerprint."""
+        return {key: name for survey in self.configured.values() for key, name in survey["principals"].items()}
+
+    @cached_property
+    def revoked(self):
+        """The fingerprints of the credentials that any node has revoked."""
+        return {fingerprint for survey in self.configured.values() for fingerprint in survey["revoked"]}
+
+    @cached_property
+    def token_files(self):
+        """The file of each principal whose token the playbooks generate."""
+        files = {"operator": Path(self.settings.operator_token_file)}
+        if self.group("archivers"):
+            files["archiver"] = self.directory / "archiver.secret"
+        for host in self.group("journals"):
+            files[journal_name(host)] = Path(journal_token_file(host, self.directory))
+        return files
+
+    def wanted_principals(self):
+        """Return the name of each token that the run would install, by fingerprint. Raises ValueError."""
+        entries = list(self.settings.tokens)
+        for name, path in self.token_files.items():
+            if path.exists():
+                token = self.text(path)
+                if not re.fullmatch(r"\S{16,}", token):
+                    raise ValueError(f"{path} does not contain a token. Restore it, or delete it to generate a new one")
+                entries.append({"name": name, "token": f"rpcd_{token}" if name == "archiver" else token})
+        return {principal_fingerprint(entry): entry["name"] for entry in entries}
+
+    @cached_property
+    def fleet_ca(self):
+        """The CA bundle in the fleet directory."""
+        return fleet.plain_text(self.directory / "ca.crt")
+
+    @cached_property
+    def wanted_ca(self):
+        """The CA bundle that a deployment would install."""
+        provided = Path(self.settings.pki_ca_certificate).expanduser()
+        return self.text(provided) if provided.is_file() else self.fleet_ca
+
+    def known_secrets(self):
+        """Return the fingerprints of the generated tokens and CA bundles that the fleet directory has ever held."""
+        tokens = {key for key, name in self.wanted_principals().items() if is_generated(name)}
+        bundles = {bundle_fingerprint(self.fleet_ca), bundle_fingerprint(self.wanted_ca)} - {""}
+        return {*self.record.get("fingerprints", []), *tokens, *bundles}
+
+    def installed_cas(self):
+        """Return the fingerprints of the CA certificates that any node trusts."""
+        return {key for survey in self.configured.values() for key in ca_fingerprints(survey["ca"])}
+
+
+def is_generated(principal):
+    """Return whether the playbooks generate the tokens of principals with this name."""
+    return principal in ("operator", "archiver") or principal.startswith("journal-")

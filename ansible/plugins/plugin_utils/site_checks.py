@@ -1,0 +1,343 @@
+"""The rules of the preflight check. Each takes a Site and yields its problems, each with a remedy or an override."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+from ..filter.checks import listed
+from ..filter.journals import journal_name
+from ..module_utils.credentials import bundle_fingerprint, ca_fingerprints
+from ..module_utils.data_dir import UNKNOWN_LOG
+from ..module_utils.host import OLDEST_RELEASE, is_supported
+from ..module_utils.id_key import GATEWAY_ID_KEY, id_key_fingerprint
+from . import fleet
+from .site import is_generated
+
+CLIENT_GROUPS = ("gateways", "archivers", "journals", "scrapers")
+GUIDE = "docs/operate/fleet.md"
+SEPARATE = "Each cluster needs its own: move this inventory to a separate directory, or set replicad_fleet_dir"
+
+
+def wrong_cluster(site):
+    """The fleet directory and the hosts in the run must belong to the inventory's cluster."""
+    name = site.settings.cluster
+    recorded = site.record.get("cluster", name)
+    if site.node_records and recorded != name:
+        yield f"The fleet directory {site.directory} belongs to cluster {recorded}, not {name}. {SEPARATE}"
+    elif foreign := [host for host in site.in_run if site.is_foreign(host)]:
+        names = {str(site.configs[host].get("cluster")) for host in foreign}
+        yield (
+            f"The cluster on {listed(foreign)} (named {listed(names)}) is not cluster {name} of {site.directory}."
+            " Correct replicad_fleet_dir, replicad_cluster or the addresses, or exclude these hosts with --limit. To"
+            " reuse a host, first decommission and purge it with its own inventory"
+        )
+    elif site.node_records and not site.settings.new_hosts:
+        # A 0.5 directory records no addresses, but two clusters could only share one if their node names differed.
+        key = "address" if site.record else "name"
+        known = site.record.get("addresses") or list(site.node_records)
+        if not any(node[key] in known for node in site.nodes.values()):
+            yield (
+                f"The fleet directory {site.directory} belongs to the cluster on {listed(known)}. {SEPARATE}. If that"
+                " same cluster has moved to this inventory's addresses, add -e replicad_new_hosts=true"
+            )
+    elif site.configured and not site.node_records and not site.settings.new_fleet:
+        yield (
+            f"The cluster is already deployed, but {site.directory} is not its fleet directory. Restore the directory,"
+            " or set replicad_fleet_dir. If it is lost, add -e replicad_new_fleet=true to generate a new CA and new"
+            f" tokens; see {GUIDE}"
+        )
+
+
+def mixed_fleet_directories(site):
+    """A dedicated gateway does not see the replicad group's variables, and could get another cluster's secrets."""
+    directories = {}
+    clients = [host for host in (*site.group("gateways"), *site.group("archivers")) if host in site.in_run]
+    for host in (*site.nodes, *clients):
+        variables = site.hostvars[host]
+        directories[Path(variables.get("replicad_fleet_dir", f"{variables.get('inventory_dir')}/fleet"))] = host
+    if len(directories) > 1:
+        uses = listed(f"{host} uses {directory}" for directory, host in directories.items())
+        yield f"The hosts use different fleet directories: {uses}. Set replicad_fleet_dir in the vars of the all group"
+
+
+def shared_fleet(site):
+    """Release 0.5 let two clusters share a fleet directory, and therefore their secrets."""
+    if site.record or not site.node_records:
+        return
+    names = {node["name"] for node in site.nodes.values()}
+    for host in site.configured:
+        names.update(fleet.records_of(site.configs[host]))
+    others = [name for name, record in site.node_records.items() if name not in names and not record.get("stage")]
+    if others:
+        yield (
+            f"{site.directory} is shared with another cluster ({listed(others)}), whose operator token also works on"
+            f' this one. Follow "Split a shared directory" in {GUIDE}. If those nodes no longer exist, move their files'
+            f" out of {site.directory}/nodes"
+        )
+
+
+def _stale(site, what):
+    return (
+        f"{site.directory} is out of date: it does not contain {what}. Get the current copy, for example with git pull."
+        f" If there is none, add -e replicad_new_fleet=true to make this copy authoritative; see {GUIDE}"
+    )
+
+
+def stale_tokens(site):
+    """The nodes must not use a generated token that this copy of the fleet directory has never held."""
+    if site.settings.new_fleet:
+        return
+    # A token that another node has revoked only shows that a node missed the rotation.
+    known = site.known_secrets() | site.revoked
+    names = {name for key, name in site.installed_principals.items() if is_generated(name) and key not in known}
+    if not site.record and not any(survey["has_history"] for survey in site.configured.values()):
+        # A 0.5 directory has no fingerprints, so a deleted file has to be taken as a deliberate revocation.
+        names &= set(site.wanted_principals().values())
+    if names:
+        yield _stale(site, f"the current token of {listed(names)}")
+
+
+def revoked_tokens(site):
+    """A revoked token must not become valid again by accident."""
+    names = {name for key, name in site.wanted_principals().items() if key in site.revoked}
+    if names - set(site.settings.reinstate):
+        yield (
+            f"This run would reinstate the revoked token of {listed(names)}. Update the inventory and {site.directory},"
+            " or delete the token's entry or file. To make it valid again, add"
+            f" -e replicad_reinstate={','.join(sorted(names))}"
+        )
+
+
+def missing_tokens(site, generated):
+    """A missing file must not revoke a token. ``generated`` names the principals whose files this run creates."""
+    in_use = set() if site.settings.new_fleet else set(site.installed_principals.values())
+    for name, path in site.token_files.items():
+        if name in in_use and name not in generated and not path.exists():
+            playbook = "journals" if name.startswith("journal-") else "deploy"
+            yield (
+                f"{path} is missing, so this run would revoke {name}. Restore the file, or generate a new token with"
+                f" replicad.cluster.{playbook}. To revoke it, run replicad.cluster.tokens -e replicad_new_fleet=true"
+            )
+
+
+def stale_ca(site):
+    """The fleet directory must have seen the latest stage of every CA rotation."""
+    if site.revoked & set(ca_fingerprints(site.wanted_ca)) and "ca.crt" not in site.settings.reinstate:
+        yield (
+            f"This run would reinstate a CA that was removed. Update {site.directory} (with your own PKI,"
+            " replicad_pki_ca_certificate). If the current CA is lost, delete the ca* files and add"
+            " -e replicad_new_fleet=true. To trust the old CA again, also add -e replicad_reinstate=ca.crt"
+        )
+    elif site.installed_cas() and not site.settings.new_fleet:
+        bundles = {bundle_fingerprint(survey["ca"]) for survey in site.configured.values()} - {""}
+        has_common_ca = site.installed_cas() & set(ca_fingerprints(site.fleet_ca + site.wanted_ca))
+        if bundles - site.known_secrets() or not has_common_ca:
+            yield _stale(site, "the nodes' current CA bundle")
+
+
+def newer_node_records(site):
+    """Return the records in the nodes' configurations that contain a key, or a key's end, that the fleet lacks."""
+    records = site.node_records | fleet.records_of({"former_nodes": site.settings.former_nodes})
+    newer = {}
+    for host in site.configured:
+        for name, record in fleet.records_of(site.configs[host]).items():
+            current = newer.get(name) or records.get(name, {})
+            known = fleet.key_limits({name: current})
+            # The key of a returning node becomes valid again in the fleet directory first.
+            is_returning = current.get("stage") == "joining"
+            for key, until in fleet.key_limits({name: record}).items():
+                if key not in known or (until is not None and known[key] is None and not is_returning):
+                    newer[name] = record
+    return newer
+
+
+def stale_signing_keys(site):
+    """A run must not drop a public key, or make a retired key valid again."""
+    if not site.settings.new_fleet and (names := newer_node_records(site)):
+        yield _stale(site, f"the current state of the signing keys of {listed(names)}")
+
+
+def changed_id_key(site):
+    """Event IDs depend on the ID key, so it is added, replaced or removed only on request."""
+    file = site.directory / "id.key"
+    key = site.text(file)
+    remedy = f"Restore it from the current fleet directory, or from {GATEWAY_ID_KEY} on a gateway"
+    if file.exists() and not re.fullmatch("[0-9a-f]{64}", key):
+        yield f"{file} is not an ID key. {remedy}"
+        return
+    in_use = {site.reached[host]["gateway_id_key"] for host in site.group("gateways") if host in site.reached} - {""}
+    in_use |= {site.configs[host].get("id_key_fingerprint", "") for host in site.configured}
+    if in_use - {id_key_fingerprint(key)} and not site.settings.new_id_key:
+        yield (
+            f"{file} {'is not the ID key that the cluster uses' if key else 'is missing'}. {remedy}. To switch to a new"
+            " key, stop the senders (resent events would be stored twice), and run replicad.cluster.deploy"
+            " -e replicad_new_id_key=true"
+        )
+
+
+def foreign_clients(site):
+    """A gateway, archiver or journal uploader serves one cluster, so a second inventory must not take it over."""
+    known = site.known_secrets() | site.revoked | set(site.installed_principals)
+    known |= {bundle_fingerprint(survey["ca"]) for survey in site.configured.values()}
+    for host in site.in_run:
+        for group, fingerprint in site.reached.get(host, {}).get("clients", {}).items():
+            if host in site.group(group) and fingerprint not in known and not site.settings.new_fleet:
+                yield (
+                    f"{host} in replicad_{group} uses credentials that are not from {site.directory}, so it may serve"
+                    " another cluster. Remove it from the group, or add -e replicad_new_fleet=true to take it over"
+                )
+
+
+def expected_log(site):
+    """Return the ID of the log that the nodes should store, "" if none has been started, or UNKNOWN_LOG."""
+    return site.record.get("log_id", "" if site.is_new else UNKNOWN_LOG)
+
+
+def wrong_log(site):
+    """Empty data directories are more likely to be unmounted disks than a request for a new log."""
+    expected = expected_log(site)
+    if not expected or not site.members or site.settings.new_log:
+        return
+    if not site.log_ids:
+        yield (
+            f"The cluster's log is not on any reachable node ({listed(site.members)}). Check that the data disks are"
+            " mounted and that replicad_data_dir is correct. If the log is lost, run replicad.cluster.restore. To start"
+            " a new, empty log, add -e replicad_new_log=true"
+        )
+    elif expected != UNKNOWN_LOG and not site.log_ids & {expected, UNKNOWN_LOG}:
+        yield (
+            f"The nodes store log {listed(site.log_ids)}, but {site.directory} records log {expected}. Check that the"
+            " right disks are mounted and that the directory is up to date. If you restored the log without Ansible,"
+            " add -e replicad_new_log=true to record its ID"
+        )
+
+
+def surviving_log(site):
+    """A restore with --limit must not start a second log next to the one on the other nodes."""
+    hosts = [host for host, survey in site.members.items() if survey["log_id"] and host not in site.in_run]
+    if hosts and not site.settings.new_log:
+        yield (
+            f"A log still exists on {listed(hosts)}. Run replicad.cluster.deploy to copy it to the other nodes. To"
+            " abandon it, add -e replicad_new_log=true"
+        )
+
+
+def changed_nodes(site):
+    """The list of nodes defines the majority, so only add_worker and remove_worker may change it."""
+    names = sorted(node["name"] for node in site.nodes.values())
+    for host, node in site.nodes.items():
+        if node["stage"] in ("joining", "leaving"):
+            playbook = "add_worker" if node["stage"] == "joining" else "remove_worker"
+            yield (
+                f"{node['name']} is {node['stage']}: an earlier run was interrupted. Finish it first with"
+                f" replicad.cluster.{playbook} -e worker={host}"
+            )
+            return
+    for host in site.configured:
+        configured = sorted(node["name"] for node in site.configs[host]["nodes"])
+        if configured != names:
+            yield (
+                f"The cluster has the nodes {listed(configured)}, but the inventory has {listed(names)}. Use"
+                " replicad.cluster.add_worker or replicad.cluster.remove_worker to change the nodes"
+            )
+            return
+    if not (site.configured or site.log_ids or site.group("master")):
+        yield "A new cluster needs one host in the replicad_master group, whose node starts the log"
+
+
+def removed_nodes(site):
+    """A removed node must not be deployed again by accident."""
+    if hosts := [host for host, node in site.nodes.items() if node["stage"] == "left" and host != site.worker]:
+        yield (
+            f"{listed(hosts)} was removed from the cluster. Take it out of the inventory, or add it again with"
+            " replicad.cluster.add_worker"
+        )
+
+
+def left_behind(site, group):
+    """Return the hosts that belong to the cluster, or might, but are only in the group with the 0.5 name."""
+    if group in site.settings.unrelated_groups:
+        return set()
+    hosts = set(site.groups.get(group, [])) - set(site.group(group))
+    if site.record or site.is_new:
+        return hosts & set(site.record.get("clients", {}).get(group, []))
+    return hosts  # release 0.5 deployed to all of them
+
+
+def _rename(group, hosts):
+    return (
+        f"The {group} group ({listed(hosts)}) is ignored since release 0.6. Rename it to replicad_{group}, along with"
+        f" its group_vars. If it has nothing to do with replicad, add {group} to replicad_unrelated_groups"
+    )
+
+
+def old_token_groups(site):
+    """A half-renamed inventory must not revoke the tokens of the hosts that it leaves behind."""
+    in_use = set(site.installed_principals.values())
+    if hosts := [host for host in left_behind(site, "journals") if journal_name(host) in in_use]:
+        yield _rename("journals", hosts)
+    if "archiver" in in_use and not site.group("archivers") and (hosts := left_behind(site, "archivers")):
+        yield _rename("archivers", hosts)
+
+
+def old_groups(site):
+    """A half-renamed inventory must not leave hosts without upgrades and certificate renewals."""
+    for group in CLIENT_GROUPS:
+        if hosts := left_behind(site, group):
+            yield _rename(group, hosts)
+
+
+def ignored_groups(site):
+    """An inventory for a new cluster may have been written from the 0.5 documentation."""
+    for group in CLIENT_GROUPS:
+        if site.groups.get(group) and not site.group(group) and group not in site.settings.unrelated_groups:
+            yield _rename(group, site.groups[group])
+
+
+def old_group_vars(site):
+    """Ansible ignores the variables of a group that no longer exists, such as a token's stream limit."""
+    inventory_dir = site.hostvars[next(iter(site.nodes))].get("inventory_dir")
+    files = {path.stem: path for path in Path(f"{inventory_dir}/group_vars").glob("*")}
+    for group in ("master", "workers", *CLIENT_GROUPS):
+        is_renamed = site.group(group) and not site.groups.get(group) and group not in site.settings.unrelated_groups
+        if is_renamed and group in files and f"replicad_{group}" not in files:
+            yield (
+                f"{files[group]} no longer applies to any host. Rename it to replicad_{files[group].name}, or add"
+                f" {group} to replicad_unrelated_groups"
+            )
+
+
+def unreachable_nodes(site):
+    """A node that could not be inspected must not be changed."""
+    for host in site.in_run:
+        if host in site.nodes and host not in site.reached:
+            reason = site.surveys[host]["error"].strip()
+            yield f"Cannot inspect {host}: {reason}\nTo continue without this host, add --limit 'all:!{host}'"
+
+
+def old_releases(site):
+    """An upgrade cannot skip a release."""
+    for host, survey in site.reached.items():
+        is_managed = host in site.members or host in site.group("gateways") or host in site.group("archivers")
+        if is_managed and (old := {version for version in survey["versions"].values() if not is_supported(version)}):
+            yield f"{host} runs replicad {listed(old)}. Upgrade to {OLDEST_RELEASE} first, using its collection"
+
+
+def unusable_directories(site):
+    """Custom directories must work inside the services' sandbox."""
+    for host in site.in_run:
+        survey = site.reached.get(host, {})
+        if host in site.nodes and survey.get("data_dir_problem"):
+            yield f"{host}: {survey['data_dir_problem']}"
+        if host in site.group("archivers") and survey.get("archive_dir_problem"):
+            yield f"{host}: {survey['archive_dir_problem']}"
+
+
+def unencrypted_secrets(site):
+    """New secrets are written in plain text, which a team that commits encrypted ones may not expect."""
+    keys = [site.directory / name for name in ("ca.key", "ca-next.key", "id.key")]
+    secrets = [path for path in (*keys, *site.token_files.values()) if path.exists()]
+    plain = [str(path) for path in secrets if not fleet.is_encrypted(path)]
+    if 0 < len(plain) < len(secrets):
+        yield f"Some secrets are not encrypted. Before you commit them, run ansible-vault encrypt {' '.join(plain)}"

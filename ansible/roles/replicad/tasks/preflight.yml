@@ -1,0 +1,39 @@
+---
+# See plugins/plugin_utils/preflight.py. Sets replicad_host, replicad_preflight and the replicad_reachable group.
+- name: Check the inventory
+  ansible.builtin.assert:
+    that: replicad_inventory_problems == []
+    quiet: true
+    fail_msg: "Nothing was changed. {{ replicad_inventory_problems | join('\n') }}"
+
+- name: Inspect the host
+  replicad.cluster.survey:
+    data_dir: "{{ replicad_data_dir }}"
+    archive_dir: "{{ replicad_archive_target if replicad_archive_target | default('') is match('/') else '' }}"
+  register: replicad_host
+
+# They may hold the only copy of the log, or the only evidence of a revocation.
+- name: Inspect the nodes outside this run
+  replicad.cluster.survey:
+    data_dir: "{{ hostvars[replicad_other].replicad_data_dir | default(replicad_data_dir) }}"
+  delegate_to: "{{ replicad_other }}"
+  loop: "{{ replicad_other_hosts }}"
+  loop_control:
+    loop_var: replicad_other
+  run_once: true
+  register: replicad_other_surveys
+
+- name: Compare the inventory and the fleet directory with the hosts
+  replicad.cluster.preflight:
+    playbook: "{{ replicad_playbook | default('deploy') }}"
+    hosts: >-
+      {{ dict((ansible_play_batch + replicad_other_hosts)
+              | zip(ansible_play_batch | map('extract', hostvars, 'replicad_host') + replicad_other_surveys.results)) }}
+  run_once: true
+  register: replicad_preflight
+
+- name: Group the reachable nodes
+  ansible.builtin.group_by:
+    key: replicad_reachable
+  changed_when: false
+  when: "'replicad' in group_names and 'error' not in replicad_host"
