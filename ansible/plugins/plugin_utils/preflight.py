@@ -99,11 +99,12 @@ def preflight(site, playbook, *, check_mode=False):
     if rules.changed_id_key in policy.rejects:
         site.text(site.directory / "ca.key")  # a missing vault password must fail now, and not during a renewal
 
+    inherited = _inherited_secrets(site)
     changed = _generate_secrets(site, policy, generated, check_mode=check_mode)
     log_id = _log_id(site, may_change=site.settings.new_log and rules.wrong_log in policy.rejects)
     # A 0.5 directory is adopted only after it has been compared with a node, and never while it is shared.
-    if site.members and not list(rules.shared_fleet(site)):
-        changed |= _record(site, playbook, log_id, check_mode=check_mode)
+    if site.members and not any(rules.shared_fleet(site)):
+        changed |= _record(site, playbook, log_id, inherited, check_mode=check_mode)
 
     wanted = site.wanted_principals()
     removed = {name for key, name in site.installed_principals.items() if key not in wanted}
@@ -148,15 +149,20 @@ def _log_id(site, *, may_change):
     return expected or UNKNOWN_LOG
 
 
-def _record(site, playbook, log_id, *, check_mode):
-    """Write cluster.yml, recover public keys from the nodes if requested, and return whether anything changed."""
-    fingerprints = site.known_secrets()
-    if site.settings.new_fleet or not (site.record or list(rules.stale_tokens(site))):
-        fingerprints.update(key for key, name in site.installed_principals.items() if is_generated(name))
-    recovered = {}
+def _inherited_secrets(site):
+    """Return the fingerprints of the nodes' secrets that a new or 0.5 directory takes over, and may then replace."""
+    tokens = {key for key, name in site.installed_principals.items() if is_generated(name)}
     if site.settings.new_fleet:
-        fingerprints.update(bundle_fingerprint(survey["ca"]) for survey in site.configured.values())
-        recovered = rules.newer_node_records(site)
+        return tokens | {bundle_fingerprint(survey["ca"]) for survey in site.configured.values()}
+    if site.record or any(rules.stale_tokens(site)):
+        return set()
+    return tokens
+
+
+def _record(site, playbook, log_id, inherited, *, check_mode):
+    """Write cluster.yml, recover public keys from the nodes if requested, and return whether anything changed."""
+    fingerprints = site.known_secrets() | inherited
+    recovered = rules.newer_node_records(site) if site.settings.new_fleet else {}
     clients = {group: sorted({*site.group(group), *rules.left_behind(site, group)}) for group in rules.CLIENT_GROUPS}
     nodes = [node for host, node in site.nodes.items() if node["stage"] != "left" and host != site.worker]
     if playbook == "add_worker" or not nodes:

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-import runpy
+import shutil
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-PLUGIN = Path(__file__).parents[3] / "ansible/plugins/filter/backups.py"
-FILTERS = runpy.run_path(str(PLUGIN))["FilterModule"]().filters()
+from replicad.storage.bootstrap import mark_new_cluster
+from tests.unit.ansible.collection import plugin
+
+FILTERS = plugin("filter.backups").FilterModule().filters()
 backup_source, old_backups = FILTERS["backup_source"], FILTERS["old_backups"]
 
 PEERS = [{"name": f"log-{n}", "host": f"h{n}"} for n in (1, 2, 3)]
@@ -53,10 +55,13 @@ def test_the_newest_backups_of_this_cluster_stay_and_all_of_others(tmp_path: Pat
         "prod-log-1-notes.backup",
         "prod-log-2-20261101T030000Z.backup.part",
     ]
-    for name in (*mine, *others):
-        (tmp_path / name).touch()
+    for cluster, names in (("production", mine + others), ("staging", ["prod-log-1-20261101T030000Z.backup"])):
+        mark_new_cluster(tmp_path / cluster, cluster="prod", node="log-1")
+        for name in names:
+            shutil.copy(tmp_path / cluster / "log.db", tmp_path / name)
+    newest = tmp_path / mine[2]
     nodes = ["log-1", "log-2", "log-3"]
-    assert old_backups(tmp_path, "prod", nodes, 1) == [str(tmp_path / name) for name in (mine[1], mine[0])]
-    assert old_backups(tmp_path, "prod", nodes, 3) == []
-    assert old_backups(tmp_path, "prod", nodes, 0) == []
-    assert old_backups(tmp_path / "none", "prod", nodes, 1) == []
+    assert old_backups(tmp_path, "prod", nodes, 1, newest) == [str(tmp_path / name) for name in (mine[1], mine[0])]
+    assert old_backups(tmp_path, "prod", nodes, 3, newest) == []
+    assert old_backups(tmp_path, "prod", nodes, 0, newest) == []
+    assert old_backups(tmp_path / "none", "prod", nodes, 1, newest) == []

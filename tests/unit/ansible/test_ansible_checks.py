@@ -31,6 +31,14 @@ VARIABLES = {
 }
 
 
+def inventory_problems(groups: dict[str, Any], variables: dict[str, Any]) -> list[str]:
+    return [
+        *checks.group_problems(groups),
+        *checks.variable_problems(PEERS if groups["replicad_master"] else WORKERS, variables),
+        *checks.principal_problems(variables["tokens"], variables["tokens_by_host"]),
+    ]
+
+
 def only(problems: list[str]) -> str:
     assert len(problems) <= 1, problems
     return "".join(problems)
@@ -49,8 +57,9 @@ def assert_problem(problems: list[str], expected: str) -> None:
         ({"replicad_master": [], "replicad_workers": NAMES}, {"failover": "manual"}, "must have one host. It has none"),
         ({"replicad_master": ["n1", "n2"], "replicad_workers": ["n3"]}, {}, "must have one host. It has n1, n2"),
         ({"replicad_workers": NAMES}, {}, "n1 is in both groups"),
-        ({"replicad": [*NAMES, "n9"]}, {}, "n9 is in the group replicad but not"),
-        ({"replicad_workers": ["n2", "n3", "n4"]}, {}, "n4 was removed from the cluster"),
+        ({"replicad": [*NAMES, "n9"]}, {}, "n9 is in the replicad group but not"),
+        ({"replicad_workers": ["n2", "n3", "n4"]}, {}, "needs a replicad group whose children"),
+        ({"replicad_workers": [], "workers": ["n2", "n3"]}, {}, "the group names of release 0.5"),
         ({}, {"fleet_dir": "fleet"}, "Set an absolute path"),
         ({}, {"sources": ["/srv"]}, "would read /srv/fleet as an inventory"),
         ({}, {"sources": ["/srv"], "ignored": ["^fleet$"]}, ""),
@@ -76,7 +85,7 @@ def assert_problem(problems: list[str], expected: str) -> None:
     ],
 )
 def test_each_error_in_the_inventory_is_named(groups: dict[str, Any], variables: dict[str, Any], expected: str) -> None:
-    assert_problem(checks.inventory_problems(GROUPS | groups, PEERS, VARIABLES | variables), expected)
+    assert_problem(inventory_problems(GROUPS | groups, VARIABLES | variables), expected)
 
 
 @pytest.mark.parametrize(
@@ -87,7 +96,7 @@ def test_the_inventory_refuses_the_streams_that_a_node_refuses(streams: object) 
     with pytest.raises(BadValue):
         StreamList("").read(streams)
     variables = VARIABLES | {"tokens": [LIMITED | {"streams": streams}]}
-    assert_problem(checks.inventory_problems(GROUPS, PEERS, variables), "stream")
+    assert_problem(inventory_problems(GROUPS, variables), "stream")
 
 
 @pytest.mark.parametrize(
@@ -99,7 +108,7 @@ def test_the_inventory_refuses_the_streams_that_a_node_refuses(streams: object) 
         ({}, {STREAM: None}, "Use one name"),
         ({}, {STREAM: "journal.*"}, "Use one name"),
         ({}, {"replicad_journal_streams": ["web"]}, "has the unknown variable replicad_journal_streams"),
-        ({STREAM: "journal"}, {}, "Set it in the vars of the replicad_journals group"),
+        ({STREAM: "journal"}, {}, "Set it for the replicad_journals group"),
     ],
 )
 def test_a_mistake_in_the_stream_of_a_journal_is_named(node: object, sender: object, expected: str) -> None:
@@ -108,80 +117,10 @@ def test_a_mistake_in_the_stream_of_a_journal_is_named(node: object, sender: obj
 
 
 @pytest.mark.parametrize(
-    ("variables", "old", "expected"),
-    [
-        ({"replicad_tokens": [SHOP], "replicad_audit_events": ["logins"]}, "package", ""),
-        ({"replicad_tokens": [LIMITED], "replicad_audit_events": ["reads"]}, "nothing", ""),
-        ({"replicad_tokens": [LIMITED]}, "package", "Streams need release 0.5, but 0.4 is on n1. Run"),
-        ({"replicad_audit_events": ["reads"]}, "process", "reads needs release 0.5, but 0.4 is on n2. Run"),
-        ({"replicad_audit_events": ["reads"]}, "gateway", ""),
-        ({STREAM: "journal"}, "gateway", "0.4 is on web"),
-    ],
-)
-def test_streams_and_reads_wait_for_the_upgrade(variables: object, old: str, expected: str) -> None:
-    versions = dict.fromkeys(["package", "process", "gateway"], "0.5.0") | {old: "0.4.0"}
-    problems = checks.release_problems(
-        checks.new_settings({"replicad": ["n1"], "replicad_journals": ["n1"]}, {"n1": variables}),
-        packages={"n1": {"replicad": versions["package"]}, "n3": {}, "web": {"replicad-gateway": versions["gateway"]}},
-        statuses=[row(2, version=versions["process"]), row(3, reachable=False, version=None)],
-        node_hosts=NAMES,
-    )
-    assert_problem(problems, expected)
-
-
-def test_each_playbook_that_writes_the_files_of_a_node_checks_the_release_first() -> None:
-    unchecked = set()
-    for playbook in ROOT.glob("ansible/playbooks/*.yml"):
-        first_play = playbook.read_text().split("\n- name: ")[1]
-        if "parts/check_release.yml" not in first_play:
-            unchecked.add(playbook.stem)
-    assert unchecked == {"backup", "decommission", "prometheus", "status", "upgrade"}
-
-
-@pytest.mark.parametrize(
     "example", ["README.md", "docs/tutorial.md", "ansible/README.md", "ansible/inventories/example/hosts.yml"]
 )
 def test_each_example_inventory_has_all_audit_events(example: str) -> None:
     assert f"replicad_audit_events: [{', '.join(AUDIT_KINDS)}]" in (ROOT / example).read_text()
-
-
-@pytest.mark.parametrize(
-    ("peers", "configured", "expected"),
-    [
-        (PEERS, [], ""),
-        (WORKERS, NAMES[::-1], ""),
-        (WORKERS, [], "A new cluster needs one host"),
-        (PEERS, NAMES[:2], "The cluster has the nodes n1, n2, but the inventory has n1, n2, n3"),
-        ([*PEERS[:2], PEERS[2] | {"stage": "joining"}], NAMES, "add_worker -e worker=n3"),
-        ([*PEERS[:2], PEERS[2] | {"stage": "leaving"}], NAMES, "remove_worker -e worker=n3"),
-    ],
-)
-def test_deploy_does_not_change_the_list_of_nodes(peers: list[Any], configured: list[str], expected: str) -> None:
-    assert_problem(checks.node_list_problems(peers, configured), expected)
-
-
-@pytest.mark.parametrize(
-    ("in_fleet", "on_hosts", "expected"),
-    [
-        ("", ["", ""], ""),  # a new cluster
-        ("a", ["", "a"], ""),
-        ("ba", ["a", "a"], ""),  # the CA is being replaced
-        ("b", ["b", "a"], ""),  # a run with replicad_new_fleet was interrupted
-        ("", ["", "a"], "the nodes have a CA that is not in"),
-        ("b", ["a", "a"], "replicad_new_fleet=true"),
-    ],
-)
-def test_deploy_needs_the_fleet_directory_of_the_cluster(
-    tmp_path: Path, in_fleet: str, on_hosts: list[str], expected: str
-) -> None:
-    def pem(names: str) -> str:
-        return "".join(f"-----BEGIN CERTIFICATE-----\n{name}\n-----END CERTIFICATE-----\n" for name in names)
-
-    if in_fleet:
-        (tmp_path / "ca.crt").write_text(pem(in_fleet))
-    hosts = [{"ca": pem(names), "config": "cluster: c\nnodes: [{name: n1}]"} for names in on_hosts]
-    purged, skipped = {"ca": pem("z"), "config": ""}, {"skipped": True}
-    assert_problem(checks.fleet_problems([*hosts, purged, skipped], str(tmp_path)), expected)
 
 
 @pytest.mark.parametrize(

@@ -166,8 +166,8 @@ def test_a_new_ca_is_trusted_before_it_issues_and_issues_before_the_old_one_is_d
     key: str | None, next_key: str | None, next_certificate: str | None, possible: list[str]
 ) -> None:
     stage = plugin("filter.pki").stage
-    stats = [{"exists": file is not None, "checksum": file} for file in (key, next_key, next_certificate)]
-    assert stage(stats)["possible"] == possible
+    files = {"ca.key": key, "ca-next.key": next_key, "ca-next.crt": next_certificate}
+    assert stage({name: text for name, text in files.items() if text})["possible"] == possible
 
 
 def test_a_lost_key_is_valid_up_to_the_end_of_the_backup() -> None:

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import pytest
-
 from replicad.config.values import is_name
 from tests.unit.ansible.collection import plugin
 
@@ -23,12 +21,9 @@ def test_only_hosts_of_the_group_that_have_a_token_may_write(tmp_path: Path) -> 
     for host in ("web-1", "removed"):
         Path(FILTERS["journal_token_file"](host, tmp_path)).write_text(f"rpcd_{'a' * 43}\n")
     found = FILTERS["journal_principals"](["new", "web-1"], {"web-1": {}}, tmp_path)
-    assert found == [{"name": "journal-web-1", "roles": ["writer"], "token": f"rpcd_{'a' * 43}"}]
+    assert found == [{"name": "journal-web-1", "roles": ["writer"], "file": f"{tmp_path}/journals/journal-web-1.token"}]
     limited = FILTERS["journal_principals"](["web-1"], {"web-1": {"replicad_journal_stream": "web"}}, tmp_path)
     assert limited == [found[0] | {"streams": ["web"]}]
-    Path(FILTERS["journal_token_file"]("new", tmp_path)).touch()
-    with pytest.raises(ValueError, match=r"journal-new\.token is damaged"):
-        FILTERS["journal_principals"](["new"], {}, tmp_path)
 
 
 def test_only_gateways_on_the_network_with_a_certificate_of_the_cluster_are_used() -> None:

@@ -6,11 +6,8 @@ import datetime
 import json
 import os
 import pwd
-import shutil
-import subprocess
 from pathlib import Path
 from subprocess import CompletedProcess
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -53,6 +50,7 @@ class Played(hosts.Host):  # type: ignore[name-defined, misc]
         elif argv[1] == "show":
             lines = [f"ActiveState={self.state}", "UnitFileState=enabled", "NeedDaemonReload=no", "StatusText="]
             lines.append("ExecMainStartTimestamp=@5")
+            lines.append("LoadState=loaded")
         elif "--boot" in argv:
             lines = list(map(json.dumps, self.events))
         elif argv[1] in ("start", "restart"):
@@ -99,12 +97,26 @@ def test_a_restart_without_a_majority_needs_permission(tmp_path: Path, majority:
     assert ("restart" in host.changes) == (majority != "required")
 
 
+@pytest.mark.parametrize("name", ["n1", "n2"])
+def test_deploy_restarts_no_indispensable_node(tmp_path: Path, name: str) -> None:
+    host = Played(tmp_path, [row(1), row(2, can_restart=False), row(3, in_sync=False)], events=NEEDS_RESTART)
+    with pytest.raises(ModuleError, match="replicad_roll_anyway=true"):
+        node(host, name, majority="preserved", majority_timeout=0)
+    assert host.changes == ["reload"]
+
+
+def test_deploy_restarts_a_node_while_there_is_no_master(tmp_path: Path) -> None:
+    host = Played(tmp_path, [row(2, can_restart=False, in_sync=False)], events=NEEDS_RESTART)
+    node(host, "n2", majority="preserved")
+    assert host.changes == ["reload", "restart"]
+
+
 def test_the_first_node_of_a_cluster_does_not_wait_for_a_master(tmp_path: Path) -> None:
     result = node(host := Played(tmp_path, [row(2, in_sync=False)], state="inactive"), "n2")
     assert (result["master"], host.changes) == ("", ["start"])
 
 
-def test_a_node_that_is_converting_its_log_is_waited_for_and_not_restarted(tmp_path: Path) -> None:
+def test_a_node_that_is_still_starting_is_waited_for_and_not_restarted(tmp_path: Path) -> None:
     host = Played(tmp_path, HEALTHY, state="activating")
     node(host, "n2", ready_timeout=0, sync_timeout=0)
     assert host.changes == ["start"]
@@ -147,16 +159,6 @@ def test_a_file_is_replaced_only_after_its_check(tmp_path: Path, configure: Any)
     assert (diff["before"], diff["after"]) == ("old", "sha256:abababab...")
     [file] = host.path(hosts.TOKENS).parent.iterdir()
     assert (file.read_text(), file.stat().st_mode & 0o777) == ("old", 0o640)
-
-
-def test_a_token_is_not_revoked_because_its_file_is_missing(tmp_path: Path, configure: Any) -> None:
-    host = Played(tmp_path)
-    tokens = 'principals:\n  - name: "journal-web-1"\n'
-    configure(host, tokens=tokens)
-    with pytest.raises(ModuleError, match="would revoke journal-web-1, whose token is missing"):
-        configure(host, tokens="principals:\n", keep_principals=["journal-new", "journal-web-1"])
-    assert host.text(hosts.TOKENS) == tokens
-    assert configure(host, tokens="principals:\n", keep_principals=["journal-new"])["changed"]
 
 
 def test_a_refused_reload_of_the_tokens_is_a_failure(tmp_path: Path, configure: Any) -> None:
@@ -229,18 +231,3 @@ def test_a_test_message_that_retention_has_just_dropped_is_posted_again(tmp_path
         Dropping(tmp_path), text="hello", addresses=["n1:1"], token="t", nodes={"n1": "n1:1"}, timeout=1
     )
     assert result == {"changed": True, "summary": "the message at offset 9 is on n1"}
-
-
-@pytest.mark.skipif(not shutil.which("dpkg"), reason="dpkg compares the versions")
-def test_an_upgrade_must_not_skip_a_release() -> None:
-    module = plugin("modules.installed")
-    host = SimpleNamespace(run=lambda *command: subprocess.run(command, check=False))
-    module._check_upgradable(host, ["0.4.0", "0.10.0"])
-    with pytest.raises(module.ModuleError, match=r"this host has replicad 0\.3\.9\. Upgrade to 0\.4"):
-        module._check_upgradable(host, ["0.3.9", "0.4.0"])
-
-
-def test_a_status_without_a_verdict_asks_for_an_upgrade() -> None:
-    module = plugin("module_utils.cluster")
-    with pytest.raises(module.ModuleError, match=r"Upgrade to 0\.4 first"):
-        module.Status([{"node": "log-1", "reachable": True}])

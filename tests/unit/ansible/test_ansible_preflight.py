@@ -1,0 +1,422 @@
+"""The preflight check, on real files. The Molecule scenario `fleet` runs it on real hosts."""
+
+from __future__ import annotations
+
+import os
+import secrets
+import shutil
+import sqlite3
+from contextlib import closing
+from hashlib import sha256
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+from replicad.config.principals import Principal
+from replicad.config.role import Role
+from replicad.security import tokens_file
+from replicad.security.id_key import load_id_key
+from replicad.storage.bootstrap import mark_new_cluster
+from tests.unit.ansible.collection import ROOT, plugin
+from tests.unit.ansible.test_ansible_modules import Played
+
+credentials = plugin("module_utils.credentials")
+fleet = plugin("plugin_utils.fleet")
+nodes = plugin("filter.nodes")
+preflight = plugin("plugin_utils.preflight")
+sites = plugin("plugin_utils.site")
+
+SHOP = {"name": "shop", "token": "s" * 32}
+NODE_PLAYBOOKS = ["deploy", "upgrade", "rotate_keys", "rotate_certs", "add_worker", "remove_worker"]
+
+
+def pem(names: str) -> str:
+    return "".join(f"-----BEGIN CERTIFICATE-----\n{name}\n-----END CERTIFICATE-----\n" for name in names)
+
+
+def token_hash(token: str) -> str:
+    return f"sha256:{sha256(token.encode()).hexdigest()}"
+
+
+class Cluster:
+    """Two nodes, n1 and n2, whose root directories are below ``root``."""
+
+    def __init__(self, root: Path, fleet_dir: Path) -> None:
+        self.root = root
+        self.fleet = fleet_dir
+        self.hosts = {name: Played(root / name) for name in ("n1", "n2")}
+        self.groups = {"replicad": ["n1", "n2"], "replicad_master": ["n1"], "replicad_workers": ["n2"]}
+        self.hostvars = {
+            name: {"ansible_host": f"{name}.{root.name}", "inventory_dir": str(root)} for name in ("n1", "n2", "web")
+        }
+        self.down: set[str] = set()
+
+    def site(self, *, limit: list[str] | None = None, **settings: Any) -> Any:
+        host_info = plugin("modules.host_info").host_info
+        surveys = {name: host_info(host, data_dir="/srv/log", archive_dir="") for name, host in self.hosts.items()}
+        surveys |= {name: {"error": "no route"} for name in self.down}
+        defaults = {"cluster": "c", "fleet_dir": self.fleet, "operator_token_file": self.fleet / "operator.token"}
+        return sites.Site(
+            sites.Settings(**defaults | settings),
+            groups=self.groups,
+            hostvars=self.hostvars,
+            surveys=surveys,
+            in_run=limit or list(self.hostvars),
+            read=Path.read_text,
+        )
+
+    def check(self, playbook: str, **settings: Any) -> Any:
+        return preflight.preflight(self.site(**settings), playbook)
+
+    def rejects(self, playbook: str, reason: str, **settings: Any) -> None:
+        before = files_in(self.fleet)
+        with pytest.raises(ValueError, match=reason):
+            self.check(playbook, **settings)
+        assert files_in(self.fleet) == before
+
+    def configure(self, **files: Any) -> None:
+        options = {"ca": None, "tokens": None, "config": None, "reload": False} | files
+        for name in self.hosts.keys() - self.down:
+            plugin("modules.configure").configure(self.hosts[name], **options)
+
+    def install_tokens(self, playbook: str = "tokens", **settings: Any) -> Any:
+        outcome = self.check(playbook, **settings)
+        tokens = {entry["name"]: entry["token"] for entry in settings.get("tokens", [])}
+        for name, file in self.site().token_files.items():
+            if file.exists():
+                tokens[name] = "rpcd_" + file.read_text().strip().removeprefix("rpcd_")
+        entries = [{"name": name, "hash": token_hash(token)} for name, token in tokens.items()]
+        self.configure(tokens=yaml.safe_dump({"principals": entries}), revoked=outcome.revoked)
+        return outcome
+
+    def install_ca(self, names: str) -> None:
+        (self.fleet / "ca.crt").write_text(pem(names))
+        fleet.update_cluster(self.fleet)
+        self.configure(ca=pem(names))
+
+    def install_config(self) -> None:
+        config = {
+            "cluster": "c",
+            "data_dir": "/srv/log",
+            "nodes": nodes.config_entries(nodes.peers(self.groups, self.hostvars, self.fleet)),
+            "former_nodes": nodes.removed_nodes(self.fleet),
+            "id_key_fingerprint": load_id_key(self.fleet / "id.key").fingerprint,
+        }
+        self.configure(config=yaml.safe_dump(config))
+
+    def start_log(self) -> str:
+        return f"{mark_new_cluster(self.hosts['n1'].path('/srv/log'), cluster='c', node='n1').log_id:016x}"
+
+    def lose_log(self) -> None:
+        shutil.rmtree(self.hosts["n1"].path("/srv/log"))
+
+    def deploy(self) -> Cluster:
+        assert self.install_tokens("deploy").new_log
+        self.install_ca("a")
+        for name in self.hosts:
+            fleet.record_event(self.fleet, name, "new_log", secrets.token_hex(8))
+        self.install_config()
+        assert self.check("deploy").new_log  # as after an interruption
+        fleet.update_cluster(self.fleet, log_id=self.start_log())
+        return self
+
+    def copy_fleet(self) -> Path:
+        return Path(shutil.copytree(self.fleet, self.root / "copy"))
+
+    def forget_history(self) -> None:
+        """Leave only the files that release 0.5 writes."""
+        (self.fleet / "cluster.yml").unlink(missing_ok=True)
+        for host in self.hosts.values():
+            host.path(credentials.HISTORY).unlink()
+
+
+def files_in(directory: Path) -> dict[Path, bytes]:
+    return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
+
+
+@pytest.fixture
+def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Cluster:
+    monkeypatch.setattr(plugin("modules.configure")._Files, "_ids", lambda *_: (os.getuid(), os.getgid()))
+    return Cluster(tmp_path / "production", tmp_path / "fleet").deploy()
+
+
+def test_every_playbook_starts_with_the_preflight_check() -> None:
+    for playbook in ROOT.glob("ansible/playbooks/*.yml"):
+        first = yaml.safe_load(playbook.read_text())[0]
+        assert first["ansible.builtin.import_playbook"] == "parts/preflight.yml"
+        assert playbook.stem in first["vars"]["replicad_playbook"]
+        assert playbook.stem in preflight.POLICIES
+
+
+def test_healthy_cluster_passes_without_changes(cluster: Cluster) -> None:
+    for playbook in preflight.POLICIES:
+        assert cluster.check(playbook) == preflight.Outcome(warnings=[], revoked=[])
+
+
+def test_check_mode_creates_no_files(tmp_path: Path) -> None:
+    cluster = Cluster(tmp_path / "new", tmp_path / "fleet")
+    assert preflight.preflight(cluster.site(), "deploy", check_mode=True).changed
+    assert not cluster.fleet.exists()
+
+
+def test_fleet_is_rejected_for_another_cluster_with_identical_names(cluster: Cluster, tmp_path: Path) -> None:
+    empty = Cluster(tmp_path / "empty", cluster.fleet)
+    staging = Cluster(tmp_path / "staging", tmp_path / "other").deploy()
+    staging.fleet = cluster.fleet
+    for playbook in preflight.POLICIES:
+        empty.rejects(playbook, "belongs to cluster c, not d", cluster="d", new_hosts=True)
+        empty.rejects(playbook, "belongs to the cluster on n1.production", new_fleet=True, new_log=True)
+        staging.rejects(playbook, "The cluster on n1, n2", new_fleet=True, new_hosts=True)
+    empty.check("restore", new_hosts=True)
+
+
+def test_gateway_cannot_use_another_fleet_or_serve_two_clusters(cluster: Cluster) -> None:
+    cluster.groups["replicad_gateways"] = ["n1", "web"]
+    ca = cluster.hosts["n1"].path("/etc/replicad-gateway/ca.crt")
+    ca.parent.mkdir()
+    ca.write_text(pem("z"))
+    cluster.rejects("deploy", "n1 in replicad_gateways .* may serve another cluster")
+    cluster.hostvars["web"]["replicad_fleet_dir"] = "/staging"
+    cluster.rejects("deploy", "web uses /staging")
+
+
+@pytest.mark.parametrize("is_from_0_5", [False, True])
+def test_missing_log_blocks_changes_but_not_revocation_or_restore(cluster: Cluster, is_from_0_5: bool) -> None:
+    if is_from_0_5:
+        cluster.forget_history()
+    cluster.lose_log()
+    for playbook in ("tokens", "restore", "decommission", "status"):
+        assert not cluster.check(playbook).new_log
+    for playbook in NODE_PLAYBOOKS:
+        cluster.rejects(playbook, "disks are mounted.*replicad_new_log=true")
+    assert cluster.check("deploy", new_log=True).new_log
+
+
+def test_new_log_requires_every_node_to_be_empty(cluster: Cluster) -> None:
+    assert not cluster.check("deploy", limit=["n2"], new_log=True).new_log
+    cluster.rejects("restore", "A log still exists on n1", limit=["n2"])
+    cluster.down = {"n1"}
+    cluster.rejects("deploy", "--limit 'all:!n1'")
+    assert not cluster.check("deploy", limit=["n2"], new_log=True).new_log
+
+
+def test_log_restored_by_hand_is_recorded_on_request(cluster: Cluster) -> None:
+    cluster.lose_log()
+    log_id = cluster.start_log()
+    cluster.rejects("deploy", f"The nodes store log {log_id}")
+    cluster.check("deploy", new_log=True)
+    assert fleet.fleet_cluster(cluster.fleet)["log_id"] == log_id
+
+
+def test_corrupt_files_do_not_block_a_repair(cluster: Cluster) -> None:
+    for file in ("/srv/log/log.db", "/etc/replicad/tokens.yaml", "/etc/replicad/ca.crt"):
+        cluster.hosts["n1"].path(file).write_text("garbage")
+    cluster.hosts["n2"].path("/etc/replicad.yaml").write_text("nodes: [")
+    assert not cluster.check("deploy").new_log
+
+
+def test_log_id_is_read_from_the_wal_of_a_crashed_node_without_changing_it(tmp_path: Path) -> None:
+    mark_new_cluster(tmp_path / "live", cluster="c", node="n1")
+    with closing(sqlite3.connect(tmp_path / "live/log.db", isolation_level=None)) as connection:
+        connection.execute("UPDATE state SET log_id = 171")
+        crashed = Path(shutil.copytree(tmp_path / "live", tmp_path / "crashed"))
+    before = files_in(crashed)
+    assert plugin("module_utils.data_dir").log_id_of(crashed / "log.db") == "00000000000000ab"
+    assert files_in(crashed) == before
+
+
+@pytest.mark.parametrize(
+    ("name", "playbook"), [("operator", "tokens"), ("archiver", "deploy"), ("journal-web", "journals")]
+)
+def test_copy_from_before_a_token_rotation_is_stale(cluster: Cluster, name: str, playbook: str) -> None:
+    cluster.groups |= {"replicad_archivers": ["web"], "replicad_journals": ["web"]}
+    cluster.install_tokens(playbook)
+    stale = cluster.copy_fleet()
+    cluster.site().token_files[name].unlink()
+    cluster.rejects("upgrade", f"would revoke {name}")
+    cluster.down = {"n2"}
+    cluster.install_tokens(playbook, limit=["n1", "web"])
+    cluster.down = set()
+    cluster.check(playbook)  # n2 has missed the rotation
+
+    cluster.fleet = stale
+    for other in (*NODE_PLAYBOOKS, "tokens", "journals", "restore"):
+        cluster.rejects(other, f"out of date.*token of {name}", limit=["n2"])
+    cluster.rejects(playbook, f"replicad_reinstate={name}", new_fleet=True)
+    cluster.site().token_files[name].unlink()
+    cluster.rejects(playbook, "out of date")
+    cluster.install_tokens(playbook, new_fleet=True)
+    assert not cluster.check(playbook).changed
+
+
+def test_revoked_token_needs_reinstating_under_any_name_or_form(cluster: Cluster) -> None:
+    cluster.down = {"n2"}
+    cluster.install_tokens(tokens=[SHOP])
+    cluster.down = set()
+    assert cluster.install_tokens().warnings == ["This run revokes a token of shop"]
+    cluster.down = {"n1"}  # n2 never accepted the token, but has learned of the revocation
+    cluster.rejects("tokens", "replicad_reinstate=shop", tokens=[SHOP], reinstate=["other"])
+    cluster.rejects("tokens", "token of store", tokens=[{"name": "store", "hash": token_hash(SHOP["token"])}])
+    cluster.down = set()
+    cluster.install_tokens(tokens=[SHOP], reinstate=["shop"])
+    cluster.check("tokens", tokens=[SHOP])
+
+
+def test_revocation_with_the_cli_is_remembered(cluster: Cluster) -> None:
+    file = cluster.hosts["n1"].path("/etc/replicad/tokens.yaml")
+    file.unlink()
+    for name in ("anna", "bo"):
+        tokens_file.add(file, Principal(name=name, roles=frozenset({Role.READER}), certificate=name))
+    cluster.configure()
+    tokens_file.remove(file, "anna")
+    entries = [{"name": name, "certificate": name} for name in ("anna", "bo")]
+    cluster.rejects("tokens", "revoked token of anna, operator[.]", tokens=entries)
+
+
+@pytest.mark.parametrize(("copied", "current"), [("a", "ab"), ("ab", "ba"), ("ba", "b"), ("a", "b")])
+def test_copy_from_an_earlier_stage_of_a_ca_rotation_is_stale(cluster: Cluster, copied: str, current: str) -> None:
+    cluster.install_ca(copied)
+    stale = cluster.copy_fleet()
+    cluster.down = {"n2"}
+    cluster.install_ca(current)
+    cluster.down = set()
+    cluster.check("deploy")
+    cluster.fleet = stale
+    assert cluster.check("tokens").warnings
+    cluster.rejects("deploy", "CA")
+
+
+def test_public_keys_are_recovered_into_a_stale_or_empty_fleet(cluster: Cluster) -> None:
+    fleet.record_event(cluster.fleet, "n3", "key", "removed")
+    stale = cluster.copy_fleet()
+    former = {"public_key": fleet.fleet_node(cluster.fleet, "n1")["public_key"], "until": 7}
+    fleet.record_event(cluster.fleet, "n1", "retire", {"public_key": "new", "former_keys": [former]})
+    fleet.record_event(cluster.fleet, "n3", "left", 9)
+    cluster.install_config()
+    expected = fleet.fleet_nodes(cluster.fleet)
+    for directory, reason in ((stale, "signing keys of n1, n3"), (cluster.root / "empty", "not its fleet directory")):
+        cluster.fleet = directory
+        cluster.rejects("deploy", reason)
+        assert not cluster.check("deploy", new_fleet=True, new_id_key=True).new_log
+        assert fleet.fleet_nodes(directory) == expected
+
+
+def test_keys_of_an_abandoned_log_return_for_a_restore() -> None:
+    record = fleet.EVENTS["new_log"]({"public_key": "A", "former_keys": []}, "B")
+    assert record["former_keys"] == []
+    assert fleet.EVENTS["restored"](record, "B") == {"public_key": "B", "former_keys": [{"public_key": "A"}]}
+
+
+def test_id_key_changes_only_on_request(cluster: Cluster) -> None:
+    file = cluster.fleet / "id.key"
+    file.write_text("corrupt")
+    cluster.rejects("deploy", "is not an ID key", new_id_key=True)
+    file.unlink()
+    cluster.rejects("deploy", "id.key is missing", new_fleet=True)
+    cluster.check("deploy", new_id_key=True)
+    cluster.rejects("deploy", "not the ID key that the cluster uses")
+    cluster.check("tokens")
+
+
+def test_0_5_fleet_is_adopted_only_if_it_matches_the_nodes(cluster: Cluster) -> None:
+    expected = fleet.fleet_cluster(cluster.fleet)
+    cluster.forget_history()
+    stale = cluster.copy_fleet()
+    assert cluster.check("upgrade").changed
+    assert fleet.fleet_cluster(cluster.fleet) == expected
+    (stale / "operator.token").write_text("an-older-operator-token")
+    cluster.fleet = stale
+    cluster.rejects("tokens", "out of date")
+    (stale / "operator.token").unlink()
+    cluster.check("tokens")
+    cluster.check("tokens")  # as after an interruption
+
+
+def test_shared_0_5_fleet_allows_revocations_but_is_not_adopted(cluster: Cluster) -> None:
+    cluster.forget_history()
+    fleet.record_event(cluster.fleet, "staging-1", "key", "other")
+    assert "shared with another cluster" in cluster.install_tokens().warnings[0]
+    cluster.rejects("deploy", r"shared with another cluster \(staging-1\)")
+
+
+@pytest.mark.parametrize("is_from_0_5", [False, True])
+@pytest.mark.parametrize("group", ["gateways", "archivers", "journals", "scrapers"])
+def test_half_renamed_inventory_drops_no_host(cluster: Cluster, group: str, is_from_0_5: bool) -> None:
+    cluster.groups[f"replicad_{group}"] = ["web"]
+    cluster.install_tokens("journals" if group == "journals" else "deploy")
+    if is_from_0_5:
+        cluster.forget_history()
+    cluster.groups[group] = cluster.groups.pop(f"replicad_{group}")
+    if group in ("archivers", "journals"):
+        cluster.rejects("tokens", f"Rename it to replicad_{group}")
+    else:
+        cluster.check("tokens")
+    cluster.rejects("deploy", f"Rename it to replicad_{group}")
+    cluster.check("deploy", unrelated_groups=[group])
+
+
+def test_unrelated_group_only_causes_a_warning(cluster: Cluster) -> None:
+    cluster.groups["gateways"] = ["web"]
+    assert "is ignored" in cluster.check("deploy").warnings[0]
+
+
+def test_group_vars_must_be_renamed_with_their_group(cluster: Cluster) -> None:
+    cluster.groups["replicad_journals"] = ["web"]
+    (cluster.root / "group_vars/journals").mkdir(parents=True)
+    cluster.rejects("journals", "group_vars/journals no longer applies")
+
+
+def test_deploy_keeps_the_list_of_nodes(cluster: Cluster) -> None:
+    for event, value, reason in (
+        ("joining", "K", "add_worker -e"),
+        ("leaving", 1, "remove_worker -e"),
+        ("left", 1, "removed"),
+    ):
+        fleet.record_event(cluster.fleet, "n2", event, value)
+        cluster.rejects("deploy", reason)
+        cluster.check("tokens")
+    cluster.groups["replicad_workers"] = []
+    cluster.rejects("deploy", "The cluster has the nodes n1, n2, but the inventory has n1")
+
+
+def test_upgrade_cannot_skip_a_release(cluster: Cluster) -> None:
+    site = cluster.site(limit=["n1"])
+    site.reached["n1"]["versions"] = {"replicad": "0.5.0", "replicad-cli": "0.10.0"}
+    site.reached["n2"]["versions"] = {"replicad": "0.4.9"}
+    with pytest.raises(ValueError, match=r"^n2 runs replicad 0\.4\.9\. Upgrade to 0\.5 first"):
+        preflight.preflight(site, "upgrade")
+
+
+@pytest.mark.parametrize(
+    ("file", "content", "reason"),
+    [
+        ("cluster.yml", "<<<<<<< HEAD\ncluster: c", "merge conflict"),
+        ("cluster.yml", "", "malformed"),
+        ("nodes/n1.yml", "$ANSIBLE_VAULT;1.1", "must not be encrypted"),
+        ("operator.token", "", "does not contain a token"),
+    ],
+)
+def test_unusable_fleet_file_is_named(cluster: Cluster, file: str, content: str, reason: str) -> None:
+    (cluster.fleet / file).write_text(content)
+    cluster.rejects("deploy", f"{file} .*{reason}")
+
+
+@pytest.mark.parametrize(
+    ("directory", "reason"),
+    [
+        ("log", "absolute path"),
+        ("/srv/my log", "without spaces"),
+        ("/home/ops/log", "under /home"),
+        ("/link/log", "under /home"),
+        ("/private/log", "chmod o+x"),
+        ("/usr", "contains other files"),
+    ],
+)
+def test_unusable_data_directory_is_named(tmp_path: Path, directory: str, reason: str) -> None:
+    host = Played(tmp_path, fails="runuser")
+    tmp_path.chmod(0o755)
+    host.path("/private").mkdir(mode=0o700)
+    host.path("/link").symlink_to("home")
+    assert reason in plugin("module_utils.paths").data_dir_problem(host, directory)
