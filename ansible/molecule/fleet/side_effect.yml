@@ -491,10 +491,16 @@
       delegate_to: "{{ item }}"
       loop: "{{ groups['production'] }}"
 
-    - name: Restore it
+    - name: Stop all nodes
+      ansible.builtin.systemd_service:
+        name: replicad
+        state: stopped
+      delegate_to: "{{ item }}"
+      loop: "{{ groups['production'] }}"
+
+    - name: Restore the backup
       ansible.builtin.shell: |
         set -e
-        systemctl stop replicad
         rm -r {{ replicad_data_dir }}/*
         replicad-cli restore --yes --unproved --log-id 00000000000000ab /root/backup
       delegate_to: "{{ item }}"
