@@ -14,8 +14,7 @@ trap 'rm -rf "$work"' EXIT
 
 date=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
 # ansible/ has links to the other files, which ansible-galaxy replaces with copies.
-git archive HEAD ansible CHANGELOG.md LICENSE packaging/monitoring replicad/storage/sqlite/version4_space.py |
-    tar --extract --directory "$work"
+git archive HEAD ansible CHANGELOG.md LICENSE packaging/monitoring | tar --extract --directory "$work"
 ansible-galaxy collection build "$work/ansible" --output-path "$work" >/dev/null
 archive=$(basename "$work"/*.tar.gz)
 

@@ -7,7 +7,6 @@ from pathlib import Path
 import grpc
 
 from replicad.config.file import load_config
-from replicad.storage.conversion import is_converting
 from replicad.wire.v1 import health_pb2 as pb
 
 config = load_config(*(sys.argv[1:] or ["/etc/replicad.yaml"]), signs=False, dials=False)
@@ -21,9 +20,6 @@ check = channel.unary_unary("/grpc.health.v1.Health/Check", response_deserialize
 try:
     status = check(b"", timeout=5).status
 except grpc.RpcError as exc:
-    if is_converting(Path(config.data_dir)):  # the ports open only afterwards, and a restart would begin it again
-        print("CONVERTING")
-        sys.exit(0)
     sys.exit(f"{config.listen}: {exc.details()}")
 print(pb.HealthCheckResponse.ServingStatus.Name(status))
 sys.exit(status != pb.HealthCheckResponse.SERVING)

@@ -66,7 +66,6 @@ def command(session: Session, *, config_file: Path, drop_older: bool) -> None:
                 config,
                 keyring=keyring_of(config),
                 fetch=client.batches,
-                end=client.end,
                 base_of=client.base,
                 drop_older=drop_older,
             )

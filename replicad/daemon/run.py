@@ -14,7 +14,6 @@ from replicad.config.live import LiveConfig
 from replicad.config.model import Config
 from replicad.config.tuning import Tuning
 from replicad.core.worker import Worker
-from replicad.daemon.conversion import convert_if_needed
 from replicad.daemon.node import Node, machine_settings
 from replicad.daemon.services import same_log_fetcher
 from replicad.daemon.startup import NodeSetup, wait_for_ports
@@ -22,7 +21,6 @@ from replicad.errors import (
     BusyError,
     DamagedError,
     DirectoryInUseError,
-    ExitCode,
 )
 from replicad.log.state import StoreState
 from replicad.net import event_loop, listening
@@ -54,8 +52,6 @@ async def run_node(setup: NodeSetup, config_file: str, hangup: EarlySighup, tuni
     began = time.monotonic()
     notifier = Notifier()
     await _check_ports(config)
-    if not await convert_if_needed(config, notifier):
-        return ExitCode.OK
     store = await run_extending_timeout(lambda: _open_store(config), notifier, status=f"opening {config.data_dir}")
     try:
         state = await _load_and_repair_state(setup, store, notifier)

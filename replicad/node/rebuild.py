@@ -24,14 +24,12 @@ from replicad.log.keyring import Keyring
 from replicad.log.limits import MAX_INT64
 from replicad.log.tree import Tree
 from replicad.storage.copying import LogCopy
-from replicad.storage.salvage import Salvaged, Version4Salvaged, rebuilding
+from replicad.storage.salvage import Salvaged, rebuilding
 from replicad.storage.store import Store
 
 # Calls to another node. Each takes the node's name first and the log id last: a log that was restored from a backup
 # begins like this one, so its later records would pass every other check. They raise ServiceError or PeerError.
 
-#: Return the log size of the node, which must be the master: no node has acknowledged a record beyond it.
-End = Callable[[str, int], Awaitable[int]]
 #: Return the node's committed batches between two offsets.
 FetchOfLog = Callable[[str, int, int, int], Awaitable[Sequence[Batch]]]
 #: Return the node's base, and the batch that follows it.
@@ -53,9 +51,9 @@ class Rebuilt:
 
 
 async def rebuild(
-    config: Config, *, keyring: Keyring, fetch: FetchOfLog, end: End, base_of: BaseOf, drop_older: bool = False
+    config: Config, *, keyring: Keyring, fetch: FetchOfLog, base_of: BaseOf, drop_older: bool = False
 ) -> Rebuilt:
-    """Rebuild the log of the config's node. ``end`` is called if the old file does not show where its log ended.
+    """Rebuild the log of the config's node.
 
     The log keeps its own base. It takes another node's if that has dropped the records that are damaged here. If
     intact records would go with them, that needs ``drop_older``: other nodes must not decide what this one keeps.
@@ -65,32 +63,12 @@ async def rebuild(
     """
     with rebuilding(Path(config.data_dir), cluster=config.cluster, node=config.node) as (old, store):
         work = _Rebuild(config, keyring, old, store, fetch=fetch, base_of=base_of)
-        size = await _master_size(config, end, old) if old.size is None else old.size
         await work.begin()
-        while work.tree.size < size and not old.is_superseded(size=work.tree.size, last_epoch=work.copy.last_epoch):
-            await work.step(size, drop_older=drop_older)
+        while work.tree.size < old.size and not old.is_superseded(size=work.tree.size, last_epoch=work.copy.last_epoch):
+            await work.step(drop_older=drop_older)
         work.take_rest()
         work.copy.flush()
         return Rebuilt(old.node, work.tree.size, work.kept, work.fetched, work.tree.root(), store.begin)
-
-
-async def _master_size(config: Config, end: End, old: Salvaged) -> int:
-    """Return the smallest size that the new log must have: the master's.
-
-    This node is stopped, so no majority can hold a record of it that the master lacks.
-    """
-    if not _other_nodes(config):
-        raise DamagedError(f"the end of the log cannot be read here ({old.why}), and {_ALONE}")
-    reasons = []
-    for name in _other_nodes(config):
-        try:
-            return max(await end(name, old.membership.log_id), old.commit_size)
-        except (ServiceError, PeerError) as exc:
-            reasons.append(f"{name}: {exc}")
-    raise DamagedError(
-        f"the end of the log cannot be read here ({old.why}), and no master answers: start the other nodes, and "
-        f"promote one of them if this was the master; {'; '.join(reasons)}"
-    )
 
 
 def _other_nodes(config: Config) -> list[str]:
@@ -165,7 +143,7 @@ class _Rebuild:
                     return True
         return False
 
-    async def step(self, size: int, *, drop_older: bool) -> None:
+    async def step(self, *, drop_older: bool) -> None:
         """Take the next batches, from this node or another.
 
         Below this node's commit size, local batches are preferred. Beyond it, committed batches of other nodes come
@@ -193,9 +171,7 @@ class _Rebuild:
             why = _ALONE
         elif not is_committed:
             why += "; start the other nodes, and promote one of them if this was the master"
-        if isinstance(self._old, Version4Salvaged):
-            why += "; or keep all intact records by staying on release 0.4 (docs/operate/upgrade.md)"
-        last = min(self._old.next_after(start), size) - 1
+        last = min(self._old.next_after(start), self._old.size) - 1
         raise DamagedError(f"offsets {start} to {last} are damaged here, and no other node can supply them now: {why}")
 
     async def _take_from_peers(self, start: int, end: int, reasons: list[str]) -> None:

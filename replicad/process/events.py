@@ -22,10 +22,6 @@ class EventKind:
 
 EVENTS: dict[str, EventKind] = {
     "starting": EventKind("5a93c9359abb467ca40e007d46eac1a0", "The node has read its log from disk and starts."),
-    "converting": EventKind("4c367ae1db67483fb73259098bcd35c4", "The node converts its log of release 0.4."),
-    "converted": EventKind(
-        "588330204e2e418aa7ab4c5e8863dfcb", "The log is converted; release 0.4 can no longer open it."
-    ),
     "uvloop_missing": EventKind(
         "a591b01e39c240b58576282708d8c1b2", "uvloop is not installed; the node uses the slower asyncio event loop."
     ),

@@ -70,7 +70,7 @@ class RepairService(Service):
         self._scrubber = Scrubber(node.live, node.runtime, store, damage, fetch=fetch, log=node.logger)
 
     def methods(self) -> Methods:
-        return {rpcs.PEER_BATCHES: self._batches, rpcs.PEER_BASE: self._base, rpcs.PEER_END: self._end}
+        return {rpcs.PEER_BATCHES: self._batches, rpcs.PEER_BASE: self._base}
 
     async def run(self) -> None:
         await self._scrubber.run()
@@ -110,23 +110,12 @@ class RepairService(Service):
 
     async def _base(self, call: Call) -> bytes:
         """Handle Base: return what stands for the records that retention has dropped."""
-        self._check_same_log(parse_request(pb.EndRequest, call.request))
+        self._check_same_log(parse_request(pb.BaseRequest, call.request))
         if not self._store.begin:
             raise BadRequest("the log of this node begins at offset 0")
         return encode_master_frame(await self._runtime.read(lambda: read_base(self._store)))
 
-    async def _end(self, call: Call) -> bytes:
-        """Handle End: return a committed size that includes every record that the caller may have acknowledged."""
-        self._check_same_log(parse_request(pb.EndRequest, call.request))
-        runtime = self._runtime
-        size = runtime.log.tip  # the node that asks may have been the only one with the newest records on disk
-        await self._node.confirm_master("the end of the log", END_WAIT_S)
-        if not await runtime.wait_for_size("committed", size, END_WAIT_S):
-            committed = runtime.log.commit_size
-            raise Unavailable(f"only {committed} of {size} records are committed after {END_WAIT_S:g} s; try again")
-        return pb.EndResponse(size=size).SerializeToString()
-
-    def _check_same_log(self, request: pb.BatchesRequest | pb.EndRequest) -> None:
+    def _check_same_log(self, request: pb.BatchesRequest | pb.BaseRequest) -> None:
         """Raise BadRequest if the caller has another cluster, or another log of it, as after a restore."""
         cluster = self._node.config.cluster
         if request.cluster != cluster:
@@ -170,15 +159,9 @@ class RepairClient:
                 size_bytes += bodies_bytes(frame.batches)
         return batches
 
-    async def end(self, name: str, log_id: int) -> int:
-        """Return the log's size according to the master ``name``: no node has acknowledged a record beyond it."""
-        request = pb.EndRequest(cluster=self._config.cluster, log_id=log_id).SerializeToString()
-        response = await call_node(name, rpcs.PEER_END, request, config=self._config, tls=self._tls)
-        return parse_peer(pb.EndResponse, response).size
-
     async def base(self, name: str, log_id: int) -> InstallBase:
         """Return the base of node ``name``, with its first batch."""
-        request = pb.EndRequest(cluster=self._config.cluster, log_id=log_id).SerializeToString()
+        request = pb.BaseRequest(cluster=self._config.cluster, log_id=log_id).SerializeToString()
         response = await call_node(name, rpcs.PEER_BASE, request, config=self._config, tls=self._tls)
         frame = decode_master_frame(response)
         if not isinstance(frame, InstallBase):

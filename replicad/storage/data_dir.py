@@ -11,16 +11,13 @@ from replicad.storage.errors import opening
 from replicad.storage.sqlite import database, schema
 from replicad.storage.sqlite.database import open_read_only
 from replicad.storage.sqlite.reader import LogReader
-from replicad.storage.sqlite.version4 import Version4Reader
-from replicad.storage.sqlite.version4_space import is_version_4
 
 
 @contextmanager
 def open_log(data_dir: Path) -> Iterator[LogReader]:
     """Open the log for reading. Raises DataDirectoryError if there is none, or it cannot be opened; StorageError."""
     path = database.existing_database(data_dir)
-    kind = Version4Reader if is_version_4(path) else LogReader
-    with closing(kind(path)) as log:
+    with closing(LogReader(path)) as log:
         with opening(path):
             log.prepare(connections=1)  # so that a file that cannot be opened fails here
         yield log

@@ -15,7 +15,6 @@ have. The *membership* says to which log the node belongs, and whether its vote 
 from __future__ import annotations
 
 import os
-import shutil
 import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
@@ -32,11 +31,9 @@ from replicad.storage.sqlite import SqliteStore, database
 from replicad.storage.sqlite.database import sync_closed
 from replicad.storage.sqlite.reader import LogReader
 from replicad.storage.sqlite.salvage import Salvaged, apply_wal, salvaging
-from replicad.storage.sqlite.version4 import Version4Salvaged
-from replicad.storage.sqlite.version4_space import CONVERSION_DRAFT, is_version_4
 from replicad.storage.store import batch_at
 
-__all__ = ["OldLog", "Salvaged", "Version4Salvaged", "emptying", "locked", "rebuilding", "swap"]
+__all__ = ["OldLog", "Salvaged", "emptying", "rebuilding"]
 
 #: A log that is about to be replaced by an empty one.
 OldLog = LogReader
@@ -55,17 +52,16 @@ def rebuilding(data_dir: Path, *, cluster: str, node: str) -> Iterator[tuple[Sal
     path = database.existing_database(data_dir)
     if not path.stat().st_size:
         raise PromiseLostError(f"{path} is empty")
-    with locked(data_dir):
+    with _locked(data_dir):
         apply_wal(path)
-        kind = Version4Salvaged if is_version_4(path) else Salvaged
         with draft_directory(data_dir / _DRAFT) as draft:
             with (
-                salvaging(path, kind, cluster=cluster, node=node) as old,
+                salvaging(path, cluster=cluster, node=node) as old,
                 closing(SqliteStore(draft, cluster=cluster, node=node)) as store,
             ):
                 yield old, store
                 _finish(old, store)
-            swap(path, database.database_path(draft), kept_as="damaged")
+            _swap(path, database.database_path(draft), kept_as="damaged")
 
 
 @contextmanager
@@ -76,13 +72,13 @@ def emptying(data_dir: Path, *, cluster: str, node: str) -> Iterator[OldLog]:
     DiskFullError; DiskFailedError.
     """
     path = database.existing_database(data_dir)
-    with locked(data_dir), draft_directory(data_dir / _DRAFT) as draft:
+    with _locked(data_dir), draft_directory(data_dir / _DRAFT) as draft:
         apply_wal(path)
         SqliteStore(draft, cluster=cluster, node=node).close()  # creates the empty log
         with open_log(data_dir) as old:
             old.check_owner(cluster=cluster, node=node)
             yield old
-        swap(path, database.database_path(draft), kept_as="replaced")
+        _swap(path, database.database_path(draft), kept_as="replaced")
         # Remove the markers that keep the node out of the cluster. This comes last, so that after a crash, a copy of a
         # node never starts with its old promise.
         with translated(f"write to {data_dir}"):
@@ -92,17 +88,15 @@ def emptying(data_dir: Path, *, cluster: str, node: str) -> Iterator[OldLog]:
 
 
 @contextmanager
-def locked(data_dir: Path) -> Iterator[None]:
+def _locked(data_dir: Path) -> Iterator[None]:
     """Lock the data directory to replace its log. That may create the lock's file, which stays even if the block fails.
 
-    Raises DirectoryInUseError, also if another program has the log open: :func:`swap` would refuse after all the work.
+    Raises DirectoryInUseError, also if another program has the log open: :func:`_swap` would refuse after all the work.
     """
     with closing(DirectoryLock(data_dir)):
         with translated(f"write to {data_dir}"):
             _give_to_owner(data_dir / LOCK_NAME, of=database.database_path(data_dir))
         check_unopened(database.database_path(data_dir))
-        # The copy that an interrupted conversion has left must not outlast the log that the block replaces.
-        shutil.rmtree(data_dir / CONVERSION_DRAFT, ignore_errors=True)
         yield
 
 
@@ -116,11 +110,9 @@ def _give_to_owner(file: Path, *, of: Path) -> None:
 def _finish(old: Salvaged, store: SqliteStore) -> None:
     """Check the size of the new log, and store the old one's promise, membership, commit size and stamps."""
     state = store.load()
-    # The node may have acknowledged every record that it had. The old size is None if both the last batch and the index
-    # of ids are unreadable. The caller then asks the master for the size, and only the commit size can be checked here.
-    min_size = old.commit_size if old.size is None else old.size
-    if state.size < min_size and not old.is_superseded(size=state.size, last_epoch=state.last_epoch):
-        raise DamagedError(f"only {state.size} of {min_size} records could be recovered")
+    # The node may have acknowledged every record that it had.
+    if state.size < old.size and not old.is_superseded(size=state.size, last_epoch=state.last_epoch):
+        raise DamagedError(f"only {state.size} of {old.size} records could be recovered")
     if state.last_epoch > old.promised_epoch:
         # Other nodes supplied records of a later epoch, and a promise must not be lower than the epoch of a record. If
         # this node signed them, the promise names nobody (""). With a promise to itself, the node would start as the
@@ -134,18 +126,17 @@ def _finish(old: Salvaged, store: SqliteStore) -> None:
     store.set_stamps(old.stamps())
 
 
-def swap(path: Path, rebuilt: Path, *, kept_as: str | None) -> None:
-    """Replace the old file by the new one in one step. With ``kept_as``, keep the old one under another name.
+def _swap(path: Path, rebuilt: Path, *, kept_as: str) -> None:
+    """Replace the old file by the new one in one step, and keep the old one under another name.
 
     Raises DataDirectoryError if another program has the old file open. This process must have closed it, too.
     """
     sync_closed(rebuilt)
     with translated(f"replace {path}"), replacing(path):
         _give_to_owner(rebuilt, of=path)
-        if kept_as is not None:
-            now_ms = time.time_ns() // 1_000_000
-            # A link, not a rename: after a crash without a log.db, the node would start with a new one.
-            os.link(path, path.with_name(f"{path.name}.{kept_as}-{now_ms}"))
+        now_ms = time.time_ns() // 1_000_000
+        # A link, not a rename: after a crash without a log.db, the node would start with a new one.
+        os.link(path, path.with_name(f"{path.name}.{kept_as}-{now_ms}"))
         for name in (f"{path.name}-wal", f"{path.name}-shm"):
             path.with_name(name).unlink(missing_ok=True)  # the WAL is empty
         rebuilt.replace(path)

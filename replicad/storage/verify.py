@@ -38,8 +38,6 @@ from replicad.storage.evidence import NO_EVIDENCE, NO_PROOF, Evidence, Proof
 from replicad.storage.lock import DirectoryLock
 from replicad.storage.sqlite import database
 from replicad.storage.sqlite.inspection import Inspection, InvalidLogError, inspecting
-from replicad.storage.sqlite.version4 import Version4Inspection
-from replicad.storage.sqlite.version4_space import is_version_4
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,8 +119,7 @@ def verify_directory(
 
 def _verify_file(path: Path, cluster: str, keyring: Keyring, evidence: Evidence) -> VerificationReport:
     """Run a verification, and turn its first error into the report's fault."""
-    kind = Version4Inspection if is_version_4(path) else Inspection
-    with inspecting(path, kind, cluster=cluster) as stored:
+    with inspecting(path, cluster=cluster) as stored:
         verification = _Verification(stored, cluster, keyring)
         try:
             with translated(f"read {path}"):

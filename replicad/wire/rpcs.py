@@ -189,8 +189,7 @@ PEER_STATUS = Rpc(f"{_REPLICATION}/Status", internal.StatusRequest, internal.Sta
 PEER_BATCHES = Rpc(
     f"{_REPLICATION}/Batches", replication.BatchesRequest, replication.WorkerFrame, _NODES, Shape.SERVER_STREAM
 )
-PEER_BASE = Rpc(f"{_REPLICATION}/Base", replication.EndRequest, replication.MasterFrame, _NODES)
-PEER_END = Rpc(f"{_REPLICATION}/End", replication.EndRequest, replication.EndResponse, _NODES)
+PEER_BASE = Rpc(f"{_REPLICATION}/Base", replication.BaseRequest, replication.MasterFrame, _NODES)
 PEER_CHECKPOINT = Rpc(
     f"{_REPLICATION}/Checkpoint", replication.CheckpointRequest, replication.CheckpointResponse, _NODES
 )

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import shutil
 import signal
@@ -47,10 +46,6 @@ RETENTION_TUNING = {
     "retention_propose_s": 3.0,
     "retention_settle_s": 0.0,
     "retention_overdue_s": 10**9,
-}
-#: The same for release 0.4, whose tuned node reads constants.json.
-PREVIOUS_RETENTION_TUNING = {
-    f"node.retention.{name.removeprefix('retention_').upper()}": value for name, value in RETENTION_TUNING.items()
 }
 
 
@@ -185,10 +180,7 @@ class FaultCluster:
             clock = {"FAKETIME_TIMESTAMP_FILE": str(self._clock(name)), "FAKETIME_CACHE_DURATION": "1"}
             env |= {"LD_PRELOAD": str(FAKETIME), "FAKETIME_DONT_FAKE_MONOTONIC": "1", **clock}
             env["FAKETIME_FORCE_MONOTONIC_FIX"] = "0"  # with it, timed waits return at once, and threads spin
-        if self._code[name] == ROOT:
-            set_tuning(node.config_file, RETENTION_TUNING if self.has_retention else {})
-        elif self.has_retention:
-            node.config_file.with_name("constants.json").write_text(json.dumps(PREVIOUS_RETENTION_TUNING))
+        set_tuning(node.config_file, RETENTION_TUNING if self.has_retention else {})
         with node.log_file.open("ab") as log:
             self._processes[name] = subprocess.Popen(
                 self.network.command(name, *NODE_PROGRAM, "--config", str(node.config_file)),

@@ -453,7 +453,7 @@ async def killed_switchover(nemesis: Nemesis) -> str:
 
 
 async def rolling_upgrade(nemesis: Nemesis) -> str:
-    """Upgrade from the previous release, the workers first, like upgrade.yml. Each node converts its log.
+    """Upgrade from the previous release, the workers first, like upgrade.yml.
 
     The first node is killed, so its newest records are in the write-ahead log. With retention, each log has a base.
     """
@@ -467,8 +467,6 @@ async def rolling_upgrade(nemesis: Nemesis) -> str:
         await nemesis.recovered()
         if (version := (await nemesis.status(name)).version) != __version__:
             raise Violation(f"{name} runs version {version} after its upgrade")
-        if "event=converted" not in cluster.log_text(name):
-            raise Violation(f"{name} has not converted its log")
     return ", ".join(order)
 
 

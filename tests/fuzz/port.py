@@ -55,7 +55,7 @@ _METHODS: dict[str, tuple[bool, str]] = {
     REPLICATE: (True, "wire.master_frame"),
     f"{REPLICATION}/Status": (False, "wire.requests"),
     f"{REPLICATION}/Batches": (False, "wire.requests"),
-    f"{REPLICATION}/End": (False, "wire.requests"),
+    f"{REPLICATION}/Base": (False, "wire.requests"),
     f"{REPLICATION}/Audit": (False, "wire.audit_request"),
     "/grpc.health.v1.Health/Check": (False, "wire.health"),
     "/grpc.health.v1.Health/Watch": (False, "wire.health"),

@@ -101,7 +101,7 @@ def rpc_cases(stage: Stage) -> dict[Rpc[Any, Any], list[Any]]:
         *(rpcs.STATUS, rpcs.FULL_STATUS, rpcs.PRINCIPAL, rpcs.POLICY),
         *(rpcs.LIST_STORED, rpcs.TAIL_STORED, rpcs.BATCHES, rpcs.PROMOTE, rpcs.SWITCHOVER),
         *(rpcs.REPLICATE, rpcs.AUDIT, rpcs.COSIGN),
-        *(rpcs.PEER_STATUS, rpcs.PEER_BATCHES, rpcs.PEER_BASE, rpcs.PEER_END, rpcs.PEER_CHECKPOINT),
+        *(rpcs.PEER_STATUS, rpcs.PEER_BATCHES, rpcs.PEER_BASE, rpcs.PEER_CHECKPOINT),
     ]
     return {
         **{rpc: [rpc.request()] for rpc in without_fields},

@@ -31,7 +31,6 @@ def test_an_upgrade_from_the_previous_release_keeps_the_log_and_the_configuratio
     host.ssh("apt-get update && apt-get upgrade --with-new-pkgs --yes </dev/null")
 
     assert properties(host, "replicad")["ActiveState"] == "active"
-    assert host.output("journalctl --unit=replicad EVENT=converted --quiet")
     assert host.output("replicad --version") != before[1]
     assert host.output("replicad-cli list").startswith(before[0])
     assert host.ssh("cat /etc/replicad.yaml").stdout == text

@@ -23,7 +23,6 @@ from replicad.security import certificates, signing_key, tokens_file
 from replicad.security.certificates import Identity
 from replicad.services.retention.preview import preview_text
 from replicad.storage import lock
-from replicad.storage.conversion import needs_conversion
 from replicad.storage.data_dir import check_owner, log_files, reusable_bytes
 from replicad.storage.errors import check_inodes
 from replicad.storage.last_backup import last_backup_s
@@ -261,8 +260,6 @@ def _log(config: Config) -> list[Finding]:
         return [failed("log", str(exc), "check the free space, and look for disk errors: journalctl -k")]
     missing = [failed("log", key.fault, key.remedy) for key in missing_keys(config)]
     text = f"{path.name} belongs to this node, and the config has the keys that signed it"
-    if needs_conversion(path.parent):
-        text += "; the next start converts it, and release 0.4 can then no longer open it"
     return missing or [ok("log", text)]
 
 

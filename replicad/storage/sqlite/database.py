@@ -22,9 +22,16 @@ from pathlib import Path
 from replicad.errors import DataDirectoryError, DiskFullError, PromiseLostError
 from replicad.files import exists, is_file, sync_directory
 from replicad.storage.errors import from_sqlite, is_damage, opening, translated
-from replicad.storage.sqlite.schema import BASE_KEY, ID_SECRET_KEY, NO_BASE, SCHEMA, SCHEMA_VERSION, check_meta
+from replicad.storage.sqlite.schema import (
+    BASE_KEY,
+    ID_SECRET_KEY,
+    NO_BASE,
+    SCHEMA,
+    SCHEMA_VERSION,
+    check_meta,
+    reject_old_format,
+)
 from replicad.storage.sqlite.state import NEW_STATE, write_state
-from replicad.storage.sqlite.version4_space import is_version_4
 from replicad.storage.sqlite.wal import WalIndex, ignored_commits
 
 DATABASE_NAME = "log.db"
@@ -69,7 +76,18 @@ def existing_database(data_dir: Path) -> Path:
     path = data_dir if is_file(data_dir) else database_path(data_dir)
     if not is_file(path):
         raise DataDirectoryError(f"{data_dir} has no log ({DATABASE_NAME}): give the data_dir of a node that has run")
+    _check_format(path)
     return path
+
+
+def _check_format(path: Path) -> None:
+    """Reject a 0.4 database before a write connection can checkpoint its WAL. Raises DataDirectoryError."""
+    with contextlib.suppress(sqlite3.Error, OSError):  # reported with a remedy when the caller opens the file
+        mode = "ro" if wal_bytes(path) else IMMUTABLE
+        with closing(connect(path, mode=mode)) as connection:
+            allow_missing_pages(connection)
+            connection.execute("PRAGMA trusted_schema = OFF")
+            reject_old_format(connection, path)
 
 
 def written_ms(database: Path) -> int:
@@ -129,8 +147,7 @@ def open_writer(path: Path, *, cluster: str, node: str) -> tuple[sqlite3.Connect
         _create_file(path, cluster=cluster, node=node)
     if not path.stat().st_size:
         raise PromiseLostError(f"{path} is empty, so its content is lost (if this node never ran, delete the file)")
-    if is_version_4(path):
-        raise DataDirectoryError(f"{path} is a log of release 0.4: first start the node, which converts it")
+    _check_format(path)
     torn_commits = check_wal(path)
     with opening(path):
         connection = connect(path, mode="rw")

@@ -32,7 +32,7 @@ from replicad.storage.sqlite.ids.entries import are_in_order
 from replicad.storage.sqlite.ids.lookup import IndexCheck
 from replicad.storage.sqlite.ids.repair import bucket_ranges
 from replicad.storage.sqlite.ids.waiting import WaitingEntries
-from replicad.storage.sqlite.state import NEW_STATE, StoredState, intact_state, stored_base, stored_state
+from replicad.storage.sqlite.state import NEW_STATE, intact_state, stored_base, stored_state
 from replicad.storage.sqlite.tree import LeafHashCache, tree_hashes
 from replicad.storage.tiles import partial_tiles
 
@@ -61,10 +61,10 @@ def _surplus_id(offset: int) -> InvalidLogError:
 
 
 @contextmanager
-def inspecting(path: Path, kind: type[Inspection], *, cluster: str) -> Iterator[Inspection]:
+def inspecting(path: Path, *, cluster: str) -> Iterator[Inspection]:
     """Open a database without changing it. Raises DataDirectoryError if it is no log of this cluster; StorageError."""
     with database.open_read_only(path) as connection:
-        yield kind(connection, schema.read_meta(connection, path, cluster=cluster))
+        yield Inspection(connection, schema.read_meta(connection, path, cluster=cluster))
 
 
 class Inspection:
@@ -72,8 +72,6 @@ class Inspection:
 
     Errors of SQLite are not translated, so the caller needs :func:`replicad.storage.errors.translated`.
     """
-
-    _ID_TABLES: tuple[str, ...] = reserved.TABLES
 
     def __init__(self, connection: sqlite3.Connection, meta: dict[str, str]) -> None:
         self._connection = connection
@@ -94,26 +92,20 @@ class Inspection:
 
     def start(self) -> None:
         """Check the schema, and read the state and the base."""
-        self._check_schema()
+        schema.check_schema(self._connection)
         if self._meta_keys - {schema.CHECKPOINT_KEY} != schema.META_KEYS:
             raise InvalidLogError(None, f"meta has the rows {sorted(self._meta_keys)}, not {sorted(schema.META_KEYS)}")
         self._connection.execute("BEGIN")  # all statements see the same state of the log
         try:
-            state = self._read_state()
+            state = stored_state(self._connection)
             self.base = stored_base(self._connection)
         except DamagedError as exc:
             raise InvalidLogError(None, str(exc)) from exc
         self.state = state
-        self._ids_from = reserved.complete_from(self._connection, self._ID_TABLES)
+        self._ids_from = reserved.complete_from(self._connection)
         if self.base:
             self.begin = self.base.begin
             self._last_tiles = {tile.level: tile for tile in self.base.tiles() if tile.level > 0}
-
-    def _check_schema(self) -> None:
-        schema.check_schema(self._connection)
-
-    def _read_state(self) -> StoredState:
-        return stored_state(self._connection)
 
     def batches(self) -> Iterator[Batch]:
         """Yield the kept batches, for the caller to verify."""

@@ -14,7 +14,6 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Self
 
 from replicad.errors import DamagedError, PromiseLostError
 from replicad.log.base import Base
@@ -37,8 +36,7 @@ class Salvaged:
     promised_to: str
     commit_size: int
     membership: Membership
-    size: int | None  # of the old log, whose records may all have been acknowledged; None if it cannot be read
-    why: str = ""  # the reason, if ``size`` is None
+    size: int  # of the old log, whose records may all have been acknowledged
 
     def is_superseded(self, *, size: int, last_epoch: int) -> bool:
         """Return whether a log of committed records can replace the old one, even if it is shorter.
@@ -47,14 +45,6 @@ class Salvaged:
         all records of earlier epochs that can ever be committed precede it (the Raft paper, section 5.4).
         """
         return last_epoch > self.promised_epoch and size >= self.commit_size
-
-    @classmethod
-    def of(cls, connection: sqlite3.Connection, node: str) -> Self:
-        """Read the node's state. Raises PromiseLostError, sqlite3.DatabaseError."""
-        state = intact_state(connection)
-        return cls(
-            connection, node, state.promised_epoch, state.promised_to, state.commit_size, state.membership, state.size
-        )
 
     def base(self) -> Base | None:
         """Return the base, if there is one and it is intact."""
@@ -80,7 +70,7 @@ class Salvaged:
 
 
 @contextmanager
-def salvaging(path: Path, kind: type[Salvaged], *, cluster: str, node: str) -> Iterator[Salvaged]:
+def salvaging(path: Path, *, cluster: str, node: str) -> Iterator[Salvaged]:
     """Open a damaged database without changing it. This ignores its WAL, so call :func:`apply_wal` first.
 
     Raises PromiseLostError if the promise cannot be read; DataDirectoryError if it is the log of another node.
@@ -90,12 +80,14 @@ def salvaging(path: Path, kind: type[Salvaged], *, cluster: str, node: str) -> I
             database.allow_missing_pages(connection)
             database.set_up(connection, cache_kib=database.READER_CACHE_KIB)
             schema.check_meta(connection, path, cluster=cluster, node=node)
-            salvaged = kind.of(connection, node)
+            state = intact_state(connection)
         except PromiseLostError:  # a DamagedError that has the right text already
             raise
         except (sqlite3.DatabaseError, UnicodeDecodeError, DamagedError) as exc:
             raise PromiseLostError(f"the stored promise of this node cannot be read ({exc})") from exc
-        yield salvaged
+        yield Salvaged(
+            connection, node, state.promised_epoch, state.promised_to, state.commit_size, state.membership, state.size
+        )
 
 
 def apply_wal(path: Path) -> None:

@@ -10,12 +10,12 @@ from __future__ import annotations
 
 import re
 import sqlite3
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 from replicad.errors import DamagedError, DataDirectoryError
 from replicad.storage.errors import opening
-from replicad.storage.sqlite.version4_space import has_version_4
 
 META_KEYS = frozenset({"schema_version", "cluster", "node"})  # the rows of meta in every database
 CHECKPOINT_KEY = "checkpoint"  # one more row, only in a backup: the signed note that proves it
@@ -69,6 +69,10 @@ SCHEMA = (
 ) STRICT, WITHOUT ROWID""",
 )
 
+# The version number alone is not enough, because one flipped bit turns a 5 into a 4.
+_IS_VERSION_4 = """SELECT 1 FROM meta WHERE key = 'schema_version' AND value = '4'
+AND NOT EXISTS (SELECT 1 FROM sqlite_schema WHERE name = 'blocks')"""
+
 
 def check_types(row: tuple[Any, ...], types: tuple[type, ...], table: str) -> tuple[Any, ...]:
     """Check the types of a row's values, which SQLite checks only on writing. Raises DamagedError."""
@@ -96,16 +100,28 @@ def read_meta(connection: sqlite3.Connection, path: Path, *, cluster: str | None
     if not all(isinstance(text, str) for row in meta.items() for text in row):
         raise DamagedError(f"{path}: the table meta has values that are not text: the file is damaged")
     version = meta.get("schema_version")
-    if version != str(SCHEMA_VERSION) and not has_version_4(connection):
+    if version != str(SCHEMA_VERSION):
+        reject_old_format(connection, path)
         raise DataDirectoryError(
             f"{path} has schema version {version}, but this release supports only {SCHEMA_VERSION}: "
-            "run the release that wrote it; with data of release 0.3 or older, upgrade to 0.4 first"
+            "run the release that wrote it; older data must be upgraded one release at a time"
         )
     if cluster is not None and meta.get("cluster") != cluster:
         raise DataDirectoryError(
             f"{path} belongs to cluster {meta.get('cluster')!r}, not {cluster!r}: use another file, or correct the name"
         )
     return meta
+
+
+def reject_old_format(connection: sqlite3.Connection, path: Path) -> None:
+    """Raise DataDirectoryError, with conversion instructions, if release 0.4 wrote the database."""
+    with suppress(sqlite3.Error, UnicodeDecodeError):  # the caller's own checks report corruption
+        if connection.execute(_IS_VERSION_4).fetchone():
+            raise DataDirectoryError(
+                f"{path} is in the format of replicad 0.4, which this release cannot read; "
+                "convert it with replicad 0.5: start the node once to convert a data directory, or run "
+                "`replicad-cli restore` to convert a backup (see docs/operate/upgrade.md)"
+            )
 
 
 def check_meta(connection: sqlite3.Connection, path: Path, *, cluster: str, node: str) -> None:
@@ -119,18 +135,16 @@ def check_meta(connection: sqlite3.Connection, path: Path, *, cluster: str, node
             )
 
 
-def check_schema(
-    connection: sqlite3.Connection, statements: tuple[str, ...] = SCHEMA, *, version: int = SCHEMA_VERSION
-) -> None:
-    """Raise DamagedError if the tables are not exactly those that the statements of this version create."""
-    expected = set(map(_without_spaces, statements))
+def check_schema(connection: sqlite3.Connection) -> None:
+    """Raise DamagedError unless the tables match SCHEMA exactly."""
+    expected = set(map(_without_spaces, SCHEMA))
     rows = connection.execute("SELECT sql FROM main.sqlite_schema WHERE sql IS NOT NULL")
     actual = {_without_spaces(str(sql)) for (sql,) in rows}
     if actual != expected:
         differing = sorted(sql.split("(")[0].strip() for sql in actual ^ expected)
-        raise DamagedError(f"the schema is not that of version {version}: {', '.join(differing)}")
+        raise DamagedError(f"the schema is not that of version {SCHEMA_VERSION}: {', '.join(differing)}")
 
 
 def _without_spaces(sql: str) -> str:
-    """Normalize spaces: they differ in databases of release 0.1, to which release 0.2 added the column checksum."""
+    """Normalize whitespace, so that reformatting SCHEMA does not invalidate existing files."""
     return re.sub(r"\s+(?=[,)])", "", re.sub(r"\s+", " ", sql))

@@ -17,12 +17,11 @@ from replicad.errors import DamagedError
 from replicad.log.batch import Batch
 from replicad.log.record import EPOCH_PREFIX
 from replicad.storage.errors import opening, translated
-from replicad.storage.sqlite import database, schema, version4
-from replicad.storage.sqlite.batches import COLUMN_TYPES, checksum_of, has_valid_ranges, log_end, stored_heads
+from replicad.storage.sqlite import database, schema
+from replicad.storage.sqlite.batches import COLUMN_TYPES, checksum_of, has_valid_ranges, stored_heads
 from replicad.storage.sqlite.ids import reserved
 from replicad.storage.sqlite.schema import check_types
 from replicad.storage.sqlite.state import intact_state, stored_begin
-from replicad.storage.sqlite.version4_space import has_version_4
 
 # X'' is an empty body: a signature can be checked without it.
 _NEWEST_FIRST = """SELECT epoch, first_offset, count, time_ms, root, signer, signature, X'', checksum FROM batches
@@ -51,16 +50,10 @@ def signed_by(path: Path, node: str) -> Iterator[SignedBatches]:
 
 def _newest_first(connection: sqlite3.Connection, begin: int) -> Iterator[Batch]:
     """Yield the heads of all kept batches. Raises DamagedError at one that is damaged or missing."""
-    is_version_4 = has_version_4(connection)
-    end = _log_size(connection)
+    end = intact_state(connection).size
     for *values, checksum in connection.execute(_NEWEST_FIRST, (begin,)):
         head = _batch_of(tuple(values))
-        if is_version_4:  # its checksum also covers the body
-            with closing(version4.stored_batches(connection, head.first_offset, until=head.first_offset + 1)) as stored:
-                is_intact = any(intact for _, intact in stored)
-        else:
-            is_intact = checksum == checksum_of(head)
-        if not is_intact:
+        if checksum != checksum_of(head):
             raise DamagedError(f"the batch at offset {head.first_offset} is damaged: its checksum is wrong")
         if head.end != end:
             break
@@ -68,12 +61,6 @@ def _newest_first(connection: sqlite3.Connection, begin: int) -> Iterator[Batch]
         end = head.first_offset
     if end != begin:
         raise DamagedError(f"the batch with offset {end - 1} is missing")
-
-
-def _log_size(connection: sqlite3.Connection) -> int:
-    if has_version_4(connection):  # its state has no size
-        return log_end(connection).size
-    return intact_state(connection).size
 
 
 def _batch_of(row: tuple[Any, ...]) -> Batch:
@@ -89,16 +76,14 @@ def ends_of_epochs(path: Path, *, cluster: str) -> Iterator[tuple[Batch, int]]:
         connection.execute("BEGIN")  # all statements see the same state of the log
         schema.read_meta(connection, path, cluster=cluster)  # checks the cluster
         begin = stored_begin(connection)
-        borders = {begin, _log_size(connection)}
+        borders = {begin, intact_state(connection).size}
         # The first record of each epoch has an id with EPOCH_PREFIX, so the index of ids shows where epochs begin.
         # If one of its tables is damaged, the other has the border. A false one only divides an epoch into two parts.
-        tables = ("ids",) if has_version_4(connection) else reserved.TABLES
-        for table in tables:
+        for table in reserved.TABLES:
             for (offset,) in connection.execute(_OFFSETS_OF_IDS.format(table=table), (EPOCH_PREFIX, _AFTER_EPOCH_IDS)):
                 borders.add(max(begin, offset))
-        stored = version4.stored_batches if has_version_4(connection) else stored_heads
         for first, stop in pairwise(sorted(borders)):
             for offset in sorted({first, stop - 1}):
-                for batch, intact in stored(connection, offset, until=offset + 1):
+                for batch, intact in stored_heads(connection, offset, until=offset + 1):
                     if intact:
                         yield batch, stop

@@ -163,8 +163,6 @@ def stored_base(connection: sqlite3.Connection) -> Base | None:
     # As a blob, because a damaged text may not be UTF-8.
     row = connection.execute("SELECT CAST(value AS BLOB) FROM meta WHERE key = ?", (BASE_KEY,)).fetchone()
     if row is None:
-        if connection.execute("SELECT 1 FROM meta WHERE key = 'schema_version' AND value = '4'").fetchone():
-            return None  # release 0.4 wrote the row only with a base
         raise DamagedError("the base, which says where the log begins, is missing")
     if row[0] == NO_BASE.encode():
         return None

@@ -58,6 +58,14 @@ class Base(_message.Message):
     retain: bytes
     def __init__(self, retain: _Optional[bytes] = ..., edge: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
+class BaseRequest(_message.Message):
+    __slots__ = ["cluster", "log_id"]
+    CLUSTER_FIELD_NUMBER: _ClassVar[int]
+    LOG_ID_FIELD_NUMBER: _ClassVar[int]
+    cluster: str
+    log_id: int
+    def __init__(self, cluster: _Optional[str] = ..., log_id: _Optional[int] = ...) -> None: ...
+
 class Batch(_message.Message):
     __slots__ = ["body", "count", "epoch", "first_offset", "root", "signature", "signer", "time_ms"]
     BODY_FIELD_NUMBER: _ClassVar[int]
@@ -119,20 +127,6 @@ class CosignResponse(_message.Message):
     SIGNATURE_FIELD_NUMBER: _ClassVar[int]
     signature: str
     def __init__(self, signature: _Optional[str] = ...) -> None: ...
-
-class EndRequest(_message.Message):
-    __slots__ = ["cluster", "log_id"]
-    CLUSTER_FIELD_NUMBER: _ClassVar[int]
-    LOG_ID_FIELD_NUMBER: _ClassVar[int]
-    cluster: str
-    log_id: int
-    def __init__(self, cluster: _Optional[str] = ..., log_id: _Optional[int] = ...) -> None: ...
-
-class EndResponse(_message.Message):
-    __slots__ = ["size"]
-    SIZE_FIELD_NUMBER: _ClassVar[int]
-    size: int
-    def __init__(self, size: _Optional[int] = ...) -> None: ...
 
 class Fetch(_message.Message):
     __slots__ = ["from_offset", "max_bytes"]

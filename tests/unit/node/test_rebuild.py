@@ -14,7 +14,7 @@ import pytest
 from replicad.admin.follow import FollowResult, follow
 from replicad.config.model import Config, parse
 from replicad.core.messages import InstallBase
-from replicad.errors import DamagedError, DiskFailedError, NotMaster, Unavailable
+from replicad.errors import DamagedError, DiskFailedError, Unavailable
 from replicad.log.batch import Append, Batch
 from replicad.log.keyring import Keyring, TrustedKey
 from replicad.log.state import NEW_MEMBER, Membership
@@ -58,7 +58,6 @@ class Old:
             config(self.data_dir, node_count),
             keyring=keyring,
             fetch=others.batches,
-            end=others.end,
             base_of=others.base,
         )
 
@@ -66,8 +65,8 @@ class Old:
 class Others:
     """The records that the other nodes have committed; None if they are unreachable."""
 
-    def __init__(self, appends: Sequence[Append] | None, *, leads: bool = True) -> None:
-        self._appends, self._leads = appends, leads
+    def __init__(self, appends: Sequence[Append] | None) -> None:
+        self._appends = appends
 
     async def batches(self, name: str, start: int, end: int, log_id: int | None = None) -> list[Batch]:
         assert name == OTHER
@@ -79,12 +78,6 @@ class Others:
 
     async def base(self, name: str, log_id: int) -> InstallBase:
         raise AssertionError("their logs begin at offset 0")
-
-    async def end(self, name: str, log_id: int) -> int:
-        assert log_id == MEMBERSHIP.log_id
-        if self._appends is None or not self._leads:
-            raise NotMaster("the end of the log: only the master can answer")
-        return self._appends[-1].batch.end
 
 
 def config(data_dir: Path, node_count: int = 2) -> Config:

@@ -63,13 +63,13 @@ def last(connection: sqlite3.Connection, start: str, stop: str, *, begin: int, s
 
     The connection must be in a transaction. Raises DamagedError.
     """
-    row, copy = (last_in(connection, table, start, stop, range(begin, size)) for table in TABLES)
+    row, copy = (_last_in(connection, table, start, stop, range(begin, size)) for table in TABLES)
     if row != copy:
         raise DerivedDataDamagedError(f"the index of reserved ids is damaged: it has {row}, but its copy has {copy}")
     return row
 
 
-def last_in(
+def _last_in(
     connection: sqlite3.Connection, table: str, start: str, stop: str, offsets: range
 ) -> tuple[str, int] | None:
     """Like :func:`last`, from one table alone."""
@@ -80,7 +80,7 @@ def last_in(
     return record_id.decode("ascii", "replace"), offset
 
 
-def complete_from(connection: sqlite3.Connection, tables: Sequence[str] = TABLES) -> int:
+def complete_from(connection: sqlite3.Connection) -> int:
     """Return the offset from which on all ids are unique, and are in the index with their own offsets.
 
     A retain record allows nodes to drop the records below its begin, and a master that has dropped them accepts their
@@ -88,7 +88,7 @@ def complete_from(connection: sqlite3.Connection, tables: Sequence[str] = TABLES
     """
     begin = stored_begin(connection)
     # The repair of a damaged table needs this too. If the two differ, the higher offset is the safe one.
-    for table in tables:
+    for table in TABLES:
         with suppress(DamagedError):
             begin = max(begin, _newest_begin(connection, table))
     return begin
@@ -96,7 +96,7 @@ def complete_from(connection: sqlite3.Connection, tables: Sequence[str] = TABLES
 
 def _newest_begin(connection: sqlite3.Connection, table: str) -> int:
     """Return the begin that the newest retain record allows; 0 if there is none."""
-    newest_retain = last_in(connection, table, RETAIN_PREFIX, retain_id(MAX_INT64), range(MAX_INT64))
+    newest_retain = _last_in(connection, table, RETAIN_PREFIX, retain_id(MAX_INT64), range(MAX_INT64))
     if newest_retain is None:
         return 0
     record_id, offset = newest_retain
