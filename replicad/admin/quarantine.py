@@ -14,7 +14,7 @@ from replicad.errors import CommandRefused, ExitCode
 from replicad.security.keyring import keys_by_node
 from replicad.storage.quarantine import QuarantineEntry, entries, read_quarantine
 from replicad.wire.frames import decode_batch
-from replicad.wire.records import Record, decode_list_response, encode_list_response
+from replicad.wire.records import Record, body_records
 
 
 def quarantine_entries(config: Config) -> list[QuarantineEntry]:
@@ -46,9 +46,7 @@ def entry_batches(config: Config, entry: QuarantineEntry) -> Iterator[list[Recor
 
     if entry.manifest is not None:
         for batch in read_quarantine(Path(config.data_dir), entry.manifest, decode=decode_batch):
-            # Decode it as a client decodes a node's answer. With a commit size of 0, no record counts as committed.
-            _, batches = decode_list_response(encode_list_response(0, [batch.body]))
-            yield from batches
+            yield body_records(batch.body, commit_size=0)
 
 
 def entry_messages(config: Config, entry: QuarantineEntry) -> Iterator[Record]:

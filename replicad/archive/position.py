@@ -14,13 +14,7 @@ from __future__ import annotations
 from replicad.archive.layout import directory_of
 from replicad.archive.notes import FileNote, Ledger
 from replicad.client import Client, Consumer, archiving
-from replicad.errors import (
-    OffsetExpired,
-    Unavailable,
-)
 from replicad.log.position import CONSUMER_HEADER, POSITION_PREFIX, parse_position
-
-_OLD_MASTER = "the master runs an older version of replicad than the archiver; upgrade the nodes"
 
 
 class ArchivePosition:
@@ -50,12 +44,7 @@ class ArchivePosition:
             self.origin = origin
             self.ledger = Ledger()
             self._read_size = 0
-        try:
-            self._read_notes()
-        except OffsetExpired as error:
-            if self.consumer.released is None and not self.consumer.begin:  # a master without releases reports neither
-                raise Unavailable(_OLD_MASTER) from error
-            raise
+        self._read_notes()
         self.ledger.forget_below(self.consumer.begin)
         return self.consumer
 
@@ -75,8 +64,6 @@ class ArchivePosition:
         self.consumer = archiving.commit_archive(
             self._client, self.consumer, position, note=text, released=released, fault=fault
         )
-        if self.consumer.released is None:
-            raise Unavailable(_OLD_MASTER)
         self._read_notes()
 
     def _read_notes(self) -> None:

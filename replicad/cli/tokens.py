@@ -190,10 +190,6 @@ def create(
 
 def _warn_of_new_limit(output: Output, streams: Streams) -> None:
     """Print what to check before the nodes get an entry with streams."""
-    output.hint(
-        "all nodes must run 0.5 first: a node of 0.4 refuses a tokens file with streams, so it keeps its old tokens at "
-        "a reload, and does not start"
-    )
     options = " ".join(f"--stream {shlex.quote(pattern)}" for pattern in streams.patterns)
     output.hint(
         "a stream also has the older records whose ids begin with its name and a colon; to see who has posted them: "

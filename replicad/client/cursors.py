@@ -24,7 +24,6 @@ from replicad.client.notes import (
     check_explained,
     check_same_streams,
     explanation_of,
-    with_old_words_note,
     with_stale_note,
 )
 from replicad.client.types import Record
@@ -216,16 +215,14 @@ class Scan(Cursor):
         return request.SerializeToString()
 
     def _advance(self, data: bytes) -> list[list[Record]]:
-        commit_size, bodies = decode_list_response(data)
+        commit_size, runs = decode_list_response(data)
         self.streams = ()  # a node refuses the scans of a limited token
         self.commit_size = max(self.commit_size, commit_size)
-        for records in bodies:
-            if not records:
-                continue
+        for records in runs:
             self._check_next(records[0].offset, may_skip=self.range.filter.has_times)
             self.next_offset = records[-1].offset + 1
             self._received += len(records)
-        return list(map(self._matches, bodies))
+        return list(map(self._matches, runs))
 
     def _matches(self, records: list[Record]) -> list[Record]:
         match = self.range.filter
@@ -287,19 +284,15 @@ class Search(Cursor):
     def _accept(self, data: bytes) -> Page:
         """Return the page of a response, and keep what it says about the whole read."""
         page = self._parse(data)
-        # A node of release 0.4 gives no explanation, and answers for all streams.
         if self.streams is None:
             self.streams = tuple(page.explanation.streams)
         check_same_streams(page.explanation.streams, earlier=self.streams)
         if isinstance(page, public.ListResponse):
-            self.range = self.range.within(log_size_of(page))
+            self.range = self.range.within(page.size)
             self._has_more = page.has_more
-        if page.HasField("explanation"):
-            self.explanation = explanation_of(page.explanation, self.explanation)
-            if not self.range.follow:  # a tail gets the missing records later
-                self.explanation = with_stale_note(self.explanation, page)
-        elif self._filter.text:
-            self.explanation = with_old_words_note(self.explanation)
+        self.explanation = explanation_of(page.explanation, self.explanation)
+        if not self.range.follow:  # a tail gets the missing records later
+            self.explanation = with_stale_note(self.explanation, page)
         return page
 
     def _advance(self, data: bytes) -> list[list[Record]]:
@@ -334,13 +327,3 @@ class SearchBackwards(Search):
             raise PeerError("gap", f"the node sent records that are not in order below offset {self.next_offset}")
         self.next_offset = page.next_offset
         return [list(map(record_of, page.records))]
-
-
-def log_size_of(page: public.ListResponse) -> int:
-    """Return the size of the node's log. Raises Unavailable if the node is too old to send it.
-
-    Such a node also ignores parts of the request, so its records must not be used.
-    """
-    if not page.HasField("size"):
-        raise Unavailable("the node runs a release before 0.4; upgrade the nodes")
-    return page.size

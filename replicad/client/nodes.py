@@ -22,7 +22,7 @@ from typing import TypeVar
 
 from replicad.client.availability import Availability
 from replicad.client.connection import Connection, Connections, ResponseStream, first_ready, read_response
-from replicad.client.cursors import Cursor, log_size_of
+from replicad.client.cursors import Cursor
 from replicad.client.notes import check_explained, old_release_error
 from replicad.client.principal import KnownPrincipal
 from replicad.client.results import outcomes_of
@@ -215,8 +215,6 @@ class Nodes:
                 if error.variant == ErrorVariant.OLD_RELEASE and not isinstance(request, pb.ListRequest):
                     raise old_release_error() from error
                 raise
-            if isinstance(response, pb.ListResponse):
-                log_size_of(response)  # refuses a node that is too old
             check_explained(request.filter, response)
             return response
 

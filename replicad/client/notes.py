@@ -28,10 +28,6 @@ _EXACT_VALUES = (
     ' field:"two words", or the word without a field'
 )
 _WHOLE_WORDS = "a word must match as a whole, and punctuation around a text counts; omit it, or try part* or *part*"
-_OLD_WORDS = (
-    "a node of release 0.4 has searched the text by its old rules, which miss some spellings; give the text as a query,"
-    " which only upgraded nodes answer"
-)
 _NO_TIME = "since and until leave no time between them: until is not included, and a date means the start of its day"
 _ARRIVAL = "@time is when a record arrived; for when its event happened, use @event_time"
 _BY_OTHER_CLOCK = {
@@ -45,7 +41,7 @@ class Explanation:
     """How a node has understood the filters of a read or a count.
 
     Attributes:
-        query: All filters as one query, with all parentheses. It is empty if a node of release 0.4 has answered.
+        query: All filters as one query, with all parentheses.
         clock: "arrival" or "event".
         notes: Sentences for people on what the answer may not show. Their wording can change.
         fields: The fields of payloads and headers that the question names.
@@ -157,11 +153,6 @@ def with_stale_note(explanation: Explanation, response: Response) -> Explanation
     return with_notes(explanation, [_STALE]) if response.stale else explanation
 
 
-def with_old_words_note(earlier: Explanation | None = None) -> Explanation:
-    """Return the explanation after a node of release 0.4, which gives none, has searched for a text."""
-    return with_notes(earlier or Explanation("", "arrival"), [_OLD_WORDS])
-
-
 def explanation_json(explanation: Explanation) -> dict[str, object]:
     """Return the members of the JSON object, for the command line and the gateway."""
     return {
@@ -175,15 +166,15 @@ def explanation_json(explanation: Explanation) -> dict[str, object]:
 
 
 def check_explained(match: pb.Filter, response: Response) -> None:
-    """Raise Unavailable if the node has ignored a part of the filter. Nothing of such a response may be used."""
-    if (match.query or match.clock == pb.CLOCK_EVENT) and not response.HasField("explanation"):
+    """Raise Unavailable if the node may have ignored part of the filter. Nothing of such a response may be used."""
+    if not response.HasField("explanation"):
         raise old_release_error()
     if match.streams and set(match.streams) != set(response.explanation.streams):
         raise old_release_error()
 
 
 def old_release_error() -> Unavailable:
-    """Return the error for a node of release 0.4. It is worth a retry, because another node may be upgraded."""
+    """Return the error for an unsupported node. It is worth a retry, because another node may be upgraded."""
     return Unavailable(
         "the node or its master runs a release before 0.5, without queries, counts, streams and the time of events;"
         " upgrade the nodes",
@@ -216,8 +207,6 @@ async def further_notes(
     """
     if match.since_ms >= match.until_ms:
         return [_NO_TIME]
-    if _OLD_WORDS in explanation.notes:  # a probe might wait in vain for an upgraded node
-        return []
     notes = []
     if is_empty and match.has_times:
         other_clock = "event" if match.clock == "arrival" else "arrival"

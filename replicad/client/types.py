@@ -187,10 +187,8 @@ class Status(NamedTuple):
     detail: str  # the reason for the state, as text
     key_id: str = ""  # of the key that it signs with, in hex
     quarantined: int = 0  # records in its quarantine
-    damage: str = ""  # damaged data on its disk that is not repaired yet
     scrubbed_ms: int = 0  # when the last full scrub since its start ended; 0 if none has
     certificate_expires_ms: int = 0  # of its certificate or the CA's, whichever is first; 0 without TLS
-    missing_keys: str = ""  # keys that signed its log and are not in its config, with the lines to add
     failover: str = ""  # automatic | manual
     spare: int | None = None  # only from the master: how many more voters may fail; negative if too many have
     changes: int = 0  # epochs that have begun since its start

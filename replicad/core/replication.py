@@ -174,7 +174,7 @@ class Replication:
             note = Note("error", "wrong_peer_address", worker.fault, {"peer": worker.name})
             return [note, Hangup(worker.name, "misplaced")]
         if promise.format < FORMAT:  # it would refuse this epoch's records as malformed
-            worker.fault = f"{worker.name} runs release 0.3 or older; upgrade it to 0.4 first"
+            worker.fault = f"{worker.name} runs release 0.3 or older; upgrade it one release at a time"
             note = Note("error", "refused", worker.fault, {"peer": worker.name, "reason": "format"})
             return [note, Hangup(worker.name, "format")]
         effects: list[Effect] = []

@@ -68,7 +68,7 @@ class StampKeeper:
         self, sender: str, ping: Ping, membership: Membership, *, has_master: bool, wall_ms: int
     ) -> list[Effect]:
         """Take the stamps of another node. Return effects only if they show a rollback."""
-        if ping.receiver != self._node:  # the sender has release 0.4, or a wrong address in its config
+        if ping.receiver != self._node:  # the sender has a wrong address in its config
             return []
         self._join_log(membership.log_id)
         has_same_log = ping.log_id == membership.log_id

@@ -18,7 +18,6 @@ from replicad.client.notes import (
     explanation_of,
     further_notes,
     with_notes,
-    with_old_words_note,
     with_stale_note,
 )
 from replicad.gateway.buckets import count_in_buckets
@@ -72,10 +71,8 @@ async def fields_parts(cluster: ClusterClient, token: str, request: pb.FieldsReq
     return _JSON.iterencode(counting.fields_json(recent))
 
 
-async def page_explanation(request: pb.ListRequest, page: pb.ListResponse, read_page: ReadPage) -> Explanation | None:
-    """Return the explanation of a page, with notes on the offsets that it has searched. A node of 0.4 gives none."""
-    if not page.HasField("explanation"):
-        return with_old_words_note() if request.filter.text else None
+async def page_explanation(request: pb.ListRequest, page: pb.ListResponse, read_page: ReadPage) -> Explanation:
+    """Return the explanation of a page, with notes on the offsets that it has searched."""
     explanation = with_stale_note(explanation_of(page.explanation), page)
     if request.newest_first:
         is_first = not request.HasField("before_offset")
@@ -111,9 +108,7 @@ def _parts_with_fields(record: Record, explanation: Explanation | None) -> Itera
     """
     event = Event(record, time_fields_with(explanation.event_time_fields if explanation else ()))
     fields = dict(event.fields)
-    if not explanation or not explanation.query:  # a node of release 0.4 does not say where events have their time
-        del fields[UNDATED]
-    elif "false" in fields[UNDATED]:
+    if "false" in fields[UNDATED]:
         fields[EVENT_TIME] = (time_text(event.time_ms(EVENT_TIME)),)
     parts = record_parts(record)
     last = next(parts)

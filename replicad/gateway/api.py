@@ -51,7 +51,6 @@ from replicad.gateway.answers import (
 from replicad.gateway.body import Body
 from replicad.gateway.claims import CURRENT_PEER
 from replicad.gateway.cluster import ClusterClient
-from replicad.gateway.delivery import LONG_ID_REMEDY
 from replicad.gateway.ids import IdKeyFile
 from replicad.gateway.ingest import Ingest
 from replicad.gateway.limits import TokenLimits
@@ -73,7 +72,6 @@ from replicad.gateway.sources.entry import Entry, id_after_conflict, id_of
 from replicad.gateway.status import status_fields
 from replicad.gateway.tuning import TIMEOUT_S, GatewayTuning
 from replicad.log.checkpoint import Consistency, parse_checkpoint
-from replicad.log.record import MAX_ID_BYTES
 from replicad.log.streams import Streams, id_in_stream
 from replicad.process import exposition
 from replicad.v1 import log_pb2 as pb
@@ -242,10 +240,6 @@ class Api:
                 return await self._cluster.post(token, post)
             except IdConflict:
                 post.id = id_after_conflict(post.id)
-            except BadRequest as exc:
-                if len(post.id) <= MAX_ID_BYTES:
-                    raise
-                raise Unavailable(f"a node refused the event: {exc.message}; {LONG_ID_REMEDY}") from exc
 
     async def _receive(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
         """Store the events of a log shipper."""
@@ -322,7 +316,7 @@ class Api:
         response = web.StreamResponse(
             headers={**HEADERS, "Content-Type": "text/event-stream", "X-Accel-Buffering": "no"}
         )
-        # Programs for release 0.4 may take each event for a record. They use none of these options.
+        # Simple consumers treat every event as a record, so only searches receive explanation events.
         sends_explanation = any(name in request.query for name in ("q", "clock", "stream"))
 
         async def send_events() -> None:
@@ -446,7 +440,7 @@ def _route_of(path: str) -> str:
 
 
 async def _send_csv(
-    request: web.BaseRequest, page: pb.ListResponse, explanation: Explanation | None, columns: Sequence[str]
+    request: web.BaseRequest, page: pb.ListResponse, explanation: Explanation, columns: Sequence[str]
 ) -> web.StreamResponse:
     """Send a page as CSV. That format has no place for the page's own fields, so they are headers."""
     headers = {**HEADERS, **explanation_headers(explanation), "Content-Type": "text/csv; charset=utf-8"}
@@ -470,7 +464,7 @@ def _csv_chunks(page: pb.ListResponse, columns: Sequence[str]) -> Iterator[bytes
     return map(str.encode, chain([csv_head(columns)], field_lines))
 
 
-def _page_parts(page: pb.ListResponse, explanation: Explanation | None, parts_of: RecordFormat) -> Iterator[str]:
+def _page_parts(page: pb.ListResponse, explanation: Explanation, parts_of: RecordFormat) -> Iterator[str]:
     """Yield the JSON text of a page in parts, so that it is never in memory as a whole."""
     yield '{"records":['
     for index, record in enumerate(page.records):
@@ -478,8 +472,7 @@ def _page_parts(page: pb.ListResponse, explanation: Explanation | None, parts_of
             yield ","
         yield from parts_of(record_of(record))
     yield f'],"next_offset":{page.next_offset},"has_more":{to_json(page.has_more)},"stale":{to_json(page.stale)},'
-    if explanation:
-        yield f'"explanation":{to_json(explanation_json(explanation))},'
+    yield f'"explanation":{to_json(explanation_json(explanation))},'
     yield f'"size":{page.size},"begin":{page.begin}}}'
 
 

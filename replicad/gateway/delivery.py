@@ -27,7 +27,7 @@ from replicad.gateway.metrics import GatewayMeter
 from replicad.gateway.sources import FILE, JOURNAL, Source
 from replicad.gateway.sources.entry import Entry, EntryMessage, Flaw, SenderIdentity, id_after_conflict, messages_of
 from replicad.gateway.sources.routing import Routing
-from replicad.log.record import MAX_ID_BYTES, encode_each_once
+from replicad.log.record import encode_each_once
 from replicad.wire.v1.log_pb2 import PostFrame
 
 #: How long a request waits without progress: for memory, for its rate limit, and in an upload for the cluster.
@@ -35,10 +35,6 @@ PATIENCE_S = 60.0
 RETRY_S = 0.5  # the delay before a batch is posted again, unless the node names one
 BATCH_MESSAGES = 3000  # even if each has the most headers, this many stay below a node's limit for one call
 BATCH_BYTES = 960 << 10  # a batch is full at this size; a node needs more time to check a larger one
-#: Such an id is never cut to fit: after the upgrade, a retry would get another one.
-LONG_ID_REMEDY = (
-    f"upgrade any node of release 0.4, which counts the stream among the {MAX_ID_BYTES} characters of an id"
-)
 
 
 class _Unrecognized(NamedTuple):
@@ -139,8 +135,6 @@ class Delivery:
                 batch = await self._attempt(batch)
             except (BadRequest, TooLarge) as exc:  # the gateway's fault, not the sender's
                 remedy = "check that --max-payload is the nodes' limits.payload"
-                if isinstance(exc, BadRequest) and any(len(message.id) > MAX_ID_BYTES for message in batch):
-                    remedy = LONG_ID_REMEDY
                 raise Unavailable(f"a node refused the entries: {exc.message}; {remedy}") from exc
             except ServiceError as error:
                 if not self._waits_after(error) or time.monotonic() >= give_up_at:

@@ -776,7 +776,7 @@ components:
             items: {oneOf: [{type: string}, {type: array, items: {type: string}}]}
     Page:
       type: object
-      required: [records, next_offset, has_more, stale, size, begin]
+      required: [records, next_offset, has_more, stale, size, begin, explanation]
       properties:
         records: {type: array, items: {$ref: "#/components/schemas/Record"}}
         next_offset: {type: integer, format: int64, description: "The `from` of the next page; newest first, its `before`."}
@@ -789,9 +789,7 @@ components:
         explanation: {$ref: "#/components/schemas/Explanation"}
     Explanation:
       type: object
-      description: >-
-        How the node has understood the filters. Only a page from a node of release 0.4 has none, and such a node never
-        answers a request with `q`, `stream` or `clock=event`.
+      description: How the node interpreted the filters.
       required: [query, clock, notes, unknown_fields, has_undated, streams]
       properties:
         query: {type: string, description: "All filters as one query, with all parentheses."}

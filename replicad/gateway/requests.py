@@ -41,7 +41,6 @@ from replicad.log.limits import MAX_INT64
 from replicad.log.record import MAX_HEADER_KEY_BYTES, id_fault
 from replicad.log.streams import MAX_STREAM_CHARS, SYSTEM_STREAM, id_in_stream, stream_fault
 from replicad.log.voters import MAX_VOTERS
-from replicad.query.event import EVENT_TIME, UNDATED
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.consumers import Request, checked_name, place_of
 from replicad.wire.filters import Filter
@@ -293,8 +292,6 @@ def list_options(request: web.BaseRequest) -> ListOptions:
         filter=record_filter.encode(),
     )
     columns = _columns(options, request.query.getall("field", []))
-    if not query.filter.query and (EVENT_TIME in columns or UNDATED in columns):
-        query.filter.query = "*"  # else a node of 0.4 could answer, which does not say where events have their time
     return ListOptions(query, page_format == "csv", columns, wants_fields(request))
 
 

@@ -6,7 +6,7 @@ MAX_PAYLOAD_BYTES = 64 << 20  # the largest limits.payload: a node holds several
 LEVELS = ("committed", "local", "linearizable")  # of a read; a tail has only the first two
 
 #: The format of the log that a worker reports in its promise: it knows histories and leaves of version 2. A master
-#: refuses a worker with a lower one, and a master of release 0.4 begins no history before all have reported this one.
+#: refuses a worker with a lower one.
 FORMAT = 2
 
 #: Epochs that a restored node skips. The cluster may have used some after the backup, and other records must not get

@@ -75,7 +75,6 @@ class KeyService(Service):
         status.key_id = self.signer.key_id if is_rotation_complete else self._former_signer.key_id
         status.public_keys.extend(public_lines(node.config))
         status.id_key_fingerprint = node.config.id_key_fingerprint
-        status.missing_keys = self._missing_keys
         if node.tls is not None:
             status.certificate_expires_ms = node.tls.identity.expires_ms
 

@@ -89,7 +89,6 @@ class RepairService(Service):
         }
 
     def add_status(self, status: StatusResponse) -> None:
-        status.damage = self._damage.text
         status.scrubbed_ms = self._scrubber.scrubbed_ms
 
     async def _batches(self, call: Call) -> AsyncGenerator[bytes, None]:

@@ -15,7 +15,7 @@ from pathlib import Path
 
 from replicad import __version__
 from replicad.config.principals import Principal
-from replicad.core.health import Problem, Reason, is_chore, rank_of
+from replicad.core.health import Problem, Reason, rank_of
 from replicad.core.master import Master
 from replicad.core.progress import Lag
 from replicad.core.worker import Worker
@@ -167,10 +167,8 @@ class StatusService(Service):
             log_id=f"{log.membership.log_id:016x}",
             time_ms=int(time.time() * 1000),
             origin=origin_at(machine),
+            problems=map(problem_message, self.all_problems()),
         )
-        for problem in self.all_problems():
-            field = response.chores if is_chore(problem.reason) else response.problems  # log.proto says why
-            field.append(problem_message(problem))
         if isinstance(machine, Master):
             response.spare = machine.spare
             response.successor = machine.switchover_target
@@ -216,9 +214,9 @@ def _hide_others(status: pb.StatusResponse, principal: Principal) -> None:
     status.wait_for[:] = [consumer.name for consumer in consumers if consumer.name in status.wait_for]
 
     # The progress of retention shows the positions of the consumers that it waits for.
-    chores = [chore for chore in status.chores if chore.reason != Reason.RETENTION_WAITS]
-    del status.chores[:]
-    status.chores.extend(chores)
+    problems = [problem for problem in status.problems if problem.reason != Reason.RETENTION_WAITS]
+    del status.problems[:]
+    status.problems.extend(problems)
     status.retention_waits = ""
     status.expired_size = 0
     status.overdue = 0

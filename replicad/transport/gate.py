@@ -177,7 +177,7 @@ class Gate:
             caller = await self.authenticate(context, rpc.roles, method=rpc.name)
         call = Call(rpc, caller, context, access=self.access, quota=self._read_quota, traces=self.traces)
         if caller.principal.streams.is_limited and rpc not in FOR_LIMITED:
-            why = "this call needs all records; upgrade a client of release 0.4, or use a token without streams"
+            why = "this call needs all records; use a token without streams"
             refusal = outside_of_streams(caller.principal, why)
             call.trace.ended(refusal)
             raise refusal

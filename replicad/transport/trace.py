@@ -180,7 +180,7 @@ class Trace:
         # Without TLS, a node looks like any other caller. But then all of them are on this host.
         via = self._traces.node_of(self._caller.certificate)
         if via:
-            address = metadata.get(FROM_METADATA, address)  # a worker of release 0.4 sends none
+            address = metadata.get(FROM_METADATA, address)
         return Origin(_checked(address), via, _checked(metadata.get(CLIENT_METADATA, "")))
 
 

@@ -1,7 +1,4 @@
-"""A node's problems as messages, and the problems that also have a field of their own in the status.
-
-Release 0.4 sends only those fields. Its readers build the problems with the same functions as newer nodes do.
-"""
+"""Build a node's problems, and convert them to and from protobuf messages."""
 
 from __future__ import annotations
 

@@ -1,12 +1,7 @@
 """Records as readers get them, and the responses that carry them.
 
-A response has blocks (:mod:`replicad.log.block`), or bodies if the node or the client is of release 0.4.
-
-The body of a batch has parallel lists of leaves, payloads and headers. A leaf is the part of a record that the Merkle
-tree covers: a head of fixed size (version, epoch, offset, time, lengths and digests), then id and author.
-
-A Python step for each record would be most of the cost of a read. So both are decoded into columns, such as all
-offsets and all ids, and ``zip`` makes records of them.
+A response contains blocks (:mod:`replicad.log.block`). Decoding record by record in Python would dominate the cost of a
+read, so a block is decoded into columns, such as all offsets and all IDs, which ``zip`` turns into records.
 
 A batch is a run of records that are signed and stored together. The commit size is the number of records that a
 majority of the nodes has stored. A response is stale if its node is not in sync with a master.
@@ -18,39 +13,28 @@ import json
 import struct
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
-from itertools import chain, groupby, repeat
+from itertools import groupby, repeat
 from types import MappingProxyType
 from typing import Any, NamedTuple, cast
 
-from replicad.errors import PeerError
+from replicad.errors import ErrorVariant, Unavailable
 from replicad.log.block import Block, EncodedBlock, join_blocks
+from replicad.log.body import decode_records
 from replicad.log.parsing import malformed, parse_peer
 from replicad.log.record import (
-    AUTHOR_LENGTH_AT,
     ENCRYPTION_HEADER,
-    EPOCH_AT,
-    ID_AT,
-    ID_LENGTH_AT,
-    LEAF_HEAD,
-    OFFSET_AT,
     RESERVED_ID_PREFIX,
-    TIME_AT,
-    TIME_END,
-    VERSION_AT,
     StoredRecord,
     decode_headers,
     parse_leaf,
 )
 from replicad.log.splice import bytes_field, integer_field
 from replicad.log.streams import stream_of
-from replicad.log.v1 import body_pb2
 from replicad.wire.v1 import log_pb2
 
 _COMMIT_SIZE_FIELD = log_pb2.ListResponse.COMMIT_SIZE_FIELD_NUMBER
-_RECORDS_FIELD = log_pb2.ListResponse.RECORDS_FIELD_NUMBER
 
 _NO_HEADERS: Mapping[str, str] = MappingProxyType({})
-_MIN_UNIFORM_LEAVES = 8  # fewer leaves are faster to decode one by one
 
 
 class Record(NamedTuple):
@@ -134,15 +118,11 @@ def _restored(*values: Any) -> Record:
 _make_record = cast("partial[Record]", partial(tuple.__new__, Record))
 
 
-def encode_list_response(
-    commit_size: int, bodies: Sequence[bytes] = (), *, blocks: Sequence[EncodedBlock] = (), stale: bool = False
-) -> bytes:
-    """Encode a ListResponse message without parsing the bodies or blocks; each is copied once."""
+def encode_list_response(commit_size: int, blocks: Sequence[EncodedBlock] = (), *, stale: bool = False) -> bytes:
+    """Encode a ListResponse message without parsing the blocks; each is copied once."""
     parts = integer_field(_COMMIT_SIZE_FIELD, commit_size)
     if stale:
         parts += integer_field(log_pb2.ListResponse.STALE_FIELD_NUMBER, 1)
-    for body in bodies:
-        parts += bytes_field(_RECORDS_FIELD, (body,))
     for block in blocks:
         head = log_pb2.Block(first_offset=block.first_offset, count=block.count).SerializeToString()
         content = bytes_field(log_pb2.Block.CONTENT_FIELD_NUMBER, (block.content,))
@@ -153,14 +133,15 @@ def encode_list_response(
 def decode_list_response(data: bytes) -> tuple[int, list[list[Record]]]:
     """Decode a ListResponse message into the commit size and lists of consecutive records.
 
-    Raises PeerError: "malformed", or "gap" if the offsets in a body are not consecutive.
+    Raises PeerError if it is malformed, and Unavailable if the node is too old to send blocks.
     """
     response = parse_peer(log_pb2.ListResponse, data)
+    if response.records:
+        raise Unavailable("the node runs a release before 0.5; upgrade the nodes", variant=ErrorVariant.OLD_RELEASE)
     commit_size = response.commit_size
     try:
-        lists = [_records_of(body, commit_size) for body in response.records]
-        lists += [block_records(block, commit_size) for block in _joined_blocks(response.blocks)]
-    except (ValueError, struct.error) as exc:  # of an invalid block, leaf or header
+        lists = [block_records(block, commit_size) for block in _joined_blocks(response.blocks)]
+    except (ValueError, struct.error) as exc:  # of an invalid block or header
         raise malformed(f"a record is invalid: {exc}") from exc
     return commit_size, lists
 
@@ -194,8 +175,15 @@ def block_records(block: Block, commit_size: int) -> list[Record]:
 
 
 def body_records(body: bytes, commit_size: int) -> list[Record]:
-    """Return the records of a checked body as a reader gets them."""
-    return _records_of(body_pb2.Records.FromString(body), commit_size)
+    """Decode the body of a batch. Raises PeerError if it is malformed."""
+    records = decode_records(body)
+    try:
+        # zip(*rows) gives a column for each field of a leaf. Readers need neither version, payload length nor digests.
+        _, epochs, offsets, times, _, _, _, ids, authors = zip(*map(parse_leaf, records.leaves), strict=True)
+        columns = (offsets, epochs, times, ids, authors)
+        return _zip_records(columns, headers=records.headers, payloads=records.payloads, commit_size=commit_size)
+    except (ValueError, struct.error) as exc:
+        raise malformed(f"a record is invalid: {exc}") from exc
 
 
 def committed_record(stored: StoredRecord) -> Record:
@@ -215,23 +203,6 @@ def committed_record(stored: StoredRecord) -> Record:
     )
 
 
-def _records_of(body: body_pb2.Records, commit_size: int) -> list[Record]:
-    """Decode the records of a body. Raises PeerError or ValueError if they are invalid."""
-    leaves = body.leaves[:]  # a slice of a repeated field is a plain list
-    payloads = body.payloads[:]
-    count = len(leaves)
-    if not count:
-        return []
-    if len(payloads) != count or len(body.headers) not in (0, len(body.leaves)):
-        raise malformed(f"{count} leaves with {len(payloads)} payloads and {len(body.headers)} headers")
-    columns = _columns_of_uniform(leaves) or _columns_of_any(leaves)
-    offsets, *_ = columns
-    first = offsets[0]
-    if list(offsets) != list(range(first, first + count)):
-        raise PeerError("gap", f"records from offset {first} are not consecutive")
-    return _zip_records(columns, headers=body.headers[:], payloads=payloads, commit_size=commit_size)
-
-
 def _zip_records(
     columns: _Columns, *, headers: Sequence[bytes], payloads: Sequence[bytes], commit_size: int
 ) -> list[Record]:
@@ -247,43 +218,8 @@ def _zip_records(
     return list(map(_make_record, rows))
 
 
-#: offsets, epochs, times, ids, authors; a column whose values are all equal may be an endless repeat()
+#: offsets, epochs, times, ids, authors
 _Columns = tuple[Sequence[int], Iterable[int], Iterable[int], Iterable[str], Iterable[str]]
-
-
-def _columns_of_uniform(leaves: Sequence[bytes]) -> _Columns | None:
-    """Decode leaves that differ only in offset, digests and id, as in a batch from one client; None if others differ.
-
-    Compares columns of bytes: ``joined[k::width]`` is byte k of every leaf.
-    """
-    count = len(leaves)
-    first = leaves[0]
-    width = len(first)
-    if count < _MIN_UNIFORM_LEAVES or width < LEAF_HEAD.size or len(set(map(len, leaves))) > 1:
-        return None
-    joined = b"".join(leaves)
-    id_end = ID_AT + first[ID_LENGTH_AT]
-    author = range(id_end, width)
-    shared_positions = chain(
-        (VERSION_AT, ID_LENGTH_AT, AUTHOR_LENGTH_AT), range(EPOCH_AT, OFFSET_AT), range(TIME_AT, TIME_END), author
-    )
-    if any(joined[at::width].count(first[at]) != count for at in shared_positions):
-        return None
-    leaf = parse_leaf(first)
-    text = joined.decode("latin-1")  # one character for each byte, so the positions stay the same
-    ids = [text[at : at + id_end - ID_AT] for at in range(ID_AT, len(text), width)]
-    if not "".join(ids).isascii():
-        raise malformed("an id is not ASCII")
-    only_the_offset = f">{OFFSET_AT}xQ{width - TIME_AT}x"  # "x" skips a byte
-    offsets = [offset for (offset,) in struct.iter_unpack(only_the_offset, joined)]
-    return offsets, repeat(leaf.epoch), repeat(leaf.time_ms), ids, repeat(leaf.author)
-
-
-def _columns_of_any(leaves: Sequence[bytes]) -> _Columns:
-    """Decode leaves one by one. Raises ValueError if one is invalid."""
-    # zip(*rows) gives a column for each field of a leaf. Readers need neither version, payload length nor digests.
-    _, epochs, offsets, times, _, _, _, ids, authors = zip(*map(parse_leaf, leaves), strict=True)
-    return offsets, epochs, times, ids, authors
 
 
 def _headers_of(encoded: Sequence[bytes]) -> tuple[Iterable[Mapping[str, str]], Iterable[bool]]:

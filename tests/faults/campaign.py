@@ -24,6 +24,7 @@ from tests.faults.nemesis import SHORT_FAULTS, Fault, Nemesis, rolling_upgrade
 from tests.faults.records import ids_of
 from tests.faults.rollbacks import ROLLBACK_FAULTS
 from tests.faults.workload import POST_S, Workload
+from tests.support.results import problem_text
 
 FAULT_S = 400.0  # for a fault and the recovery from it
 SETTLED_S = 180.0  # from the last fault until all nodes have the same, looked over and whole
@@ -161,9 +162,9 @@ class Campaign:
                     states.append(await client.status())
             except ServiceError as error:
                 return f"{name}: {error.message}"
-        said = "; ".join(f"{s.node}: {s.state}, {s.size}, {s.commit_size}, {s.damage or s.detail}" for s in states)
+        said = "; ".join(f"{s.node}: {s.state}, {s.size}, {s.commit_size}, {s.problems or s.detail}" for s in states)
         same = len({(s.size, s.commit_size, s.root) for s in states}) == 1 and states[0].size == states[0].commit_size
-        looked_over = all(s.scrubbed_ms >= since_ms and not s.damage for s in states)
+        looked_over = all(s.scrubbed_ms >= since_ms and not problem_text(s, "damaged") for s in states)
         return "" if same and looked_over else said
 
     # --- the judgement ----------------------------------------------------------------------------------------------

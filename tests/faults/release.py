@@ -10,8 +10,8 @@ from pathlib import Path
 from replicad.dev import DevCluster
 
 ROOT = Path(__file__).parents[2]
-# The package, and the helpers with which that release's tests shorten periods and make logs.
-UNPACKED = ("replicad", "tests/support", "tests/storage_log.py")
+# The package, and the helpers with which that release's tests shorten periods.
+UNPACKED = ("replicad", "tests/support")
 
 
 def previous_release(directory: Path) -> str:

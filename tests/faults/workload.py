@@ -153,7 +153,9 @@ class Workload:
         loop, address = asyncio.get_running_loop(), self._cluster.nodes[name].address
         while not self._over.is_set():
             committed, next_at = self.history.committed, loop.time() + READ_S
-            request = ListRequest(from_offset=max(0, committed - 1), level="linearizable").SerializeToString()
+            request = ListRequest(
+                from_offset=max(0, committed - 1), level="linearizable", blocks=True
+            ).SerializeToString()
             with suppress(ServiceError, TimeoutError):
                 ids: dict[int, str] = {}
                 async with asyncio.timeout_at(next_at):

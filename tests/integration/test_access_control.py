@@ -31,7 +31,7 @@ from tests.support.commandline import CommandLine
 from tests.support.daemon import Daemon, run
 from tests.support.forwarder import coming_from
 from tests.support.nodes import edit, reload, running_cluster
-from tests.support.rawlog import CALL_S, OPTIONS, RawLog, RawPostStream, new_id
+from tests.support.rawlog import CALL_S, OPTIONS, TAIL_REQUEST, RawLog, RawPostStream, new_id
 from tests.support.results import all_posted_async
 from tests.support.shared_clusters import SharedClusters
 from tests.support.waiting import PATIENCE_S, eventually
@@ -241,7 +241,7 @@ async def test_a_reload_ends_streams_of_revoked_tokens_and_accepts_new_tokens(on
         tails = []
         for log in (shop, reader):
             tail: aio.UnaryStreamMultiCallable[bytes, bytes] = log.channel.unary_stream("/replicad.wire.v1.Log/Tail")
-            tails.append(tail(b"", metadata=log.metadata))
+            tails.append(tail(TAIL_REQUEST, metadata=log.metadata))
             await tails[-1].read()
 
         listed = cli.objects("tokens", "list", "--file", str(tokens))
@@ -294,7 +294,7 @@ async def test_a_stream_ends_when_its_token_expires(one_node: Make) -> None:
     await node.reload()
     async with RawLog(node.address, token="short-lived-token") as log:
         tail: aio.UnaryStreamMultiCallable[bytes, bytes] = log.channel.unary_stream("/replicad.wire.v1.Log/Tail")
-        call = tail(b"", metadata=log.metadata)
+        call = tail(TAIL_REQUEST, metadata=log.metadata)
         await call.read()
         assert await code_at_end(call) is grpc.StatusCode.UNAUTHENTICATED
         assert time.time() >= ends_at
@@ -458,7 +458,7 @@ async def test_idle_streams_incomplete_requests_and_stalled_readers_are_ended(on
 
     async with RawLog(address, token=TOKENS["reader"]) as reader:
         tail: aio.UnaryStreamMultiCallable[bytes, bytes] = reader.channel.unary_stream("/replicad.wire.v1.Log/Tail")
-        call = tail(log_pb2.TailRequest().SerializeToString(), metadata=reader.metadata)
+        call = tail(TAIL_REQUEST, metadata=reader.metadata)
         await call.read()
         await eventually(lambda: _has(node, " event=stalled "), what="it is cut off")
         with pytest.raises(aio.AioRpcError):
@@ -477,7 +477,9 @@ async def test_stalled_readers_use_their_principals_memory_quota_and_delay_no_ot
     async with RawLog(address, token=TOKENS["reader"]) as reader:
         lists: aio.UnaryStreamMultiCallable[bytes, bytes]
         lists = reader.channel.unary_stream("/replicad.wire.v1.Log/List")
-        calls = [lists(log_pb2.ListRequest().SerializeToString(), metadata=reader.metadata) for _ in range(250)]
+        calls = [
+            lists(log_pb2.ListRequest(blocks=True).SerializeToString(), metadata=reader.metadata) for _ in range(250)
+        ]
         async with RawLog(address, token="bystander-token") as other:
             seen, looks = 0, 0
 

@@ -1,11 +1,10 @@
 """Filters, conditional posts and errors give the same results in the library, the command line and the gateway.
 
-The tests also run against nodes of the previous release, as during a rolling upgrade. Those refuse queries.
+The tests also run against nodes of the previous release, as during a rolling upgrade.
 """
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncIterator, Iterator
 from contextlib import aclosing
 from datetime import UTC, datetime
@@ -28,7 +27,7 @@ from replicad.client import (
     SizeMismatch,
 )
 from replicad.dev import DevCluster
-from replicad.errors import ErrorVariant, NotFound, TooLarge, Unavailable
+from replicad.errors import NotFound, TooLarge
 from replicad.wire.json_text import time_text
 from tests.faults.release import on_previous_release, previous_release
 from tests.support.commandline import CommandLine
@@ -181,37 +180,30 @@ async def test_dicts_are_stored_as_json_and_found_by_id(client: AsyncClient) -> 
         (await client.get((await client.post("text")).id)).json()
 
 
-async def test_a_query_is_answered_or_refused_and_never_ignored(cluster: DevCluster, client: AsyncClient) -> None:
+async def test_a_query_applies_to_every_kind_of_read(client: AsyncClient) -> None:
     query = "kind:rare NOT @id:m-0"
     await client.add_consumer("alarms", "start")
-    is_current = (await client.status()).version == __version__
 
     async def tailed() -> str:
-        async with aclosing(reader.tail(query=query)) as records:
+        async with aclosing(client.tail(query=query)) as records:
             return (await anext(records)).id
 
     async def consumed() -> list[str]:
-        async with reader.consume("alarms", query=query, follow=False) as subscription:
+        async with client.consume("alarms", query=query, follow=False) as subscription:
             records = await anext(subscription)
             await subscription.commit()
         return [record.id for record in records]
 
-    async with AsyncClient(cluster.master.address, token=TOKEN, timeout_s=PATIENCE_S if is_current else 2) as reader:
-        reads = (listed(reader, query=query), listed(reader, clock="event", until="1h"), tailed(), consumed())
-        answers: Any = await asyncio.gather(*reads, reader.count(query), reader.fields(query), return_exceptions=True)
-    if is_current:
-        records, old, first_id, consumed_ids, counts, recent = answers
-        assert [record.id for record in records] == ["m-1000", "m-2000", "m-3000"]
-        assert (old, first_id, consumed_ids[0], counts.total, recent.total) == ([], "m-1000", "m-1000", 3, 3)
-    else:
-        assert all(isinstance(answer, Unavailable) for answer in answers), answers
-        assert ErrorVariant.OLD_RELEASE in [error.variant for error in answers]  # a last attempt can also time out
-    assert ((await client.remove_consumer("alarms")).position > 0) is is_current
+    assert [record.id for record in await listed(client, query=query)] == ["m-1000", "m-2000", "m-3000"]
+    assert await listed(client, clock="event", until="1h") == []
+    assert await tailed() == "m-1000"
+    assert (await consumed())[0] == "m-1000"
+    assert (await client.count(query)).total == 3
+    assert (await client.fields(query)).total == 3
+    assert (await client.remove_consumer("alarms")).position > 0
 
 
 async def test_the_command_line_explains_its_answers(cluster: DevCluster, client: AsyncClient) -> None:
-    if (await client.status()).version != __version__:
-        pytest.skip("the previous release has no queries")
     event = {"verb": "delete", "user": {"name": "mira"}, "time": "2023-07-10T12:05:00Z"}
     start = ("--from", str((await client.post(event)).offset))
     cli = CommandLine.of(cluster).but(REPLICAD_ADDRESS=cluster.master.address)
@@ -235,8 +227,6 @@ async def test_the_command_line_explains_its_answers(cluster: DevCluster, client
 
 
 async def test_a_count_is_exact_although_its_node_is_killed(cluster: DevCluster, client: AsyncClient) -> None:
-    if (await client.status()).version != __version__:
-        pytest.skip("the previous release has no counts")
     tickets = [str(number).zfill(1000) for number in range(400)]  # too many bytes for one response
     events = [{"ticket": ticket} for ticket in tickets * 2]
     posted = all_posted([results async for results in client.post_many(events)])

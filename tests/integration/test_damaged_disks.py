@@ -22,6 +22,7 @@ from tests.support.daemon import run as daemon
 from tests.support.nodes import TOKEN, edit, events, raw_logs, reload, wait_in_sync
 from tests.support.public_log import PublicLog
 from tests.support.rawlog import RawLog, new_id
+from tests.support.results import problem_text
 from tests.support.stored_blocks import damage_block, edit_record, execute, stored_row
 from tests.support.waiting import PATIENCE_S, eventually, eventually_true
 
@@ -145,7 +146,7 @@ async def test_a_record_that_is_edited_in_a_running_node_is_repaired_and_the_cli
 async def looked_over(cluster: DevCluster, node: DevNode) -> bool:
     async with client_of(cluster, node.name) as client:
         status = await client.status()
-        return bool(status.scrubbed_ms) and not status.damage
+        return bool(status.scrubbed_ms) and not problem_text(status, "damaged")
 
 
 async def test_a_reader_gets_no_damaged_record_and_continues_on_another_node(cluster: DevCluster, scene: Scene) -> None:
@@ -181,7 +182,7 @@ async def test_a_reader_gets_no_damaged_record_and_continues_on_another_node(clu
         after = [record.payload async for record in client.list(offsets[RECORDS - 1], level="local")]
         assert after == [scene.payload(RECORDS - 1)], "what is whole behind it can be read"
         status = await client.status()
-        assert "damaged on disk at offset" in status.damage
+        assert "damaged on disk at offset" in problem_text(status, "damaged")
 
     await scene.flip(cluster.node("node-3"), 1000)  # nor here
     async with client_of(cluster, "node-2") as client:

@@ -13,6 +13,7 @@ from replicad.client import AsyncClient, NewMessage, Posted
 from replicad.dev import DevCluster
 from tests.support.nodes import TOKEN, events
 from tests.support.rawlog import new_id
+from tests.support.results import problem_text
 from tests.support.waiting import PATIENCE_S, eventually_true
 
 RECORDS = 6000  # then 1,488 buckets have had their turn, and about 130 of these ids belong to them
@@ -49,4 +50,4 @@ async def test_a_retry_is_a_duplicate_after_a_crash_and_with_a_damaged_index(clu
     assert [(answer.offset, answer.duplicate) for answer in again] == [(answer.offset, True) for answer in first]
     eventually_true(lambda: "repaired" in events(master), what="the repair is logged")
     async with AsyncClient(master.address, token=TOKEN, timeout_s=PATIENCE_S) as client:
-        assert not (await client.status()).damage
+        assert not problem_text(await client.status(), "damaged")

@@ -79,7 +79,7 @@ async def scene(cluster: DevCluster) -> AsyncIterator[Scene]:
     async with RawLog(node.address, token=TOKEN) as worker, FakeMaster(node.address, token=TOKEN) as master:
         before = await worker.status()
         history = History(signer_of(cluster.node("node-1")), epoch=before.epoch + 1)
-        history.tree = await tree_of(worker)
+        history.tree = tree_of(node)
         promise = await master.promised(history.epoch)
         assert (promise.node, promise.size, promise.root) == (WORKER, history.tree.size, history.tree.root())
         first = history.batch(new_id(), new_id(), new_id())

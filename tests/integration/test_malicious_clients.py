@@ -28,7 +28,7 @@ from tests.support.certificates import Shown, refusal
 from tests.support.commandline import CommandLine
 from tests.support.fake_master import REPLICATE
 from tests.support.nodes import raw_logs, reload, wait_in_sync
-from tests.support.rawlog import LOG, RawLog, new_id
+from tests.support.rawlog import LOG, TAIL_REQUEST, RawLog, new_id
 from tests.support.waiting import PATIENCE_S, eventually
 
 RATE, BURST_S, FRAME = 20, 2, 10
@@ -179,7 +179,7 @@ async def test_a_revoked_token_is_valid_on_each_node_until_that_node_reloads(
         tails = {}
         for name, log in logs.items():
             tail: aio.UnaryStreamMultiCallable[bytes, bytes] = log.channel.unary_stream(f"{LOG}/Tail")
-            tails[name] = asyncio.create_task(_end_of(tail(b"", metadata=log.metadata)))
+            tails[name] = asyncio.create_task(_end_of(tail(TAIL_REQUEST, metadata=log.metadata)))
             await log.status()
         stream = await stack.enter_async_context(logs["node-1"].post_stream())
         await stream.send([new_id()])

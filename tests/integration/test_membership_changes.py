@@ -21,6 +21,7 @@ from replicad.wire.v1 import log_pb2 as pb
 from tests.support.commandline import CommandLine
 from tests.support.nodes import TOKEN, events, log_lines, raw_logs, reload, running_cluster, verified, wait_in_sync
 from tests.support.rawlog import RawLog
+from tests.support.results import problem_text
 from tests.support.tuned_node import READY_AT_ONCE
 from tests.support.waiting import PACE_S, PATIENCE_S, eventually, eventually_true
 
@@ -320,7 +321,7 @@ async def test_batches_of_a_removed_master_verify_with_its_former_keys(cluster: 
             await client.promote(cluster.node("node-2").address)
 
         async def missing() -> str:
-            return str((await logs["node-2"].status()).missing_keys)
+            return str(problem_text(await logs["node-2"].status(), "missing_key"))
 
         advice = await eventually(missing, what="the master says which key its config lacks")
         entry = yaml.safe_load(advice.partition("reload the nodes: ")[2])

@@ -46,7 +46,7 @@ from tests.support.gateway import add_token, running_gateway
 from tests.support.nodes import PATIENT, log_lines, running_cluster
 from tests.support.ports import free_ports
 from tests.support.programs import ROOT
-from tests.support.rawlog import LOG, PUBLIC, RawLog, new_id
+from tests.support.rawlog import LOG, PUBLIC, TAIL_REQUEST, RawLog, new_id
 from tests.support.results import all_posted_async
 from tests.support.scraping import PATIENT_PORT, get, samples_in
 from tests.support.waiting import PACE_S, PATIENCE_S, eventually
@@ -192,7 +192,7 @@ async def hold_connections(stage: Stage, stack: AsyncExitStack, principal: str) 
     while True:
         log = await stack.enter_async_context(stage.log(principal))
         tail: aio.UnaryStreamMultiCallable[bytes, bytes] = log.channel.unary_stream(f"{LOG}/Tail")
-        call = tail(internal.TailRequest(from_offset=1 << 40).SerializeToString(), metadata=log.metadata)
+        call = tail(internal.TailRequest(from_offset=1 << 40, blocks=True).SerializeToString(), metadata=log.metadata)
         stack.callback(call.cancel)
         try:
             await call.read()
@@ -424,7 +424,7 @@ FLOODS: dict[str, tuple[str, str, int, Callable[[], Callable[[], bytes]]]] = {
     "conflicts": ("writer", f"{LOG}/PostStream", 256, conflicts),
     "large posts": ("writer", f"{PUBLIC}/Post", 128, large_posts),
     "tails": ("reader", f"{PUBLIC}/Tail", 4000, lambda: always(b"")),
-    "stored tails": ("reader", f"{LOG}/Tail", 4000, lambda: always(b"")),
+    "stored tails": ("reader", f"{LOG}/Tail", 4000, lambda: always(TAIL_REQUEST)),
     "searches": ("reader", f"{PUBLIC}/List", 1000, lambda: always(b"\x22\x03\x12\x01?")),
     "outcomes": ("reader", f"{PUBLIC}/Outcome", 1000, lambda: always(b"\x0a\x08first-id")),
     "status": ("monitor", f"{LOG}/Status", 1000, lambda: always(b"")),

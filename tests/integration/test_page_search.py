@@ -210,10 +210,10 @@ def test_an_invalid_query_is_shown_with_its_place(page: Browser, site: Site) -> 
     assert page.texts("#fault-place mark") == ["-"]
     assert page.value("document.activeElement.selectionStart") == 9  # one character has two units of UTF-16
     assert page.texts("#rows tr, #bars, #explanation, b") == []
-    for bookmarked in ("unit=ssh.service", "author=shop", '"id"="a b"', 'user="Anna B"', "user=system:admin"):
-        page.driver.get(f"{site.proxy.url}#{urlencode({'q': bookmarked})}")  # as release 0.4 wrote it
-        page.wait_for("#fault-place", bookmarked)
-        assert ("@author:" in page.texts("#fault-text")[0]) == (bookmarked == "author=shop")
+    for query in ("unit=ssh.service", "author=shop", '"id"="a b"', 'user="Anna B"', "user=system:admin"):
+        page.driver.get(f"{site.proxy.url}#{urlencode({'q': query})}")
+        page.wait_for("#fault-place", query)
+        assert ("@author:" in page.texts("#fault-text")[0]) == (query == "author=shop")
     search(page, f'mark:{mark} "-Failed" 10.0.0.0/8 path:"/*" NOT (from AND x)')
     page.wait_for("#rows-state", "Found 1 record")
     assert page.texts("#query-fault") == []

@@ -16,7 +16,7 @@ from replicad.errors import BadRequest, NotFound, NotMaster, Unavailable
 from replicad.wire.records import Record
 from tests.support.nodes import TOKEN, events, log_lines, reload, same_records, wait_in_sync
 from tests.support.rawlog import Page, RawLog, new_id
-from tests.support.results import all_posted_async
+from tests.support.results import all_posted_async, problem_text
 from tests.support.tuned_node import set_tuning
 from tests.support.waiting import PATIENCE_S, eventually
 
@@ -236,7 +236,6 @@ async def test_an_offset_range_is_exact_also_inside_batches(logs: Logs) -> None:
             records = (await logs[name].list(first + start, limit=limit)).records
             until = min(start + limit, 100) if limit else 100
             assert [record.offset for record in records] == list(range(first + start, first + until))
-            assert (await logs[name].list(first + start, limit=limit, blocks=False)).records == records
 
 
 async def test_a_time_range_returns_exactly_its_records(logs: Logs) -> None:
@@ -347,5 +346,10 @@ async def test_a_truncation_during_a_read_fails_the_read_and_is_not_reported_as_
         await wait_in_sync({name: logs[name] for name in ("node-2", "node-1", "node-3")})
         async for _ in reading:  # it continues at an offset that was truncated
             pass
-    assert (await logs["node-1"].status()).damage == ""
+    assert problem_text(await logs["node-1"].status(), "damaged") == ""
     assert events(cluster.master).count("damaged") == damages
+
+
+async def test_client_that_cannot_decode_blocks_is_told_to_upgrade(logs: dict[str, RawLog]) -> None:
+    with pytest.raises(BadRequest, match="upgrade the client"):
+        await logs["node-1"].list(blocks=False)

@@ -19,7 +19,7 @@ from replicad.log.receipt import parse_receipt
 from tests.faults.release import on_previous_release, previous_release
 from tests.support.gateway import running_gateway
 from tests.support.nodes import PATIENT, TOKEN, running_cluster
-from tests.support.old_records import OLD_HEADERS, OLD_ID, OLD_PAYLOAD, write_with_release
+from tests.support.old_records import OLD_HEADERS, OLD_ID, OLD_PAYLOAD, write_old_records
 from tests.support.programs import ROOT
 from tests.support.waiting import PATIENCE_S
 
@@ -128,7 +128,7 @@ async def test_go_and_sigstore_accept_receipts_across_an_upgrade_and_a_failover(
         pytest.skip(why)
     with running_cluster(tools / "cluster", settings=PATIENT, start=[]) as cluster:
         old = await asyncio.to_thread(on_previous_release, cluster, tools / "previous")
-        write_with_release(cluster, tools / "previous")
+        write_old_records(cluster)
         await asyncio.to_thread(old.start, timeout_s=PATIENCE_S)
         async with AsyncClient([node.address for node in cluster.nodes], token=TOKEN, timeout_s=PATIENCE_S) as client:
             assert (await client.status()).version != __version__

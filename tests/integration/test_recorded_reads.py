@@ -258,8 +258,9 @@ class Reader:
             rpcs.TAIL: {"filter": pb.Filter(id=self._ids[offset])},
             rpcs.OUTCOME: {"id": self._ids[offset]},
             rpcs.RECEIPT: {"offset": offset, "timeout_ms": 60_000},
-            rpcs.LIST_STORED: {"from_offset": offset, "limit": 1},
-            rpcs.TAIL_STORED: {"from_offset": 10**9},  # otherwise more could be sent than this test receives
+            rpcs.LIST_STORED: {"blocks": True, "from_offset": offset, "limit": 1},
+            # Beyond the end, because otherwise more could be sent than this test receives.
+            rpcs.TAIL_STORED: {"blocks": True, "from_offset": 10**9},
             rpcs.BATCHES: {"from_offset": offset},
         }
         request = rpc.request(**requests[rpc]).SerializeToString()

@@ -14,7 +14,6 @@ from pathlib import Path
 import pytest
 import yaml
 
-from replicad.client.status import status_from_message
 from replicad.dev import DevCluster
 from replicad.errors import Unavailable, WriteConcernTimeout
 from tests.support.daemon import Daemon
@@ -122,9 +121,7 @@ async def test_keys_that_need_a_restart_are_reported_and_the_others_are_applied(
         statuses = [value for name, value in daemon.told if name == "STATUS"]
         assert statuses[-1].endswith("; reload: listen, limits.payload, reflection needs a restart")
         message = await log.status()
-        assert "needs_restart" in [problem.reason for problem in status_from_message(message).problems]
-        # A client of 0.4 would advise this restart while node-3 is down.
-        assert "needs_restart" not in [problem.reason for problem in message.problems]
+        assert "needs_restart" in [problem.reason for problem in message.problems]
 
         edit(idle.master, listen=listen, reflection=True, limits={"payload": "1MiB"}, min_nodes=1)
         await asyncio.to_thread(daemon.reload)

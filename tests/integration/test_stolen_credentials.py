@@ -61,7 +61,7 @@ from tests.support.nodes import (
     verified,
     wait_in_sync,
 )
-from tests.support.rawlog import LOG, RawLog, new_id
+from tests.support.rawlog import LOG, TAIL_REQUEST, RawLog, new_id
 from tests.support.waiting import PATIENCE_S, eventually, eventually_true
 
 MASTER, VICTIM, STOLEN = "node-1", "node-2", "node-3"
@@ -155,7 +155,7 @@ async def test_a_compromised_worker_signs_only_as_itself_and_changes_no_committe
         committed = await same_records(logs)
         await asyncio.to_thread(own.kill, STOLEN)
         history = History(signer_of(own.node(STOLEN)), epoch=epoch)
-        history.tree = await tree_of(logs[VICTIM])
+        history.tree = tree_of(own.node(VICTIM))
 
         async with thief_at(own, stolen) as thief:
             await thief.send(Prepare("dev", MASTER, epoch))
@@ -314,7 +314,7 @@ async def test_a_revoked_signing_key_adds_no_more_records(own: DevCluster, tmp_p
         await reload(own, MASTER, VICTIM)
 
         history = History(thief_signer, epoch=level.epoch + 1)
-        history.tree = await tree_of(logs[VICTIM])
+        history.tree = tree_of(own.node(VICTIM))
         async with thief_at(own, as_node(own, STOLEN)) as thief:
             await thief.promised(history.epoch, master=STOLEN)
             await thief.send(AppendBatch(history.batch("forged"), 0))
@@ -339,7 +339,7 @@ async def test_a_stolen_signing_key_alone_opens_no_stream(cluster: DevCluster) -
         await logs[MASTER].post(b"committed", w="all")
         before = await wait_in_sync(logs)
         history = History(signer_of(cluster.master), epoch=before.epoch + 1)
-        history.tree = await tree_of(logs[VICTIM])
+        history.tree = tree_of(cluster.node(VICTIM))
         ways = ((victim.address, bundle), (victim.mutual_address, client_of(ca, "no-node")))
         for address, shown in ways:
             async with (
@@ -365,7 +365,7 @@ async def test_a_masters_key_with_another_nodes_certificate_adds_records_as_the_
         await logs[MASTER].post(b"committed", w="all")
         level = await wait_in_sync(logs)
         history = History(signer_of(cluster.master), epoch=level.epoch)
-        history.tree = await tree_of(logs[VICTIM])
+        history.tree = tree_of(cluster.node(VICTIM))
         async with thief_at(cluster, as_node(cluster, STOLEN)) as thief:
             await thief.promised(level.epoch + 1, master=STOLEN)
             await thief.append(history.batch("forged"))
@@ -387,7 +387,7 @@ async def test_a_stolen_certificate_adds_no_record_but_reads_all_and_costs_an_ep
         posted = await logs[MASTER].post(SECRET, w="all")
         before = await wait_in_sync(logs)
         history = History(Signer(MASTER, Ed25519PrivateKey.generate()), epoch=before.epoch + 1)
-        history.tree = await tree_of(logs[VICTIM])
+        history.tree = tree_of(cluster.node(VICTIM))
         async with thief_at(cluster, shown.credentials()) as thief:
             cluster.send_signal(MASTER, signal.SIGSTOP)  # or it takes the worker back at once
             await thief.promised(history.epoch)
@@ -418,7 +418,7 @@ async def test_idle_streams_of_a_removed_ca_end_within_seconds(tmp_path: Path) -
             log.post_stream() as stream,
         ):
             tail: aio.UnaryStreamMultiCallable[bytes, bytes] = log.channel.unary_stream(f"{LOG}/Tail")
-            idle = tail(b"", metadata=log.metadata)
+            idle = tail(TAIL_REQUEST, metadata=log.metadata)
             await idle.read()
             await stream.send([new_id()])
             assert (await stream.result()).error is None
@@ -459,7 +459,7 @@ async def test_cross_signed_cas_from_a_stolen_ca_key_delay_no_node_after_its_rem
             chain.writelines(cas_like(ca.directory / "ca.crt", ca.directory / "ca.key", count=24))
         async with RawLog(node.mutual_address, token=TOKEN, credentials=stolen.credentials()) as log:
             tail: aio.UnaryStreamMultiCallable[bytes, bytes] = log.channel.unary_stream(f"{LOG}/Tail")
-            idle = tail(b"", metadata=log.metadata)
+            idle = tail(TAIL_REQUEST, metadata=log.metadata)
             await idle.read()
             end = asyncio.create_task(end_of(idle))
 

@@ -34,7 +34,7 @@ from replicad.wire.v1 import control_pb2, health_pb2, reflection_pb2
 from tests.support import rawhttp2
 from tests.support.fake_master import FakeMaster, log_id_of
 from tests.support.nodes import TOKEN, wait_in_sync
-from tests.support.rawlog import CALL_S, RawLog, new_id, path_of
+from tests.support.rawlog import CALL_S, TAIL_REQUEST, RawLog, new_id, path_of
 from tests.support.waiting import eventually
 
 Logs = dict[str, RawLog]
@@ -404,7 +404,7 @@ async def test_connections_over_the_limit_are_refused_with_a_retry_time(cluster:
         async def begin_tail() -> None:
             log = await stack.enter_async_context(RawLog(address, token=TOKEN))
             call: aio.UnaryStreamMultiCallable[bytes, bytes] = log.channel.unary_stream("/replicad.wire.v1.Log/Tail")
-            tail = call(b"", metadata=log.metadata)
+            tail = call(TAIL_REQUEST, metadata=log.metadata)
             stack.callback(tail.cancel)
             await tail.read()
 

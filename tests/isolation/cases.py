@@ -99,12 +99,14 @@ def rpc_cases(stage: Stage) -> dict[Rpc[Any, Any], list[Any]]:
     frame = stage.messages("frame")
     without_fields: list[Rpc[Any, Any]] = [
         *(rpcs.STATUS, rpcs.FULL_STATUS, rpcs.PRINCIPAL, rpcs.POLICY),
-        *(rpcs.LIST_STORED, rpcs.TAIL_STORED, rpcs.BATCHES, rpcs.PROMOTE, rpcs.SWITCHOVER),
+        *(rpcs.BATCHES, rpcs.PROMOTE, rpcs.SWITCHOVER),
         *(rpcs.REPLICATE, rpcs.AUDIT, rpcs.COSIGN),
         *(rpcs.PEER_STATUS, rpcs.PEER_BATCHES, rpcs.PEER_BASE, rpcs.PEER_CHECKPOINT),
     ]
     return {
         **{rpc: [rpc.request()] for rpc in without_fields},
+        rpcs.LIST_STORED: [rpcs.LIST_STORED.request(blocks=True)],
+        rpcs.TAIL_STORED: [rpcs.TAIL_STORED.request(blocks=True)],
         **{rpc: [requests[rpc] for requests in searches] for rpc in searches[0]},
         rpcs.OUTCOME: [pb.OutcomeRequest(id=record_id) for record_id in stage.ids],
         rpcs.RECEIPT: [

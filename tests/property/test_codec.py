@@ -27,7 +27,7 @@ from replicad.core.messages import (
     Truncated,
     WorkerFrame,
 )
-from replicad.errors import BadRequest, PeerError, TooLarge
+from replicad.errors import BadRequest, PeerError, TooLarge, Unavailable
 from replicad.log.batch import Batch
 from replicad.log.body import decode_records, encode_records
 from replicad.log.record import (
@@ -51,7 +51,8 @@ from replicad.wire.posts import (
     encode_post_frame,
 )
 from replicad.wire.public import decode_post
-from replicad.wire.records import decode_list_response, encode_list_response
+from replicad.wire.records import body_records, decode_list_response, encode_list_response
+from tests.support.builders import block_from
 
 PLACES = st.integers(0, (1 << 63) - 1)
 NAMES = st.text(max_size=20)
@@ -173,11 +174,11 @@ def test_a_body_round_trips(records: Records) -> None:
 
 
 @given(st.lists(bodies(), max_size=3), st.integers(0, (1 << 64) - 1))
-def test_records_of_a_list_response_match_their_leaves(batches: list[Records], commit_size: int) -> None:
-    data = encode_list_response(commit_size, [encode_records(each) for each in batches])
-    size, lists = decode_list_response(data)
-    assert size == commit_size
-    for records, decoded in zip(batches, lists, strict=True):
+def test_decoded_records_match_their_leaves(batches: list[Records], commit_size: int) -> None:
+    for records in batches:
+        decoded = body_records(encode_records(records), commit_size)
+        response = encode_list_response(commit_size, [block_from(records)])
+        assert decode_list_response(response) == (commit_size, [decoded])
         for index, (leaf, record) in enumerate(zip(map(parse_leaf, records.leaves), decoded, strict=True)):
             headers = decode_headers(records.headers[index]) if records.headers else {}
             assert record == (
@@ -207,8 +208,8 @@ DECODERS: list[tuple[Callable[[bytes], object], tuple[type[Exception], ...], st.
     (decode_records, (PeerError,), bodies().map(encode_records)),
     (
         decode_list_response,
-        (PeerError,),
-        bodies().map(lambda each: encode_list_response(7, [encode_records(each)])),
+        (PeerError, Unavailable),
+        bodies().map(lambda each: encode_list_response(7, [block_from(each)])),
     ),
     (decode_post_results, (PeerError,), st.binary(max_size=60)),
     (error_from_trailer, (), st.binary(max_size=60)),

@@ -1,7 +1,7 @@
 """Invariant 29: all committed sizes of one origin are prefixes of one log.
 
-In some runs, the first history begins in the middle of the log. Their nodes start as *old* ones, which stand for
-masters of release 0.4 that still wait for a node before they begin a history.
+In some runs, the first history begins in the middle of the log, as it does in logs created before release 0.5. Their
+nodes start as *old* ones, which begin no history.
 """
 
 from __future__ import annotations

@@ -25,7 +25,6 @@ from replicad.core.effects import (
     FindIds,
     Follow,
     Forked,
-    FrameArrived,
     Hangup,
     IdsFound,
     Lead,
@@ -58,7 +57,6 @@ from replicad.core.effects import (
     Unfit,
 )
 from replicad.core.master import Master
-from replicad.core.messages import Ping
 from replicad.core.monitor import Monitor
 from replicad.core.settings import CoreSettings
 from replicad.core.worker import Worker
@@ -326,8 +324,6 @@ class Node:
             self._on_disk.failure_is_heard()
         elif isinstance(event, Unfit):
             self.unfit = event.reason
-        elif isinstance(event, FrameArrived) and isinstance(event.frame, Ping):
-            event = replace(event, frame=self._in_own_release(event.frame))
         now = self.world.now
         effects, events = self.monitor.step(
             event, machine.settings, machine.log, now=now, wall_ms=self.wall_ms, has_master=has_master(machine, now)
@@ -468,15 +464,7 @@ class Node:
         self.happen(PeerDown(worker, reason))
         self.world.after(self.world.between(*DIAL_S), self._dial, self.life, worker)
 
-    def _in_own_release(self, ping: Ping) -> Ping:
-        """Return a ping as this node sends or reads it: release 0.4 knows no stamps."""
-        if self.name in self.checker.histories.old:
-            return replace(ping, log_id=0, stamp=0, receiver="", receiver_stamp=0)
-        return ping
-
     def _send(self, effect: Send) -> None:
-        if isinstance(effect.frame, Ping):
-            effect = replace(effect, frame=self._in_own_release(effect.frame))
         if effect.peer in self.outbound:
             stream = self.outbound[effect.peer]
             self.checker.master_sends(self, stream, effect.frame)  # type: ignore[arg-type]

@@ -14,8 +14,9 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from replicad.core.settings import CoreSettings
 from replicad.log.batch import Append
+from replicad.log.block import Arrival, Block, EncodedBlock
 from replicad.log.keyring import Keyring, TrustedKey
-from replicad.log.record import Messages, encode_headers
+from replicad.log.record import Messages, Records, encode_headers, parse_leaf
 from replicad.log.seal import Part, Sealer
 from replicad.log.state import StoreState
 from replicad.log.tree import Tree
@@ -145,3 +146,12 @@ def empty_start() -> StoreState:
         epoch_record=None,
         tree=Tree(),
     )
+
+
+def block_from(records: Records) -> EncodedBlock:
+    """Encode consecutive records as a node sends them to a reader."""
+    leaves = [parse_leaf(leaf) for leaf in records.leaves]
+    ids = [leaf.id.encode() for leaf in leaves]
+    arrivals = [Arrival(leaf.version, leaf.epoch, leaf.time_ms, leaf.author.encode()) for leaf in leaves]
+    headers = records.headers or [b""] * len(leaves)
+    return Block(leaves[0].offset, ids, headers, records.payloads, arrivals, records.salts).encode()

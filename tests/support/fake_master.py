@@ -15,15 +15,16 @@ from replicad.core.messages import Ack, AppendBatch, MasterFrame, Prepare, Promi
 from replicad.dev import DevCluster, DevNode
 from replicad.dev.status import status_of
 from replicad.log.batch import Append, Batch, signed_bytes
+from replicad.log.body import decode_body
 from replicad.log.record import Messages
 from replicad.log.seal import Part, Sealer
 from replicad.log.tree import Tree, leaf_hashes
 from replicad.net.calls import next_message
 from replicad.security import signing_key
 from replicad.security.signing_key import Signer
+from replicad.storage.data_dir import open_log
 from replicad.wire.frames import decode_worker_frame, encode_master_frame
-from replicad.wire.v1 import log_pb2
-from tests.support.rawlog import CALL_S, LOG, OPTIONS, RawLog
+from tests.support.rawlog import CALL_S, OPTIONS
 
 REPLICATE = "/replicad.wire.v1.Replication/Replicate"
 CLUSTER = "dev"  # as DevCluster names it
@@ -66,13 +67,12 @@ class History:
         return twin
 
 
-async def tree_of(log: RawLog) -> Tree:
-    """Return the tree of the node's log from its leaves."""
+def tree_of(node: DevNode) -> Tree:
+    """Return the Merkle tree of the node's log, including uncommitted records."""
     tree = Tree()
-    call: aio.UnaryStreamMultiCallable[bytes, bytes] = log.channel.unary_stream(f"{LOG}/List")
-    async for data in call(log_pb2.ListRequest(level="local").SerializeToString(), metadata=log.metadata):
-        for records in log_pb2.ListResponse.FromString(data).records:
-            tree.append(leaf_hashes(records.leaves))
+    with open_log(node.data_dir) as log:
+        for batch in log.read(0, max_bytes=1 << 30):
+            tree.append(leaf_hashes(decode_body(batch).leaves))
     return tree
 
 

@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-import os
-import subprocess
-import sys
 import time
 from contextlib import closing
 from dataclasses import replace
-from pathlib import Path
 
 from replicad.dev import DevCluster
-from replicad.dev.layout import CLUSTER, load
+from replicad.dev.layout import CLUSTER
 from replicad.log.record import epoch_record_id
 from replicad.log.seal import Part
 from replicad.log.tree import Tree
@@ -38,13 +34,3 @@ def write_old_records(cluster: DevCluster) -> None:
     with closing(SqliteStore(node.data_dir, cluster=CLUSTER, node=node.name)) as store:
         store.set_promise(1, node.name, store.load().membership)
         store.append(appends, commit_size=0)
-
-
-def write_with_release(cluster: DevCluster, release: Path) -> None:
-    """Do the same with the release in this directory, whose log has another format on disk."""
-    command = [sys.executable, "-P", __file__, str(cluster.layout.directory)]
-    subprocess.run(command, env=os.environ | {"PYTHONPATH": str(release)}, check=True)
-
-
-if __name__ == "__main__":
-    write_old_records(DevCluster(load(Path(sys.argv[1]))))

@@ -35,6 +35,8 @@ OPTIONS = [
 ]
 CALL_S = PATIENCE_S  # no call of a test waits longer: a node that hangs is a failure, not a test that does
 
+TAIL_REQUEST = pb.TailRequest(blocks=True).SerializeToString()
+
 
 class Page(NamedTuple):
     """The result of a List call."""

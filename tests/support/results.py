@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterable, Iterable
 
-from replicad.client import Posted, PostResult, ServiceError
+from replicad.client import Posted, PostResult, ServiceError, Status
+from replicad.wire.v1.log_pb2 import StatusResponse
 
 
 def all_posted(lists: Iterable[list[PostResult]]) -> list[Posted]:
@@ -21,3 +22,9 @@ def all_posted(lists: Iterable[list[PostResult]]) -> list[Posted]:
 async def all_posted_async(lists: AsyncIterable[list[PostResult]]) -> list[Posted]:
     """As :func:`all_posted`, for the asynchronous client."""
     return all_posted([results async for results in lists])
+
+
+def problem_text(status: Status | StatusResponse, reason: str) -> str:
+    """Return the text of the node's problem with this reason, or "" if it reports none."""
+    texts = [problem.text for problem in status.problems if problem.reason == reason]
+    return "; ".join(texts)

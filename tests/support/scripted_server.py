@@ -11,12 +11,14 @@ import grpc
 from grpc import aio
 
 from replicad.errors import ServiceError
+from replicad.log.body import decode_records
 from replicad.log.results import FrameResult, Run
 from replicad.v1 import log_pb2 as public
 from replicad.wire.errors import failure
 from replicad.wire.posts import PostFrame, decode_post_frame, encode_post_results
 from replicad.wire.records import encode_list_response
 from replicad.wire.v1 import log_pb2
+from tests.support.builders import block_from
 
 DEADLINE_S = 10.0  # for what a test waits for; it comes in milliseconds or not at all
 _CODES = {code.name: code for code in grpc.StatusCode}
@@ -209,6 +211,7 @@ async def _abort(context: Any, error: ServiceError) -> None:
     await context.abort(_CODES[error.grpc_status], error.message)
 
 
-def listing(*bodies: bytes, commit_size: int = 1 << 40) -> bytes:
-    """Return a response of List or Tail."""
-    return encode_list_response(commit_size, bodies)
+def listing(*bodies: bytes, commit_size: int = 1 << 40, stale: bool = False) -> bytes:
+    """Return a List or Tail response with the records of these batch bodies."""
+    blocks = [block_from(decode_records(body)) for body in bodies]
+    return encode_list_response(commit_size, blocks, stale=stale)

@@ -26,6 +26,7 @@ from replicad.dev.status import status_of
 from replicad.errors import ConfigError, ServiceError
 from replicad.storage import quarantine
 from tests.support.nodes import events, running_cluster, verified, without_tuning
+from tests.support.results import problem_text
 from tests.support.tuned_node import set_tuning
 from tests.support.waiting import PATIENCE_S, eventually_true
 
@@ -166,7 +167,9 @@ def _in_order(cluster: DevCluster) -> bool:
         files = [file for node in cluster.nodes for file in (node.data_dir / quarantine.DIRECTORY_NAME).glob("*")]
         for file in files:
             file.unlink()
-        return not files and not any(each.quarantined or each.damage or each.missing_keys for each in found)
+        return not files and not any(
+            each.quarantined or problem_text(each, "damaged") or problem_text(each, "missing_key") for each in found
+        )
     masters = [each.node for each in found if each.role == "master"]
     if masters != [first.node] and all(each.state != "opening" for each in found):
         env = cluster.client_env()

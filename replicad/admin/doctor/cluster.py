@@ -12,7 +12,6 @@ from collections.abc import Iterator, Mapping
 from replicad.admin.doctor.answers import Answers
 from replicad.admin.doctor.finding import Finding, failed, ok, skipped, warning
 from replicad.admin.status import Condition, failover_text, open_master, rows_of, verdict_of
-from replicad.admin.status.release_0_4 import problems_of
 from replicad.client import Status
 from replicad.core.health import Reason
 
@@ -26,7 +25,7 @@ def check_peers(answers: Answers) -> Iterator[Finding]:
         if status is None:
             yield answers.skip_without_status("peers", probe)
             continue
-        problems = problems_of(status)
+        problems = status.problems
         reaches_us = answers.is_link_up(caller=name, callee=local_name)
         if reaches_us is None:  # it cannot report a problem with a node that it does not know
             yield failed("peers", f"{name} does not have this node in `nodes`", f"add it, and restart {name}")

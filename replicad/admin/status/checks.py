@@ -17,7 +17,6 @@ from collections.abc import Iterable, Sequence
 
 from replicad.admin.status import retention
 from replicad.admin.status.failover import failover_of
-from replicad.admin.status.release_0_4 import problems_of
 from replicad.admin.status.rows import Condition, Row, newest_master, open_master, statuses_of
 from replicad.admin.status.verdict import Verdict
 from replicad.client.types import Status
@@ -61,7 +60,7 @@ def _no_master(rows: Sequence[Row]) -> Verdict:
 
 def _remedy_without_master(rows: Sequence[Row], fullest: Status, *, is_master_heard: bool) -> str:
     """Return how to get a master. ``fullest`` is the node with the most records."""
-    for problem in problems_of(fullest):
+    for problem in fullest.problems:
         if problem.reason == Reason.NOT_LISTED:
             return problem.remedy
     if remedy := _remedy_for_fork(rows) or _remedy_after_rollback(rows):

@@ -2,7 +2,7 @@
 
 The master reports which workers are *ready* (in sync, and storing new records in time), and the number of *spare*
 voters: how many more may fail before posts stop. This module checks that number against the workers' own configs and
-links, because a master of release 0.4 counts too many, and names the reason if none is spare.
+links, because the master's view of them may be out of date, and names the reason if none is spare.
 
 A *row* is what is known about one node after all nodes were asked for their status. A *partial* node has a new or
 restored disk, and counts in no majority until it has caught up. The master's *obstacle* is why posts cannot commit. A

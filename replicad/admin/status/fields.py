@@ -16,8 +16,6 @@ _COPIED = (
     "uptime_ms",
     "master",
     "commit_quorum",
-    "damage",
-    "missing_keys",
     "quarantined",
     "detail",
     "spare",

@@ -14,7 +14,6 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from replicad.admin.status.asking import Answer, OutOfReach, statuses_in
-from replicad.admin.status.release_0_4 import problems_of
 from replicad.client.types import NodeStatus, Problem, Status
 from replicad.core.health import Reason
 from replicad.errors import ServiceError
@@ -90,7 +89,7 @@ class Row:
     @property
     def problems(self) -> tuple[Problem, ...]:
         """The problems that the node has found by itself."""
-        return problems_of(self.status) if self.status else ()
+        return self.status.problems if self.status else ()
 
     def has_problem(self, *reasons: Reason) -> bool:
         """Return whether the node has a problem with one of these reasons."""

@@ -57,7 +57,7 @@ async function loadSide(state, question, side, rows) {
     if (middle) requireLinkedRecord(middle, state.around_time);
     addRecords(side.areNewer ? page.records.toReversed() : page.records, { areNewer: side.areNewer });
     showScope(question.streams);
-    showNotes("rows", page.explanation?.notes ?? []);
+    showNotes("rows", page.explanation.notes);
     side.next = page.next_offset;
     side.hasMore = page.has_more;
     limit -= page.records.length;

@@ -5,9 +5,9 @@ import { $, element, oneLine, setText, visible } from "./text.js";
 import { button } from "./widgets.js";
 
 const CONTEXT_CHARS = 60; // of a query, on each side of its fault
-// Bookmarks from release 0.4 have these. The node's remedy, author:x, would find what a sender claims.
-const OLD_TERM = /(?:^|\s)(?:author|id)=/;
-const OLD_TERM_REMEDY = ". For the record's own author or id, write @author: or @id:";
+// For author=x the node suggests author:x, which would match a payload field that the sender controls.
+const METADATA_TERM = /(?:^|\s)(?:author|id)=/;
+const METADATA_TERM_REMEDY = ". For the record's own author or id, write @author: or @id:";
 
 // A note on a field that the newest records lack (client/notes.py). Each answer may have checked more of them.
 const DOUBT = /^the field .*? (?:has no value|is compared as .*?) in the newest /;
@@ -83,7 +83,7 @@ function showFault(query, { message, position }) {
   const characters = [...query]; // the position counts code points, and a string counts units of UTF-16
   const index = position - 1;
   const part = (start, end) => characters.slice(Math.max(0, start), end).join("");
-  setText($("fault-text"), oneLine(message) + (OLD_TERM.test(query) ? OLD_TERM_REMEDY : ""));
+  setText($("fault-text"), oneLine(message) + (METADATA_TERM.test(query) ? METADATA_TERM_REMEDY : ""));
   $("fault-place").replaceChildren(
     index > CONTEXT_CHARS ? "…" : "",
     oneLine(part(index - CONTEXT_CHARS, index)),

@@ -118,8 +118,8 @@ class LiveView {
       chars += page.records.reduce((sum, record) => sum + record.payload.length, 0);
     }
     this.#checkStreams(question.streams);
-    setMarks(marksOf(page.explanation?.query ?? ""));
-    showNotes("rows", page.explanation?.notes ?? []);
+    setMarks(marksOf(page.explanation.query));
+    showNotes("rows", page.explanation.notes);
     if (page.has_more) {
       this.#waiting = [];
       this.#hasGap = true;

@@ -102,8 +102,7 @@ class Search {
       return;
     }
     this.#last = page;
-    // A node of release 0.4 gives no explanation.
-    const { query = "", notes = [] } = page.explanation ?? {};
+    const { query, notes } = page.explanation;
     this.#notes = isFirst ? notes : joinedNotes(this.#notes, notes);
     showNotes("rows", this.#notes);
     setMarks(marksOf(query));

@@ -1,7 +1,6 @@
 """Read a *part* of a list or tail: the records of one response. This blocks.
 
-Clients ask for blocks, which a node only has to decompress. Those of release 0.4 know only the *bodies* of batches,
-with a leaf for each record. They get a body for each block, which costs the node several times as much.
+Records are sent as blocks, which a node only has to decompress.
 """
 
 from __future__ import annotations
@@ -11,39 +10,35 @@ from itertools import groupby
 from typing import NamedTuple
 
 from replicad.log.block import BLOCK_RECORDS, EncodedBlock
-from replicad.log.body import encode_records
 from replicad.log.limits import MAX_INT64
 from replicad.log.record import RESERVED_ID_PREFIX
 from replicad.services.reading.reader import contents_bytes
 from replicad.storage.store import Readable, parsing_block
 
 ALL_TIMES = range(MAX_INT64)
-#: A part has at most so many records. A limit of bytes is not enough: leaves and a client's objects are many times as
+#: A part has at most so many records. A limit of bytes is not enough: a client's objects are many times as
 #: large as a small record in a block.
 PART_RECORDS = 64 * BLOCK_RECORDS
 
 
 class Part(NamedTuple):
-    """Records in order, either as blocks or as bodies."""
+    """Records in offset order."""
 
     end: int  # the offset at which the next part begins
     record_count: int
     offsets: Sequence[range]
     only_system: bool  # replicad has written all the records itself
-    blocks: Sequence[EncodedBlock] = ()
-    bodies: Sequence[bytes] = ()
+    blocks: Sequence[EncodedBlock]
 
 
 def part_bytes(part: Part | None) -> int:
     """Return how much of a call's share the part takes."""
     if part is None:
         return 0
-    return contents_bytes(part.blocks) + sum(map(len, part.bodies))
+    return contents_bytes(part.blocks)
 
 
-def next_part(
-    log: Readable, offsets: range, *, times: range, limit: int, as_blocks: bool, max_bytes: int
-) -> Part | None:
+def next_part(log: Readable, offsets: range, *, times: range, limit: int, max_bytes: int) -> Part | None:
     """Return the first records at these offsets; None if the log has none.
 
     Args:
@@ -51,7 +46,6 @@ def next_part(
         offsets: A range that is not empty.
         times: Records of other times, in ms since 1970, are skipped.
         limit: The part has at most so many records; at least 1.
-        as_blocks: Whether the part has blocks, and not bodies.
         max_bytes: The read ends once the blocks have so many bytes.
 
     Raises:
@@ -75,10 +69,7 @@ def next_part(
     ranges = [range(block.first_offset, block.end) for block in blocks]
     prefix = RESERVED_ID_PREFIX.encode()
     only_system = all(record_id.startswith(prefix) for block in blocks for record_id in block.ids())
-    part = Part(stored[-1].end, sum(map(len, ranges)), ranges, only_system)
-    if as_blocks:
-        return part._replace(blocks=blocks)
-    return part._replace(bodies=[encode_records(block.decode().records()) for block in blocks])
+    return Part(stored[-1].end, sum(map(len, ranges)), ranges, only_system, blocks)
 
 
 def _within_times(block: EncodedBlock, times: range) -> Iterator[EncodedBlock]:

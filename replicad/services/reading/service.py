@@ -15,6 +15,7 @@ import asyncio
 from collections.abc import AsyncGenerator, Sequence
 from functools import partial
 
+from replicad.errors import BadRequest
 from replicad.log.batch import Batch
 from replicad.log.body import decode_body
 from replicad.log.limits import MAX_INT64
@@ -48,6 +49,7 @@ class ReadingService(Service):
     async def _list(self, call: Call) -> AsyncGenerator[bytes, None]:
         """Handle List: send the records up to the end that the log has now."""
         request = parse_request(pb.ListRequest, call.request)
+        _reject_old_client(request)
         since_ms = min(request.since_ms, MAX_INT64)
         until_ms = min(request.until_ms, MAX_INT64) if request.HasField("until_ms") else MAX_INT64
         call.trace.asked(Filter(since_ms=since_ms, until_ms=until_ms))
@@ -60,7 +62,7 @@ class ReadingService(Service):
         has_times = request.HasField("since_ms") or request.HasField("until_ms")
         if not has_times:
             stop = min(stop, request.from_offset + records_left)
-        read_from = partial(self._read, call, stop=stop, times=range(since_ms, until_ms), as_blocks=request.blocks)
+        read_from = partial(self._read, call, stop=stop, times=range(since_ms, until_ms))
 
         offset = request.from_offset
         has_sent = False
@@ -88,6 +90,7 @@ class ReadingService(Service):
         """Handle Tail: send records as they arrive, and empty responses while none do."""
         runtime = self._runtime
         request = parse_request(pb.TailRequest, call.request)
+        _reject_old_client(request)
         level = self._reader.checked_level(request.level, TAIL_LEVELS)
         offset = request.from_offset
         self._reader.check_kept(offset)
@@ -102,7 +105,7 @@ class ReadingService(Service):
                 await asyncio.sleep(TAIL_HEARTBEAT_S)
                 yield self._response(level, commit_size)
             while offset < stop:
-                part = await self._read(call, offset, stop=stop, as_blocks=request.blocks)
+                part = await self._read(call, offset, stop=stop)
                 if part is None:
                     raise await self._reader.missing(call.share, offset)
                 held_bytes = part_bytes(part)
@@ -133,13 +136,13 @@ class ReadingService(Service):
         return response.SerializeToString()
 
     async def _read(
-        self, call: Call, offset: int, *, stop: int, as_blocks: bool, times: range = ALL_TIMES, limit: int = MAX_INT64
+        self, call: Call, offset: int, *, stop: int, times: range = ALL_TIMES, limit: int = MAX_INT64
     ) -> Part | None:
         """Return the next part from ``offset`` up to ``stop``; None if there is none."""
         if offset >= stop or limit <= 0:
             return None
         store = self._runtime.store
-        read = partial(next_part, store, range(offset, stop), times=times, limit=limit, as_blocks=as_blocks)
+        read = partial(next_part, store, range(offset, stop), times=times, limit=limit)
         return await self._reader.read(call.share, offset, read, part_bytes)
 
     async def _heartbeat(self, level: str) -> bytes:
@@ -149,7 +152,13 @@ class ReadingService(Service):
         stale = self._reader.is_stale(level)
         if part is None:
             return encode_list_response(commit_size, stale=stale)
-        return encode_list_response(commit_size, part.bodies, blocks=part.blocks, stale=stale)
+        return encode_list_response(commit_size, part.blocks, stale=stale)
+
+
+def _reject_old_client(request: pb.ListRequest | pb.TailRequest) -> None:
+    """Raise BadRequest for a client that cannot decode blocks, because it would report an empty log."""
+    if not request.blocks:
+        raise BadRequest("clients older than replicad 0.5 are no longer supported; upgrade the client")
 
 
 def _has_only_system_records(batches: Sequence[Batch]) -> bool:

@@ -1,4 +1,3 @@
-from replicad.log.v1 import body_pb2 as _body_pb2
 from replicad.v1 import log_pb2 as _log_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
@@ -43,9 +42,9 @@ class ListResponse(_message.Message):
     STALE_FIELD_NUMBER: _ClassVar[int]
     blocks: _containers.RepeatedCompositeFieldContainer[Block]
     commit_size: int
-    records: _containers.RepeatedCompositeFieldContainer[_body_pb2.Records]
+    records: _containers.RepeatedScalarFieldContainer[bytes]
     stale: bool
-    def __init__(self, commit_size: _Optional[int] = ..., records: _Optional[_Iterable[_Union[_body_pb2.Records, _Mapping]]] = ..., stale: bool = ..., blocks: _Optional[_Iterable[_Union[Block, _Mapping]]] = ...) -> None: ...
+    def __init__(self, commit_size: _Optional[int] = ..., records: _Optional[_Iterable[bytes]] = ..., stale: bool = ..., blocks: _Optional[_Iterable[_Union[Block, _Mapping]]] = ...) -> None: ...
 
 class NodeKey(_message.Message):
     __slots__ = ["key_id", "until"]
@@ -185,7 +184,7 @@ class StatusRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ["begin", "certificate_expires_ms", "changes", "chores", "cluster", "commit_quorum", "commit_size", "consumers", "damage", "detail", "epoch", "expired_size", "failover", "heard_ms", "id_key_fingerprint", "indexed", "keep_ms", "key_id", "log_id", "master", "master_address", "missing_keys", "node", "nodes", "obstacle", "origin", "overdue", "problems", "public_keys", "quarantined", "refusal", "retention_waits", "role", "root", "rss_bytes", "scrubbed_ms", "size", "spare", "state", "successor", "time_ms", "uptime_ms", "version", "wait_for", "wait_for_unset"]
+    __slots__ = ["begin", "certificate_expires_ms", "changes", "chores", "cluster", "commit_quorum", "commit_size", "consumers", "detail", "epoch", "expired_size", "failover", "heard_ms", "id_key_fingerprint", "indexed", "keep_ms", "key_id", "log_id", "master", "master_address", "node", "nodes", "obstacle", "origin", "overdue", "problems", "public_keys", "quarantined", "refusal", "retention_waits", "role", "root", "rss_bytes", "scrubbed_ms", "size", "spare", "state", "successor", "time_ms", "uptime_ms", "version", "wait_for", "wait_for_unset"]
     BEGIN_FIELD_NUMBER: _ClassVar[int]
     CERTIFICATE_EXPIRES_MS_FIELD_NUMBER: _ClassVar[int]
     CHANGES_FIELD_NUMBER: _ClassVar[int]
@@ -194,7 +193,6 @@ class StatusResponse(_message.Message):
     COMMIT_QUORUM_FIELD_NUMBER: _ClassVar[int]
     COMMIT_SIZE_FIELD_NUMBER: _ClassVar[int]
     CONSUMERS_FIELD_NUMBER: _ClassVar[int]
-    DAMAGE_FIELD_NUMBER: _ClassVar[int]
     DETAIL_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     EXPIRED_SIZE_FIELD_NUMBER: _ClassVar[int]
@@ -207,7 +205,6 @@ class StatusResponse(_message.Message):
     LOG_ID_FIELD_NUMBER: _ClassVar[int]
     MASTER_ADDRESS_FIELD_NUMBER: _ClassVar[int]
     MASTER_FIELD_NUMBER: _ClassVar[int]
-    MISSING_KEYS_FIELD_NUMBER: _ClassVar[int]
     NODES_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
     OBSTACLE_FIELD_NUMBER: _ClassVar[int]
@@ -239,7 +236,6 @@ class StatusResponse(_message.Message):
     commit_quorum: int
     commit_size: int
     consumers: _containers.RepeatedCompositeFieldContainer[_log_pb2.Consumer]
-    damage: str
     detail: str
     epoch: int
     expired_size: int
@@ -252,7 +248,6 @@ class StatusResponse(_message.Message):
     log_id: str
     master: str
     master_address: str
-    missing_keys: str
     node: str
     nodes: _containers.RepeatedCompositeFieldContainer[NodeStatus]
     obstacle: str
@@ -276,7 +271,7 @@ class StatusResponse(_message.Message):
     version: str
     wait_for: _containers.RepeatedScalarFieldContainer[str]
     wait_for_unset: bool
-    def __init__(self, cluster: _Optional[str] = ..., node: _Optional[str] = ..., version: _Optional[str] = ..., role: _Optional[str] = ..., state: _Optional[str] = ..., epoch: _Optional[int] = ..., size: _Optional[int] = ..., commit_size: _Optional[int] = ..., root: _Optional[bytes] = ..., master: _Optional[str] = ..., master_address: _Optional[str] = ..., uptime_ms: _Optional[int] = ..., rss_bytes: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., commit_quorum: _Optional[int] = ..., detail: _Optional[str] = ..., key_id: _Optional[str] = ..., certificate_expires_ms: _Optional[int] = ..., damage: _Optional[str] = ..., scrubbed_ms: _Optional[int] = ..., missing_keys: _Optional[str] = ..., quarantined: _Optional[int] = ..., failover: _Optional[str] = ..., spare: _Optional[int] = ..., changes: _Optional[int] = ..., heard_ms: _Optional[int] = ..., log_id: _Optional[str] = ..., time_ms: _Optional[int] = ..., refusal: _Optional[str] = ..., obstacle: _Optional[str] = ..., successor: _Optional[str] = ..., problems: _Optional[_Iterable[_Union[Problem, _Mapping]]] = ..., origin: _Optional[str] = ..., indexed: _Optional[int] = ..., consumers: _Optional[_Iterable[_Union[_log_pb2.Consumer, _Mapping]]] = ..., begin: _Optional[int] = ..., keep_ms: _Optional[int] = ..., wait_for: _Optional[_Iterable[str]] = ..., expired_size: _Optional[int] = ..., overdue: _Optional[int] = ..., retention_waits: _Optional[str] = ..., public_keys: _Optional[_Iterable[str]] = ..., wait_for_unset: bool = ..., id_key_fingerprint: _Optional[str] = ..., chores: _Optional[_Iterable[_Union[Problem, _Mapping]]] = ...) -> None: ...
+    def __init__(self, cluster: _Optional[str] = ..., node: _Optional[str] = ..., version: _Optional[str] = ..., role: _Optional[str] = ..., state: _Optional[str] = ..., epoch: _Optional[int] = ..., size: _Optional[int] = ..., commit_size: _Optional[int] = ..., root: _Optional[bytes] = ..., master: _Optional[str] = ..., master_address: _Optional[str] = ..., uptime_ms: _Optional[int] = ..., rss_bytes: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., commit_quorum: _Optional[int] = ..., detail: _Optional[str] = ..., key_id: _Optional[str] = ..., certificate_expires_ms: _Optional[int] = ..., scrubbed_ms: _Optional[int] = ..., quarantined: _Optional[int] = ..., failover: _Optional[str] = ..., spare: _Optional[int] = ..., changes: _Optional[int] = ..., heard_ms: _Optional[int] = ..., log_id: _Optional[str] = ..., time_ms: _Optional[int] = ..., refusal: _Optional[str] = ..., obstacle: _Optional[str] = ..., successor: _Optional[str] = ..., problems: _Optional[_Iterable[_Union[Problem, _Mapping]]] = ..., origin: _Optional[str] = ..., indexed: _Optional[int] = ..., consumers: _Optional[_Iterable[_Union[_log_pb2.Consumer, _Mapping]]] = ..., begin: _Optional[int] = ..., keep_ms: _Optional[int] = ..., wait_for: _Optional[_Iterable[str]] = ..., expired_size: _Optional[int] = ..., overdue: _Optional[int] = ..., retention_waits: _Optional[str] = ..., public_keys: _Optional[_Iterable[str]] = ..., wait_for_unset: bool = ..., id_key_fingerprint: _Optional[str] = ..., chores: _Optional[_Iterable[_Union[Problem, _Mapping]]] = ...) -> None: ...
 
 class StoredRequest(_message.Message):
     __slots__ = ["from_offset", "with_edge"]

@@ -26,9 +26,18 @@ from replicad.core.messages import (
     Truncated,
     WorkerFrame,
 )
-from replicad.errors import BadRequest, NotFound, PeerError, RateLimited, ServiceError, TooLarge, WriteConcernTimeout
+from replicad.errors import (
+    BadRequest,
+    NotFound,
+    PeerError,
+    RateLimited,
+    ServiceError,
+    TooLarge,
+    Unavailable,
+    WriteConcernTimeout,
+)
 from replicad.log.base import Base, Retain
-from replicad.log.block import block_of
+from replicad.log.block import EncodedBlock, block_of
 from replicad.log.body import decode_records, encode_records
 from replicad.log.limits import MAX_INT64
 from replicad.log.parsing import ParseError, parse, parse_request
@@ -180,8 +189,6 @@ def records(data: bytes) -> None:
 
 
 def _list_responses() -> Iterable[bytes]:
-    yield encode_list_response(2, _bodies()[:2])
-    yield encode_list_response(99, _bodies())
     blocks = [block_of(append).encode() for append in _log().appends]
     yield encode_list_response(2, blocks=blocks[:2])
     yield encode_list_response(99, blocks=blocks[::2])
@@ -213,10 +220,12 @@ def error_detail(data: bytes) -> None:
 
 def splice(data: bytes) -> None:
     """The protobuf runtime parses the hand-encoded frame, for any body and any commit size."""
-    number, salts = int.from_bytes(data[:8], "big"), data[8:]
-    body = b"".join(bytes_field(2, [salts[:3], salts[3:]]))
-    response = parse(log_pb2.ListResponse, encode_list_response(number, [body, b"", body]))
-    assert (response.commit_size, [each.salts for each in response.records]) == (number, [salts, b"", salts])
+    number = int.from_bytes(data[:8], "big")
+    tail = data[8:]
+    content = b"".join(bytes_field(log_pb2.Block.CONTENT_FIELD_NUMBER, [tail[:3], tail[3:]]))
+    assert parse(log_pb2.Block, content).content == tail
+    response = parse(log_pb2.ListResponse, encode_list_response(number, [EncodedBlock(0, 1, b"", tail)]))
+    assert (response.commit_size, response.blocks[0].content) == (number, tail)
     assert parse(log_pb2.ListResponse, b"".join(integer_field(1, number))).commit_size == number
 
 
@@ -314,8 +323,10 @@ def _of(kind: int, request: Message) -> bytes:
 
 
 def _request_seeds() -> Iterable[bytes]:
-    yield _of(0, log_pb2.ListRequest(from_offset=3, limit=9, level="local", min_offset=0, since_ms=1, until_ms=2))
-    yield _of(1, log_pb2.TailRequest(from_offset=1 << 63, level="committed"))
+    yield _of(
+        0, log_pb2.ListRequest(from_offset=3, limit=9, level="local", min_offset=0, since_ms=1, until_ms=2, blocks=True)
+    )
+    yield _of(1, log_pb2.TailRequest(from_offset=1 << 63, level="committed", blocks=True))
     yield _of(2, public_pb2.OutcomeRequest(id="some-id"))
     yield _of(3, log_pb2.StatusRequest())
     yield _of(4, control_pb2.PromoteRequest(timeout_ms=100))
@@ -370,6 +381,7 @@ TARGETS = (
         list_response,
         _list_responses,
         "wire.records.decode_list_response",
+        allowed=(PeerError, Unavailable),
     ),
     _target(
         error_trailer,

@@ -38,6 +38,7 @@ from replicad.security.keyring import keys_of
 from replicad.security.roles import hash_of
 from replicad.storage.lock import ANOTHER_INSTANCE_NAME, as_owner_of
 from replicad.storage.sqlite import SqliteStore
+from replicad.wire.problems import damaged, quarantined
 from tests.support.certificates import new_ca, node_of, now
 from tests.support.nodes import edit
 from tests.support.ports import free_ports
@@ -274,10 +275,16 @@ ANSWERS: dict[str, dict[str, dict[str, Any]]] = {
     "warning cluster: *node-2: no connection to node-1 -> *": {"node-2": {"down": ["node-1"]}},
     "warning peers: node-3: wrong clock -> set it": {"node-3": {"problems": (SETTINGS, CLOCK)}},
     "warning node: *: wrong clock -> set it": {"node-1": {"problems": (SETTINGS, CLOCK)}},
-    "failed node: *offset 7 is damaged -> *replicad-cli rebuild": {"node-1": {"damage": "offset 7 is damaged"}},
-    "warning node: *2 records in quarantine -> *replicad-cli quarantine list": {"node-1": {"quarantined": 2}},
+    "failed node: *offset 7 is damaged -> *replicad-cli rebuild": {
+        "node-1": {"problems": (damaged("offset 7 is damaged"),)}
+    },
+    "warning node: *2 records in quarantine -> *replicad-cli quarantine list": {
+        "node-1": {"problems": (quarantined(2, node="node-1"),)}
+    },
     "failed cluster: the master has no majority: * -> *": {"node-1": {"obstacle": "no_majority"}},
-    "warning cluster: node-2 needs attention: *; node-2: 1 record in quarantine*": {"node-2": {"quarantined": 1}},
+    "warning cluster: node-2 needs attention: *; node-2: 1 record in quarantine*": {
+        "node-2": {"problems": (quarantined(1, node="node-2"),)}
+    },
     "failed cluster: *the master node-1 is read-only* -> free disk space*": {
         "node-1": {"state": "read-only", "obstacle": "disk_full"}
     },

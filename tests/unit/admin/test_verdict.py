@@ -10,6 +10,7 @@ from replicad.admin.status import Answer, failover_text, rows_of, spare_of, verd
 from replicad.client import Consumer, Problem, Status
 from replicad.client.types import NodeKey
 from replicad.errors import Unavailable
+from replicad.wire.problems import quarantined
 from tests.unit.cli.test_cli_status import node_status, whole
 
 
@@ -118,37 +119,17 @@ def test_retention_without_wait_for_is_a_warning_only_beside_an_archiver() -> No
     assert judged(whole(n1=master(consumers=(reader,), wait_for_unset=True))).startswith("ok")
 
 
-def test_the_texts_of_release_0_4_become_problems() -> None:
-    old = master(
-        version="0.4.0",
-        damage="bad",
-        missing_keys="lacks",
-        quarantined=2,
-        certificate_expires_ms=1,
-        detail="n2 does not list this node yet",
-        wait_for=("archive",),
-        retention_waits="the consumer archive, which does not exist",
-    )
-    problems = rows_of(whole(n1=old))[0].problems
-    assert [problem.reason for problem in problems] == [
-        "damaged",
-        "missing_key",
-        "quarantined",
-        "certificate_expiry",
-        "not_listed",
-        "retention_waits",
-    ]
-    new = old._replace(version="0.5.0", problems=problems)
-    assert rows_of(whole(n1=new))[0].problems == problems
-
-
-def test_a_newer_node_decides_itself_when_its_certificate_is_a_problem() -> None:
+def test_a_node_decides_itself_when_its_certificate_is_a_problem() -> None:
     assert judged(whole(n1=master(certificate_expires_ms=1))).startswith("ok")
 
 
 def test_a_chore_hides_no_node_that_is_behind_and_is_no_remedy_for_an_outage() -> None:
-    assert judged(whole(n1=seeing(master(quarantined=1), "n3", health="DEGRADED"))).startswith("warning node_behind")
-    assert judged(whole(n1=master(quarantined=1, obstacle="min_nodes"))).endswith("follow the notes of the nodes")
+    assert judged(whole(n1=seeing(master(problems=(quarantined(1, node="n1"),)), "n3", health="DEGRADED"))).startswith(
+        "warning node_behind"
+    )
+    assert judged(whole(n1=master(problems=(quarantined(1, node="n1"),), obstacle="min_nodes"))).endswith(
+        "follow the notes of the nodes"
+    )
 
 
 def test_a_fork_is_critical_although_posts_commit_and_another_node_is_down() -> None:

@@ -8,7 +8,6 @@ import pytest
 
 from replicad.admin.maintenance import Maintenance
 from replicad.admin.status import Answer, Row, failover_text, rows_of, verdict_of
-from replicad.admin.status.release_0_4 import certificate_note
 from replicad.cli.options import Session
 from replicad.cli.output import Output
 from replicad.cli.status import show_json, show_table
@@ -16,6 +15,7 @@ from replicad.client import NodeStatus, Status
 from replicad.errors import Unavailable
 from replicad.gateway.ids import IdKeyFile
 from replicad.gateway.status import status_fields
+from replicad.wire.problems import quarantined
 
 NAMES = ("n1", "n2", "n3")
 
@@ -146,8 +146,6 @@ def test_json_has_the_whole_root_and_numbers_as_numbers() -> None:
         "master": "n1",
         "commit_quorum": 2,
         "certificate_expires_ms": None,
-        "damage": "",
-        "missing_keys": "",
         "quarantined": 0,
         "scrubbed_ms": None,
         "detail": "",
@@ -277,7 +275,7 @@ def test_a_link_that_is_down_is_named_if_both_nodes_answer() -> None:
 
 
 def test_quarantined_records_are_shown_with_the_command_that_lists_them() -> None:
-    rows = rows_of(whole(n2=node_status("n2")._replace(quarantined=50)))
+    rows = rows_of(whole(n2=node_status("n2")._replace(quarantined=50, problems=(quarantined(50, node="n2"),))))
     assert "n2: 50 records in quarantine; on n2's host, run: replicad-cli quarantine list\n" in table_of(rows)
     assert [json.loads(line)["quarantined"] for line in text_of(rows, json=True).splitlines()] == [0, 50, 0]
 
@@ -320,14 +318,6 @@ def test_a_node_that_cannot_do_its_job_reports_why(state: str) -> None:
     assert "n2: because" in table_of(rows)
 
 
-def test_an_expiring_certificate_is_noted() -> None:
-    now_s = 1_800_000_000.0
-    assert certificate_note(0, now_s=now_s) == ""
-    assert certificate_note(int((now_s + 31 * 86_400) * 1000), now_s=now_s) == ""
-    assert certificate_note(int((now_s + 2.5 * 86_400) * 1000), now_s=now_s) == "certificate expires in 2.5 days"
-    assert certificate_note(int((now_s - 1) * 1000), now_s=now_s) == "certificate has expired"
-
-
 def with_nodes(status: Status, **changes: Any) -> Status:
     """Return the status with these changes to its entries for n2 and n3."""
     return status._replace(nodes=(status.nodes[0], *(node._replace(**changes) for node in status.nodes[1:])))
@@ -344,7 +334,11 @@ def with_nodes(status: Status, **changes: Any) -> Status:
         ),
         (whole(n3=Unavailable("gone")), "warning: ok ok critical", "n3 is unreachable: the cluster still accepts"),
         (whole(n9=Unavailable("gone")), "warning: ok ok ok critical", "127.0.0.1:59 is unreachable"),
-        (whole(n2=node_status("n2")._replace(quarantined=1)), "warning: ok warning ok", "n2 needs attention"),
+        (
+            whole(n2=node_status("n2")._replace(problems=(quarantined(1, node="n2"),))),
+            "warning: ok warning ok",
+            "n2 needs attention",
+        ),
         (
             whole(n1=with_nodes(node_status("n1", role="master"), health="UNHEALTHY")._replace(obstacle="no_majority")),
             "critical: ok critical critical",

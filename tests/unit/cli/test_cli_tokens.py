@@ -53,7 +53,6 @@ def test_no_further_token_of_a_name_loses_its_limit_silently(
     file = tmp_path / "tokens.yaml"
     assert create(file, "--stream", "hr", "--stream", "tenant.*") == 0
     notes = capsys.readouterr().err
-    assert "a node of 0.4 refuses" in notes
     assert "count --stream hr --stream 'tenant.*' --by @author" in notes
     assert create(file) == 0
     assert create(file, "--role", "admin") == 2

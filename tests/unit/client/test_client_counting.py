@@ -38,7 +38,13 @@ class Log:
         counts = Counter((offset - offset % every, self.values[offset]) for offset in range(start, stop))
         rows = [pb.CountRow(time_ms=time_ms, value=value, count=count) for (time_ms, value), count in counts.items()]
         return pb.CountResponse(
-            rows=rows, total=stop - start, next_offset=stop, has_more=stop < end, size=len(self.values), begin=begin
+            explanation=pb.Explanation(),
+            rows=rows,
+            total=stop - start,
+            next_offset=stop,
+            has_more=stop < end,
+            size=len(self.values),
+            begin=begin,
         )
 
     async def page(self, request: pb.ListRequest) -> pb.ListResponse:
@@ -127,7 +133,7 @@ async def test_dropped_records_get_a_note_if_they_might_match(
 @pytest.mark.parametrize(("next_offset", "has_more"), [(0, True), (3, False), (7, False), (7, True)])
 async def test_a_node_that_stalls_or_ends_elsewhere_fails_the_count(next_offset: int, has_more: bool) -> None:
     async def call(request: pb.CountRequest) -> pb.CountResponse:
-        return pb.CountResponse(size=6, next_offset=next_offset, has_more=has_more)
+        return pb.CountResponse(explanation=pb.Explanation(), size=6, next_offset=next_offset, has_more=has_more)
 
     with pytest.raises(PeerError):
         await count_all(BY_USER, call)
@@ -164,7 +170,9 @@ async def test_fields_are_added_up_to_the_limit_with_the_newest_example() -> Non
         limits.append(request.limit)
         offset = (request.before_offset or 9) - 1
         fields = [pb.Field(name="n", count=1, example=str(offset))]
-        return pb.FieldsResponse(fields=fields, total=1, next_offset=offset, has_more=True, size=9)
+        return pb.FieldsResponse(
+            explanation=pb.Explanation(), fields=fields, total=1, next_offset=offset, has_more=True, size=9
+        )
 
     recent = await recent_fields(pb.FieldsRequest(limit=3), call)
     assert (recent.fields, recent.offsets, limits) == ((Field("n", 3, "8"),), range(6, 9), [3, 2, 1])

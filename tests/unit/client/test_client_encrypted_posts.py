@@ -11,6 +11,7 @@ import pytest
 from replicad.client import AsyncClient, Encryption, NewMessage, Posted
 from replicad.client.encryption import Sealed
 from replicad.errors import Applied, Forbidden, IdConflict, ServiceError, TooLarge, Unavailable
+from replicad.log.block import block_of
 from replicad.log.record import decode_headers
 from replicad.log.results import FrameResult
 from replicad.wire.posts import PostFrame
@@ -40,7 +41,7 @@ def stored(message_id: str, payload: bytes, headers: dict[str, str] | None = Non
     """Return the List response of a log that has only this record, at offset 0."""
     log = LogBuilder()
     log.add_messages(messages(message_id, payloads=[payload], headers=[headers] if headers else []))
-    return encode_list_response(1, [log.appends[0].batch.body])
+    return encode_list_response(1, [block_of(log.appends[0]).encode()])
 
 
 def stored_sealed(sealed: Sealed, message_id: str = "a") -> bytes:
@@ -205,7 +206,7 @@ async def test_lists_decrypt_records_with_a_matching_key_and_pass_on_the_others(
             headers=[*(decode_headers(each.headers) for each in (ours, older, foreign)), {}],
         )
     )
-    server.scripts = [[encode_list_response(4, [log.appends[0].batch.body])]]
+    server.scripts = [[encode_list_response(4, [block_of(log.appends[0]).encode()])]]
     a, b, c, d = [record async for record in client.list()]
     assert (a.text, a.headers, a.encrypted, a.decrypted) == ("new", {}, True, True)
     assert (b.payload, b.decrypted) == (b"x" * 500_000, True)

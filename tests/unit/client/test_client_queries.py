@@ -38,7 +38,7 @@ def tailed(**fields: Any) -> bytes:
     return pb.TailResponse(**fields).SerializeToString()
 
 
-@pytest.mark.parametrize("filters", [{"query": "a:b"}, {"clock": "event", "since": "1h"}])
+@pytest.mark.parametrize("filters", [{"query": "a:b"}, {"text": "a"}, {"clock": "event", "since": "1h"}])
 async def test_a_read_uses_nothing_of_a_node_that_ignores_its_filter(two: Servers, filters: dict[str, Any]) -> None:
     one, other, client = two
     one.scripts = [[page(records=UNFILTERED, next_offset=2)]]
@@ -81,7 +81,7 @@ async def test_a_count_goes_to_a_better_node(two: Servers, answer: object) -> No
 
 async def test_a_count_says_if_all_nodes_are_stale(two: Servers) -> None:
     one, other, client = two
-    one.unary = other.unary = lambda _: pb.CountResponse(stale=True)
+    one.unary = other.unary = lambda _: pb.CountResponse(stale=True, explanation=EXPLAINED)
     counts = await client.count()
     assert counts.stale
     assert "not in sync" in counts.explanation.notes[0]
@@ -90,15 +90,18 @@ async def test_a_count_says_if_all_nodes_are_stale(two: Servers) -> None:
 @pytest.mark.parametrize(("answers", "total"), [(2, 9), (1, 5)])
 async def test_the_fullest_stale_node_counts_unless_it_fails(two: Servers, answers: int, total: int) -> None:
     one, other, client = two
-    fuller = [pb.CountResponse(total=9, size=9, next_offset=9, stale=True)] * answers
-    one.unary = lambda _: pb.CountResponse(total=5, size=5, next_offset=5, stale=True)
+    fuller = [pb.CountResponse(total=9, size=9, next_offset=9, stale=True, explanation=EXPLAINED)] * answers
+    one.unary = lambda _: pb.CountResponse(total=5, size=5, next_offset=5, stale=True, explanation=EXPLAINED)
     other.unary = lambda _: fuller.pop() if fuller else grpc.StatusCode.UNAVAILABLE
     assert (await client.count()).total == total
 
 
 async def test_after_a_failover_the_next_node_counts_the_rest_of_the_same_log(two: Servers) -> None:
     one, other, client = two
-    answers = [pb.CountResponse(total=3, size=9, next_offset=4, has_more=True), grpc.StatusCode.UNAVAILABLE]
+    answers = [
+        pb.CountResponse(total=3, size=9, next_offset=4, has_more=True, explanation=EXPLAINED),
+        grpc.StatusCode.UNAVAILABLE,
+    ]
     one.unary = lambda _: answers.pop(0)
     undated = pb.Explanation(has_undated=True)
     other.unary = lambda _: pb.CountResponse(total=2, size=20, next_offset=9, explanation=undated)
@@ -189,15 +192,6 @@ async def test_a_tail_says_now_and_then_that_it_passes_unseen_records(monkeypatc
         await explainer.after_response([])
     ranges = [[note.partition(": the range has")[0] for note in explanation.notes] for explanation in reported]
     assert ranges == [[], ["offsets 1 to 2"], ["offsets 3 to 4"]]
-
-
-async def test_a_text_that_an_old_node_has_searched_gets_a_note(two: Servers) -> None:
-    one, _, client = two
-    one.scripts = [[page(next_offset=2)]]
-    reported: list[Explanation] = []
-    assert [record async for record in client.list(text="a", since="1h", explained=reported.append)] == []
-    assert "old rules" in reported[-1].notes[0]
-    assert len(one.requests) == 1
 
 
 @pytest.mark.parametrize(

@@ -44,10 +44,12 @@ def at_ms(time_ms: int) -> datetime:
     return datetime.fromtimestamp(time_ms / 1000, UTC)
 
 
-def page(*records: tuple[int, str], next_offset: int, has_more: bool = False, size: int | None = 90) -> bytes:
+def page(*records: tuple[int, str], next_offset: int, has_more: bool = False, size: int = 90) -> bytes:
     """Return a response of the public List with records of these offsets and authors."""
     found = [public.Record(offset=offset, author=author) for offset, author in records]
-    return public.ListResponse(records=found, next_offset=next_offset, has_more=has_more, size=size).SerializeToString()
+    return public.ListResponse(
+        records=found, next_offset=next_offset, has_more=has_more, size=size, explanation=public.Explanation()
+    ).SerializeToString()
 
 
 def log(*counts: int) -> list[bytes]:
@@ -117,9 +119,9 @@ async def test_a_tail_begins_with_the_last_records_or_with_none(a: ScriptedServe
         client.tail(7, last=2)
 
 
-async def test_batches_are_returned_as_stored(a: ScriptedServer, client: AsyncClient) -> None:
+async def test_each_response_is_one_batch(a: ScriptedServer, client: AsyncClient) -> None:
     first, second = log(3, 2)
-    a.scripts.append([listing(first, second)])
+    a.scripts.append([listing(first), listing(second)])
     assert [len(batch) async for batch in client.list_batches()] == [3, 2]
 
 
@@ -493,13 +495,6 @@ async def test_the_node_searches_and_a_search_continues_on_another_node(a: Scrip
         assert await offsets(client.list(author="anna")) == [3, 89]
     searches = [(each.from_offset, each.min_offset, each.filter.author) for each in a.requests + b.requests]
     assert searches == [(0, 0, "anna"), (40, 89, "anna"), (40, 89, "anna"), (70, 89, "anna")]
-
-
-async def test_a_search_refuses_a_node_that_is_too_old(a: ScriptedServer, b: ScriptedServer) -> None:
-    a.scripts += [[page((1, "anna"), next_offset=2, size=None)]]
-    b.scripts += [[page((3, "anna"), next_offset=90)]]
-    async with AsyncClient([a.address, b.address], token="") as client:
-        assert await offsets(client.list(author="anna")) == [3]
 
 
 async def test_a_limit_holds_even_if_the_node_ignores_it(a: ScriptedServer, client: AsyncClient) -> None:

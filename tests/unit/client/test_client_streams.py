@@ -67,9 +67,9 @@ def test_an_answer_for_other_streams_is_refused(streams: list[str] | None) -> No
         explanation_of(response.explanation, explanation_of(pb.Explanation(streams=["billing"])))
 
 
-@pytest.mark.parametrize(("before", "after"), [(["hr"], ["billing", "hr"]), (["hr"], None), (None, ["hr"])])
+@pytest.mark.parametrize(("before", "after"), [(["hr"], ["billing", "hr"]), (["hr"], []), ([], ["hr"])])
 async def test_a_tail_does_not_resume_with_other_streams(
-    node: ScriptedServer, client: AsyncClient, before: list[str] | None, after: list[str] | None
+    node: ScriptedServer, client: AsyncClient, before: list[str], after: list[str]
 ) -> None:
     node.scripts = [[tailed(before)], [tailed(after)]]
     with pytest.raises(Unavailable, match="have changed"):
@@ -85,7 +85,9 @@ async def test_a_scan_does_not_resume_as_a_search(node: ScriptedServer, client: 
 async def test_a_new_limit_costs_one_refusal_and_no_answer(node: ScriptedServer, client: AsyncClient) -> None:
     await client.principal()
     node.principal.streams.append("hr")
-    page = pb.ListResponse(records=[pb.Record(offset=3)], next_offset=4, size=4).SerializeToString()
+    page = pb.ListResponse(
+        records=[pb.Record(offset=3)], next_offset=4, size=4, explanation=pb.Explanation()
+    ).SerializeToString()
     node.scripts = [[LIMITED], [page], [page], [page]]
     for _ in range(3):
         assert [record.offset async for record in client.list()] == [3]

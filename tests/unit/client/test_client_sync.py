@@ -127,7 +127,7 @@ async def test_a_list_and_the_head_of_a_tail_are_plain_iterators(server: Scripte
 
     server.scripts += [[listing(bodies[0]), listing(bodies[1])], [listing(*bodies)], follow]
     assert await asyncio.to_thread(lambda: [each.offset for each in client.list()]) == [0, 1, 2, 3, 4]
-    assert await asyncio.to_thread(lambda: [len(each) for each in client.list_batches()]) == [3, 2]
+    assert await asyncio.to_thread(lambda: [len(each) for each in client.list_batches()]) == [5]
     assert await asyncio.to_thread(lambda: [each.offset for each in islice(client.tail(), 4)]) == [0, 1, 2, 3]
     await soon(left.wait())
 

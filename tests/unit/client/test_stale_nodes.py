@@ -10,11 +10,11 @@ import pytest
 from replicad.client import AsyncClient
 from replicad.wire.records import encode_list_response
 from tests.support.script import master_log
-from tests.support.scripted_server import ScriptedServer, soon
+from tests.support.scripted_server import ScriptedServer, listing, soon
 
 BODY = master_log(3).appends[0].batch.body  # begins at offset 0
 FRESH, STALE, STALE_AND_EMPTY = (
-    encode_list_response(9, bodies, stale=stale) for bodies, stale in (([BODY], False), ([BODY], True), ([], True))
+    listing(*bodies, commit_size=9, stale=stale) for bodies, stale in (([BODY], False), ([BODY], True), ([], True))
 )
 Servers = tuple[ScriptedServer, ScriptedServer, AsyncClient]
 

@@ -38,7 +38,9 @@ async def test_buckets_that_widen_during_a_count_are_exact(size: int) -> None:
         stop = min(size, request.from_offset + 2)
         buckets = by_bucket(times_ms[request.from_offset : stop], request.every_ms)
         rows = [pb.CountRow(time_ms=start_ms, count=count) for start_ms, count in buckets]
-        return pb.CountResponse(rows=rows, size=size, next_offset=stop, has_more=stop < size)
+        return pb.CountResponse(
+            explanation=pb.Explanation(), rows=rows, size=size, next_offset=stop, has_more=stop < size
+        )
 
     counts = await count_in_buckets(pb.CountRequest(), call, buckets=50)
     expected = by_bucket(times_ms, counts.every_ms)
@@ -48,7 +50,9 @@ async def test_buckets_that_widen_during_a_count_are_exact(size: int) -> None:
 
 
 async def test_the_values_of_a_count_are_bounded() -> None:
-    response = pb.CountResponse(rows=[pb.CountRow(value="x" * (MAX_VALUE_CHARS + 1), count=1)])
+    response = pb.CountResponse(
+        explanation=pb.Explanation(), rows=[pb.CountRow(value="x" * (MAX_VALUE_CHARS + 1), count=1)]
+    )
     options = CountOptions(pb.CountRequest(by=["a"]), top=1, buckets=None)
     with pytest.raises(BadRequest, match="characters of values"):
         await count_parts(Mock(count=AsyncMock(return_value=response)), "token", options)
@@ -122,18 +126,11 @@ def test_a_record_has_its_fields_as_a_query_sees_them(padding: int) -> None:
     assert fields["@author"] == ["shop"]
     assert fields["@event_time"] == ["2023-07-10T00:00:00.000Z"]
     assert "@event_time" not in fields_with(Explanation("*", "arrival"))
-    assert fields.keys() - fields_with(None).keys() == {"@event_time", "@undated"}
 
 
 def test_the_column_with_the_payload_cannot_be_forged() -> None:
     page = pb.ListResponse(records=[pb.Record(payload=b'{"@payload":1}'), pb.Record(payload=b"\xff")])
     assert list(_csv_chunks(page, ["@payload"]))[1:] == [b'"{""@payload"":1}"\r\n', b'"\\xff"\r\n']
-
-
-async def test_a_page_says_if_an_old_node_has_searched_its_text() -> None:
-    explanation = await page_explanation(pb.ListRequest(filter=pb.Filter(text=["a"])), pb.ListResponse(), AsyncMock())
-    assert "old rules" in explanation_headers(explanation)["Replicad-Notes"]
-    assert await page_explanation(pb.ListRequest(), pb.ListResponse(), AsyncMock()) is None
 
 
 def test_a_stream_does_not_wait_for_nodes_that_differ_in_the_time_of_events() -> None:

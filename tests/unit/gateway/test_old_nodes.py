@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 from collections.abc import AsyncIterator
 from contextlib import aclosing
-from unittest.mock import AsyncMock, Mock
 
 import grpc
 import pytest
@@ -13,16 +12,10 @@ from aiohttp.test_utils import make_mocked_request
 
 from replicad.client.availability import LOGGER_NAME
 from replicad.client.cursors import Search
-from replicad.errors import BadRequest, Unavailable
+from replicad.errors import Unavailable
 from replicad.gateway import requests
 from replicad.gateway.answers import count_parts
-from replicad.gateway.api import Api
 from replicad.gateway.cluster import ClusterClient
-from replicad.gateway.delivery import Delivery
-from replicad.gateway.metrics import GatewayMeter
-from replicad.gateway.sources import BATCH
-from replicad.gateway.sources.entry import Entry, SenderIdentity
-from replicad.gateway.sources.routing import Routing
 from replicad.gateway.tuning import GatewayTuning
 from replicad.v1 import log_pb2 as pb
 from tests.support.scripted_server import ScriptedServer
@@ -58,17 +51,3 @@ async def test_a_list_a_stream_and_a_count_fail(old: Setup, options: str) -> Non
     node.unary = lambda _: grpc.StatusCode.UNIMPLEMENTED
     with pytest.raises(Unavailable, match=r"before 0\.5"):
         await count_parts(cluster, "token", requests.count_options(request))
-
-
-async def test_a_sender_keeps_an_event_whose_id_is_too_long_with_its_stream() -> None:
-    refuse = AsyncMock(side_effect=BadRequest("id has 129 characters, 1 to 128 are allowed"))
-    cluster = Mock(post=refuse, post_frame=refuse)
-    sender = SenderIdentity("shop", None)
-    delivery = Delivery(
-        cluster, GatewayMeter(), BATCH, "token", sender=sender, routing=Routing("billing"), payload_bytes=1
-    )
-    await delivery.add(Entry("k" * 96, b"", {}))
-    with pytest.raises(Unavailable, match="upgrade"):
-        await delivery.flush()
-    with pytest.raises(Unavailable, match="upgrade"):
-        await Api._post_under_a_free_id(Mock(_cluster=cluster), "token", pb.PostRequest(id="billing:" + "k" * 121))

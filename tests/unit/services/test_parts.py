@@ -1,4 +1,4 @@
-"""The parts of a list: as blocks and as bodies, they give a client exactly the records that it has asked for."""
+"""The parts of a list give a client exactly the records that it has asked for."""
 
 from __future__ import annotations
 
@@ -25,20 +25,18 @@ def log(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SearchedLog]:
         yield log
 
 
-@pytest.mark.parametrize("as_blocks", [True, False])
 @pytest.mark.parametrize("times", [ALL_TIMES, range(1, 2), range(2), range(5, 9), range(0)])
 @pytest.mark.parametrize(("limit", "max_bytes"), [(1000, 1 << 20), (1000, 1), (7, 1 << 20)])
 def test_parts_have_exactly_the_records_of_their_range(
-    log: SearchedLog, as_blocks: bool, times: range, limit: int, max_bytes: int
+    log: SearchedLog, times: range, limit: int, max_bytes: int
 ) -> None:
     received: list[Record] = []
     offsets = range(20, 290)
     while offsets:
-        part = next_part(log.store, offsets, times=times, limit=limit, as_blocks=as_blocks, max_bytes=max_bytes)
+        part = next_part(log.store, offsets, times=times, limit=limit, max_bytes=max_bytes)
         if part is None:
             break
-        assert (bool(part.blocks), bool(part.bodies)) == (as_blocks, not as_blocks)
-        _, lists = decode_list_response(encode_list_response(100, part.bodies, blocks=part.blocks))
+        _, lists = decode_list_response(encode_list_response(100, part.blocks))
         assert sum(map(len, lists)) == part.record_count <= limit
         received += [record for records in lists for record in records]
         offsets = range(part.end, offsets.stop)
@@ -46,10 +44,9 @@ def test_parts_have_exactly_the_records_of_their_range(
     assert received == [record._replace(committed=record.offset < 100) for record in expected]
 
 
-@pytest.mark.parametrize("as_blocks", [True, False])
-def test_a_malformed_block_is_damage_and_is_not_sent(log: SearchedLog, as_blocks: bool) -> None:
+def test_a_malformed_block_is_damage_and_is_not_sent(log: SearchedLog) -> None:
     [block] = log.store.blocks([range(64, 128)], max_bytes=1)
     malformed = replace(block, content=block.content[:-1])
     with patch.object(log.store, "blocks", return_value=[malformed]), pytest.raises(DamagedError) as caught:
-        next_part(log.store, range(64, 128), times=ALL_TIMES, limit=64, as_blocks=as_blocks, max_bytes=1)
+        next_part(log.store, range(64, 128), times=ALL_TIMES, limit=64, max_bytes=1)
     assert caught.value.offset == 64

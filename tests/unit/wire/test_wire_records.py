@@ -9,13 +9,14 @@ from dataclasses import replace
 
 import pytest
 
-from replicad.errors import PeerError
+from replicad.errors import PeerError, Unavailable
 from replicad.log.block import Arrival, Block, EncodedBlock
 from replicad.log.body import decode_records, encode_records
 from replicad.log.record import LEAF_HEAD, NO_HEADERS_DIGEST, Records, encode_headers, payload_digest
 from replicad.log.v1 import body_pb2
-from replicad.wire.records import Record, decode_list_response, encode_list_response
+from replicad.wire.records import Record, body_records, decode_list_response, encode_list_response
 from replicad.wire.v1 import log_pb2
+from tests.support.builders import block_from
 
 SALT = b"s" * 16
 
@@ -40,8 +41,8 @@ def records(leaves: Sequence[bytes], headers: Sequence[bytes] = ()) -> Records:
     return Records(list(leaves), SALT * len(leaves), [b"p"] * len(leaves), list(headers))
 
 
-def body(leaves: Sequence[bytes], headers: Sequence[bytes] = ()) -> bytes:
-    return encode_records(records(leaves, headers))
+def encoded_block(leaves: Sequence[bytes], headers: Sequence[bytes] = ()) -> EncodedBlock:
+    return block_from(records(leaves, headers))
 
 
 def test_a_body_round_trips() -> None:
@@ -65,49 +66,35 @@ def test_a_body_with_inconsistent_lists_is_malformed(wrong: body_pb2.Records) ->
 
 
 def test_a_list_response_equals_the_protobuf_encoding() -> None:
-    bodies = [body([leaf(0, "a")]), body([leaf(1, "b" * 100), leaf(2, "c")])]
-    by_protobuf = log_pb2.ListResponse(
-        commit_size=300, records=[body_pb2.Records.FromString(each) for each in bodies]
-    ).SerializeToString()
-    assert encode_list_response(300, bodies) == by_protobuf
+    message = log_pb2.Block(first_offset=7, count=1, content=block(7).content)
+    expected = log_pb2.ListResponse(commit_size=300, blocks=[message])
+    assert encode_list_response(300, [block(7)]) == expected.SerializeToString()
 
 
-def test_records_of_one_client_and_of_many_decode_alike() -> None:
-    """20 leaves of equal length are decoded by columns. One id of another length selects the general path."""
-    even = [leaf(offset, f"id-{offset:04}") for offset in range(20)]
-    odd = [*even, leaf(20, "x", author="mallory é")]
-    _, [by_columns] = decode_list_response(encode_list_response(0, [body(even)]))
-    _, [one_by_one] = decode_list_response(encode_list_response(0, [body(odd)]))
-    assert by_columns == one_by_one[:20]
-    assert [record.offset for record in by_columns] == list(range(20))
-    assert (one_by_one[20].id, one_by_one[20].author) == ("x", "mallory é")
-
-
-def test_equal_length_leaves_with_different_layouts_keep_their_ids_and_authors() -> None:
-    leaves = [leaf(i, "abc", author="de") if i % 2 else leaf(i, "ab", author="cde") for i in range(16)]
-    _, [decoded] = decode_list_response(encode_list_response(0, [body(leaves)]))
-    assert {(record.id, record.author) for record in decoded} == {("abc", "de"), ("ab", "cde")}
-    assert [record.id for record in decoded[:2]] == ["ab", "abc"]
+def test_response_in_the_old_format_is_rejected_rather_than_read_as_empty() -> None:
+    response = log_pb2.ListResponse(records=[encode_records(records([leaf(0, "a")]))])
+    with pytest.raises(Unavailable, match="upgrade the nodes"):
+        decode_list_response(response.SerializeToString())
 
 
 @pytest.mark.parametrize("change", [lambda i: {"epoch": 1 + i // 10}, lambda i: {"author": "ab"[i // 10]}])
 def test_epochs_and_authors_that_change_inside_a_body_are_kept(change: Callable[[int], dict[str, object]]) -> None:
     leaves = [leaf(i, f"{i:02}", **change(i)) for i in range(20)]  # type: ignore[arg-type]
-    _, [decoded] = decode_list_response(encode_list_response(0, [body(leaves)]))
+    _, [decoded] = decode_list_response(encode_list_response(0, [encoded_block(leaves)]))
     expected = [(1 + i // 10, "anonymous") if "epoch" in change(i) else (1, "ab"[i // 10]) for i in range(20)]
     assert [(record.epoch, record.author) for record in decoded] == expected
 
 
 @pytest.mark.parametrize(("commit_size", "committed"), [(0, 0), (105, 5), (110, 10), (500, 10)])
 def test_records_below_the_commit_size_are_committed(commit_size: int, committed: int) -> None:
-    data = encode_list_response(commit_size, [body([leaf(100 + i, str(i)) for i in range(10)])])
+    data = encode_list_response(commit_size, [encoded_block([leaf(100 + i, str(i)) for i in range(10)])])
     size, [decoded] = decode_list_response(data)
     assert size == commit_size
     assert [record.committed for record in decoded] == [True] * committed + [False] * (10 - committed)
 
 
 def test_headers_are_decoded_as_immutable_mappings() -> None:
-    data = encode_list_response(0, [body([leaf(0, "a"), leaf(1, "b")], [encode_headers({"k": "v"}), b""])])
+    data = encode_list_response(0, [encoded_block([leaf(0, "a"), leaf(1, "b")], [encode_headers({"k": "v"}), b""])])
     _, [[with_headers, without]] = decode_list_response(data)
     assert (with_headers.headers, without.headers) == ({"k": "v"}, {})
     with pytest.raises(TypeError):
@@ -116,7 +103,7 @@ def test_headers_are_decoded_as_immutable_mappings() -> None:
 
 def test_a_record_survives_pickling() -> None:
     encoded = encode_headers({"kind": "greeting"})
-    _, [[record]] = decode_list_response(encode_list_response(1, [body([leaf(0, "a")], [encoded])]))
+    _, [[record]] = decode_list_response(encode_list_response(1, [encoded_block([leaf(0, "a")], [encoded])]))
     for there in (pickle.loads(pickle.dumps(record)), copy.deepcopy(record)):  # noqa: S301 - our own
         assert type(there) is Record
         assert there == record
@@ -124,28 +111,10 @@ def test_a_record_survives_pickling() -> None:
             there.headers["kind"] = "other"  # type: ignore[index]
 
 
-@pytest.mark.parametrize("count", [3, 30])
-def test_a_gap_inside_a_body_is_refused(count: int) -> None:
-    leaves = [leaf(offset, f"{offset:03}") for offset in range(count)]
-    del leaves[1]
+@pytest.mark.parametrize("invalid", [b"short", leaf(0, "a") + b"x", b"\x03" + leaf(0, "a")[1:], leaf(0, "é")])
+def test_invalid_leaves_are_malformed(invalid: bytes) -> None:
     with pytest.raises(PeerError) as caught:
-        decode_list_response(encode_list_response(0, [body(leaves)]))
-    assert caught.value.reason == "gap"
-
-
-@pytest.mark.parametrize(
-    "leaves",
-    [
-        [b"short"],
-        [leaf(0, "a") + b"x"],
-        [b"\x03" + leaf(0, "a")[1:]],
-        [leaf(i, "é") for i in range(10)],
-        [leaf(i, f"{i}") + b"x" for i in range(10)],
-    ],
-)
-def test_invalid_leaves_are_malformed(leaves: list[bytes]) -> None:
-    with pytest.raises(PeerError) as caught:
-        decode_list_response(encode_list_response(0, [body(leaves)]))
+        body_records(encode_records(records([invalid])), 0)
     assert caught.value.reason == "malformed"
 
 
@@ -184,6 +153,6 @@ def test_a_record_exposes_its_text_and_whether_it_is_internal() -> None:
     message = body_pb2.Records(
         leaves=[leaf(0, "replicad:epoch:1"), leaf(1, "b")], salts=SALT * 2, payloads=[b"", b"\xff"]
     )
-    _, [[system, binary]] = decode_list_response(encode_list_response(0, [message.SerializeToString()]))
+    system, binary = body_records(message.SerializeToString(), 0)
     assert (system.is_system, system.text) == (True, "")
     assert (binary.is_system, binary.text) == (False, None)

@@ -1,0 +1,46 @@
+"""Nodes and clients of this release and the previous one work together, as in a rolling upgrade."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from replicad import __version__
+from tests.faults.release import on_previous_release, previous_release
+from tests.support.commandline import CommandLine
+from tests.support.nodes import PATIENT, edit, reload, running_cluster, verified
+from tests.support.waiting import PATIENCE_S
+
+
+def test_rolling_upgrade(tmp_path: Path) -> None:
+    previous = tmp_path / "previous"
+    if why := previous_release(previous):
+        pytest.skip(why)
+    with running_cluster(tmp_path / "cluster", nodes=2, settings=PATIENT, start=["node-2"]) as cluster:
+        on_previous_release(cluster, previous).start("node-1", timeout_s=PATIENCE_S)
+        cluster.wait_open(whole=True, timeout_s=PATIENCE_S)
+        new_cli = CommandLine.of(cluster)
+        old_cli = CommandLine(cluster.client_env() | {"PYTHONPATH": str(previous)}, cwd=previous)
+
+        new_cli.good("post", "-w", "all", "--id", "old-master", "x")
+        new_cli.good("switchover", "--to", "node-2")
+        old_cli.good("post", "-w", "all", "--id", "new-master", "x")
+        for cli, node in ((new_cli, "node-1"), (old_cli, "node-2")):
+            records = cli.objects("list", "--level", "local", "--address", cluster.node(node).address)
+            assert [record["id"] for record in records] == ["old-master", "new-master"]
+
+        # The releases report this problem in different fields of the status.
+        for member in cluster.nodes:
+            edit(member, limits={"payload": "2MiB"})
+        asyncio.run(reload(cluster, "node-1", "node-2"))
+        for cli in (new_cli, old_cli):
+            rows = cli.objects("status")
+            assert [row["version"] == __version__ for row in rows] == [False, True]
+            assert [row["problems"].count("needs_restart") for row in rows] == [1, 1]
+
+        cluster.stop("node-1")
+        cluster.start("node-1", timeout_s=PATIENCE_S)
+        new_cli.good("post", "-w", "all", "upgraded")
+    assert verified(cluster, cluster.node("node-1")).ok
