@@ -2,17 +2,19 @@
 """Exit with 0 if this container's node is live, as its gRPC health service reports: healthcheck.py [CONFIG]."""
 
 import sys
+import time
 from pathlib import Path
 
 import grpc
 
 from replicad.config.file import load_config
+from replicad.security.certificates import handshake_bundle
 from replicad.wire.v1 import health_pb2 as pb
 
 config = load_config(*(sys.argv[1:] or ["/etc/replicad.yaml"]), signs=False, dials=False)
 options = [("grpc.enable_http_proxy", 0), ("grpc.ssl_target_name_override", config.node)]
 if config.tls:
-    credentials = grpc.ssl_channel_credentials(Path(config.tls.ca).read_bytes())
+    credentials = grpc.ssl_channel_credentials(handshake_bundle(Path(config.tls.ca).read_bytes(), now_s=time.time()))
     channel = grpc.secure_channel(config.listen, credentials, options)
 else:
     channel = grpc.insecure_channel(config.listen, options)

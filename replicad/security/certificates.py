@@ -6,13 +6,17 @@ trusted, which TLS checks only once (docs/understand/adr/0018).
 
 A *chain* is what a certificate file contains: the owner's certificate, and then intermediates. A *path* is the verified
 sequence from that certificate to a CA of the bundle. Errors never contain key bytes.
+
+gRPC's BoringSSL picks one issuer by name, ignoring its dates, and never tries another. An expired CA could thus hide
+its own renewal, so the PEM data returned here omits CAs and intermediates that are out of date or superseded.
 """
 
 from __future__ import annotations
 
+import math
 import os
 import warnings
-from collections import deque
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
@@ -69,7 +73,8 @@ class Identity:
     key_pem: bytes = field(repr=False)
     ca_pem: bytes
     cas: tuple[x509.Certificate, ...]
-    expires_s: float  # since 1970 UTC: when the first certificate of the chain expires
+    expires_s: float  # since 1970 UTC: when the first certificate of the path expires
+    file_contents: tuple[bytes, ...] = field(default=(), repr=False)  # certificate, key and CA bundle, unfiltered
 
     @property
     def expires_ms(self) -> int:
@@ -81,14 +86,14 @@ class Identity:
             chain = parse_certificates(pem)
         except ValueError:
             return 0.0
-        path = path_of(chain, self.cas) if chain else []
+        path = path_of(chain, self.cas, now_s=now_s) if chain else []
         if not path or any(_validity_errors(path, now_s)):
             return 0.0
         return min(map(not_after_s, path))
 
 
 class ClientPems(NamedTuple):
-    """The contents of a client's files."""
+    """A client's PEM data for gRPC."""
 
     ca: bytes
     certificate: bytes
@@ -128,7 +133,7 @@ def load(files: Files, *, name: str, now_s: float, env: Mapping[str, str] = os.e
         its_names = ", ".join(sorted(dns_names(chain[0]))) or "none"
         faults.append(f"{place}: is not for {name}: its DNS names are {its_names}; {remedy}")
     if chain and cas:
-        path = path_of(chain, cas)
+        path = path_of(chain, cas, now_s=now_s)
         if not path:
             issuer = chain[0].issuer.rfc4514_string()
             faults.append(
@@ -140,7 +145,14 @@ def load(files: Files, *, name: str, now_s: float, env: Mapping[str, str] = os.e
         raise ConfigError([*faults, *date_faults])
     if date_faults:
         raise CertificateDateError(date_faults)
-    return Identity(certificate_pem, key_pem, ca_pem, cas, min(map(not_after_s, path)))
+    return Identity(
+        certificate_pem=_handshake_chain(chain, cas, now_s),
+        key_pem=key_pem,
+        ca_pem=handshake_bundle(ca_pem, now_s=now_s),
+        cas=cas,
+        expires_s=min(map(not_after_s, path)),
+        file_contents=(certificate_pem, key_pem, ca_pem),
+    )
 
 
 def load_client(ca: str, certificate: str, key: str, *, now_s: float) -> ClientPems:
@@ -151,14 +163,15 @@ def load_client(ca: str, certificate: str, key: str, *, now_s: float) -> ClientP
     faults: list[str] = []
     certificate_pem = b""
     key_pem = b""
-    ca_pem, _ = _read_certificates("ca", ca, "get ca.crt from the cluster's administrator", faults)
+    ca_pem, cas = _read_certificates("ca", ca, "get ca.crt from the cluster's administrator", faults)
     if certificate or key:
         remedy = "create one: replicad-cli pki issue client NAME"
-        certificate_pem, key_pem, chain = _read_key_pair("", Files(certificate, key, ca), remedy, faults, os.environ)
+        _, key_pem, chain = _read_key_pair("", Files(certificate, key, ca), remedy, faults, os.environ)
         faults += [f"certificate: {certificate}: {fault}" for fault in _validity_errors(chain[:1], now_s)]
+        certificate_pem = _handshake_chain(chain, cas, now_s)
     if faults:
         raise ConfigError(faults)
-    return ClientPems(ca_pem, certificate_pem, key_pem)
+    return ClientPems(handshake_bundle(ca_pem, now_s=now_s), certificate_pem, key_pem)
 
 
 def _read_key_pair(prefix: str, files: Files, remedy: str, faults: list[str], env: Mapping[str, str]) -> _KeyPair:
@@ -276,31 +289,83 @@ def same_key(certificate: x509.Certificate, public_key: object) -> bool:
         return False
 
 
-def path_of(chain: Sequence[x509.Certificate], cas: Iterable[x509.Certificate]) -> list[x509.Certificate]:
-    """Return the path from ``chain[0]`` to one of ``cas``, or an empty list if there is none (RFC 5280, section 6.1).
+def path_of(
+    chain: Sequence[x509.Certificate], cas: Iterable[x509.Certificate], *, now_s: float | None = None
+) -> list[x509.Certificate]:
+    """Return a path from ``chain[0]`` to one of ``cas``, or an empty list if there is none (RFC 5280, section 6.1).
 
-    ``chain[1:]`` has intermediates in any order. Checks names, signatures and basicConstraints, but not dates.
+    ``chain[1:]`` contains intermediates in any order. Names, signatures and basicConstraints are verified. Dates only
+    rank the paths: the one that is valid at ``now_s`` and expires last wins, so the caller must still check them.
     cryptography's own verification is not in Debian 12, and OpenSSL's tries only one of several intermediates with the
     same name, so that a cross-signed one can hide the path.
     """
     anchors = list(cas)
-    if chain[0] in anchors:
-        return [chain[0]]
-    unused = [candidate for candidate in chain[1:] if candidate != chain[0]]
-    # A breadth-first search: each incomplete path is extended by the issuers of its last certificate.
-    paths = deque([[chain[0]]])
-    while paths:
-        path = paths.popleft()
-        for anchor in anchors:
-            if _has_issued(anchor, path[-1]):
-                return [*path, anchor]
-        if len(path) < CHAIN_MAX:
-            # Use each intermediate only once. Certificates that have all issued each other would otherwise give an
+
+    def usable_until_s(certificate: x509.Certificate) -> float:
+        return not_after_s(certificate) if now_s is None or _is_valid(certificate, now_s) else 0.0
+
+    unused = [candidate for candidate in dict.fromkeys([*anchors, *chain[1:]]) if candidate != chain[0]]
+    # A best-first search. Extending a path never postpones its expiry, so the first complete path is the best one.
+    expiries: dict[tuple[x509.Certificate, ...], float] = {(chain[0],): math.inf}
+    while expiries:
+        path = max(expiries, key=expiries.__getitem__)
+        expires_s = expiries.pop(path)
+        if path[-1] in anchors:
+            return list(path)
+        if len(path) <= CHAIN_MAX:
+            # Use each certificate only once. Certificates that have all issued each other would otherwise give an
             # exponential number of paths.
             issuers = [candidate for candidate in unused if _has_issued(candidate, path[-1])]
-            unused = [candidate for candidate in unused if candidate not in issuers]
-            paths += [[*path, issuer] for issuer in issuers]
+            for issuer in issuers:
+                unused.remove(issuer)
+                expiries[(*path, issuer)] = min(expires_s, usable_until_s(issuer))
     return []
+
+
+def handshake_bundle(pem: bytes, *, now_s: float) -> bytes:
+    """Return the part of a CA bundle to pass to gRPC. Raises ValueError if a certificate is corrupt."""
+    cas = parse_certificates(pem)
+    current = _current(cas, now_s)
+    # If no CA is valid, keep them all, so that the handshake error names the expiry.
+    return _pem_of(current) if 0 < len(current) < len(cas) else pem
+
+
+def _handshake_chain(chain: Sequence[x509.Certificate], cas: Sequence[x509.Certificate], now_s: float) -> bytes:
+    """Return the chain to present to peers. Dead ends go last, but stay for peers that trust other CAs."""
+    intermediates = _current(chain[1:], now_s)
+    anchors = _current(cas, now_s)
+
+    def is_dead_end(intermediate: x509.Certificate) -> bool:
+        return not path_of([intermediate, *intermediates], anchors)
+
+    return _pem_of([*chain[:1], *sorted(intermediates, key=is_dead_end)])
+
+
+def _current(cas: Iterable[x509.Certificate], now_s: float) -> list[x509.Certificate]:
+    """Return the CAs that are valid now and not superseded by a valid renewal, in their original order."""
+    valid = [ca for ca in cas if _is_valid(ca, now_s)]
+    namesakes = defaultdict(list)  # a system bundle is too large to compare all pairs
+    for ca in valid:
+        namesakes[ca.subject, ca.issuer].append(ca)
+    return [ca for ca in valid if not any(_renews(other, ca) for other in namesakes[ca.subject, ca.issuer])]
+
+
+def _renews(new: x509.Certificate, old: x509.Certificate) -> bool:
+    """Return whether ``new`` is a CA with the same key as ``old``, and expires later."""
+    if not_after_s(new) <= not_after_s(old):
+        return False
+    try:
+        return is_ca(new) and same_key(new, old.public_key())
+    except (ValueError, UnsupportedAlgorithm):
+        return False
+
+
+def _is_valid(certificate: x509.Certificate, now_s: float) -> bool:
+    return not_before_s(certificate) <= now_s <= not_after_s(certificate)
+
+
+def _pem_of(certificates: Iterable[x509.Certificate]) -> bytes:
+    return b"".join(certificate.public_bytes(Encoding.PEM) for certificate in certificates)
 
 
 def _validity_errors(path: Iterable[x509.Certificate], now_s: float) -> Iterator[str]:

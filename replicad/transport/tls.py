@@ -186,10 +186,9 @@ class NodeTls:
     def _is_unchanged(self) -> bool:
         """Return whether the files still contain what the node uses."""
         files = _files(self._config)
-        used = self.identity
         with suppress(OSError):
             contents = [Path(path).read_bytes() for path in (files.certificate, files.key, files.ca)]
-            return contents == [used.certificate_pem, used.key_pem, used.ca_pem]
+            return tuple(contents) == self.identity.file_contents
         return False
 
     def _use(self, identity: Identity) -> None:
