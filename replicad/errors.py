@@ -201,8 +201,12 @@ class VerificationError(ReplicadError):
         self.checkpoint = ""
 
 
+class BadSignatureError(VerificationError):
+    """A checkpoint carries an invalid signature of a trusted key, which no key rotation can explain."""
+
+
 class OutdatedPolicyError(VerificationError):
-    """The cluster's answer is consistent, but the policy lacks its keys or voters. Nothing is proved."""
+    """A checkpoint is consistent, but was signed by other keys or voters than the policy's. Nothing is proved."""
 
     exit_code = ExitCode.POLICY_OUTDATED
 

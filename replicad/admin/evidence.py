@@ -8,37 +8,56 @@ A *policy* lists the public keys that a verifier trusts, and how many cosignatur
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
 from replicad.admin.proof_files import read_checkpoint, read_policy
 from replicad.config.model import Config
-from replicad.errors import VerificationError
+from replicad.errors import KeyFileError, OutdatedPolicyError, VerificationError
 from replicad.log.checkpoint import Checkpoint, cluster_of
-from replicad.log.policy import Policy, parse_policy
-from replicad.security.keyring import policy_of
+from replicad.log.policy import OUTDATED, Policy, PolicyFor, parse_policy
+from replicad.security.keyring import historical_policy_of, policy_of
 from replicad.storage.evidence import Evidence
 
 
-def gather_evidence(config: Config | None, policy_file: Path | None, checkpoint_files: Sequence[Path]) -> Evidence:
+def gather_evidence(config: Config | None, policy_files: Sequence[Path], checkpoint_files: Sequence[Path]) -> Evidence:
     """Return what the operator has outside the copy. Raises KeyFileError, VerificationError, OSError.
 
     Args:
-        config: Its current keys verify the checkpoints if there is no ``policy_file``.
-        policy_file: The keys that verify the checkpoints. With it, a copy without a valid checkpoint fails.
+        config: Its current keys verify the checkpoints if there are no ``policy_files``.
+        policy_files: Any of these may verify a checkpoint. With them, a copy without a valid checkpoint fails.
         checkpoint_files: Checkpoints that were kept elsewhere. The copy must have their records.
     """
     kept = {str(path): read_checkpoint(path) for path in checkpoint_files}
-    if policy_file is not None:
-        policy = read_policy(policy_file).policy
-        return Evidence(policy_for=lambda _checkpoint: policy, is_required=True, kept=kept)
+    if policy_files:
+        policies = [fixed_policy(read_policy(path).policy) for path in policy_files]
+        return Evidence(policies, is_required=True, kept=kept)
     if config is not None:
-        return Evidence(policy_for=partial(config_policy, config), kept=kept)
+        return Evidence([partial(config_policy, config)], kept=kept)
     return Evidence(kept=kept)
 
 
+def fixed_policy(policy: Policy) -> PolicyFor:
+    """Wrap the policy of a file. Unlike a config's policy, it does not depend on the checkpoint."""
+    return lambda _checkpoint: policy
+
+
 def config_policy(config: Config, checkpoint: Checkpoint) -> Policy:
-    """Return the policy of the config's current keys for this checkpoint's log. Raises VerificationError."""
+    """Return the policy of the config's current keys for this checkpoint's log.
+
+    Raises:
+        OutdatedPolicyError: The checkpoint predates a key rotation or a membership change. Retired keys are not
+            trusted, because the config does not say whether they were stolen.
+        VerificationError: The checkpoint is for another cluster, or was not signed by a majority of its nodes.
+    """
     if cluster_of(checkpoint.origin) != config.cluster:
         raise VerificationError("origin", f"it is of the log {checkpoint.origin[:200]!r}, not of {config.cluster}")
-    return parse_policy(policy_of(config, checkpoint.origin))
+    policy = parse_policy(policy_of(config, checkpoint.origin))
+    if policy.lacks_signatures(checkpoint):
+        with suppress(KeyFileError):  # the config lists more retired keys than a policy can hold
+            parse_policy(historical_policy_of(config, checkpoint.origin)).verify(checkpoint)
+            raise OutdatedPolicyError(
+                OUTDATED, "the checkpoint was signed with keys or by voters that have since been retired"
+            )
+    return policy

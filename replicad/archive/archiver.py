@@ -32,6 +32,7 @@ from replicad.archive.inventory import FileState, Inventory, first_held_offset
 from replicad.archive.keys import keys_prefix, store_keys
 from replicad.archive.layout import FileName
 from replicad.archive.notes import FileNote
+from replicad.archive.parquet import FileReader
 from replicad.archive.position import ArchivePosition
 from replicad.archive.target import StoredFile, Target, find, sha256_of
 from replicad.archive.writing import write_file
@@ -45,6 +46,7 @@ from replicad.errors import (
     VerificationError,
 )
 from replicad.log.base import check_kept
+from replicad.log.policy import Policy, parse_policy
 from replicad.log.position import NOTE_CHARS
 
 RENEW_MS = 3_600_000  # a release whose records are still kept after this time is checked again
@@ -103,6 +105,7 @@ class Archiver:
         self._target = target
         self._observer = observer
         self._position = ArchivePosition(client, name)
+        self._checked_policy = ""  # the last policy with which the newest file was checked
 
     def prepare(self) -> None:
         """Check the token and TARGET."""
@@ -114,7 +117,32 @@ class Archiver:
         self._check_target()
 
     def run_round(self, is_due: Callable[[Consumer], bool]) -> Consumer:
-        """Walk, extend while ``is_due``, and release. Return the consumer afterwards."""
+        """Walk, extend while ``is_due``, and release. Return the consumer afterwards.
+
+        A file is also due if keys or voters have changed while the log was idle. It contains only position records, but
+        its checkpoint lets the new policy verify the whole archive.
+        """
+        position = self._position.consumer.position
+        consumer = self._run_round(is_due)
+        is_idle = consumer.position == position and not consumer.lag
+        if is_idle and (policy := self._client.policy()) != self._checked_policy:
+            if self._rejects_newest_file(parse_policy(policy)):
+                consumer = self._run_round(lambda current: current.position == position)
+            self._checked_policy = policy
+        return consumer
+
+    def _rejects_newest_file(self, policy: Policy) -> bool:
+        newest = self._position.ledger.newest
+        if newest is None:
+            return False
+        try:
+            with self._target.open(newest.name.path) as content:
+                return policy.lacks_signatures(FileReader(content, newest.name).footer.consistency.checkpoint)
+        except (UnreadableFileError, VerificationError):  # cold or corrupt files are left to the walk
+            return False
+
+    def _run_round(self, is_due: Callable[[Consumer], bool]) -> Consumer:
+        """Run one round, and start over whenever another archiver interferes."""
         races = 0
         while True:
             version = self._position.consumer.version

@@ -21,7 +21,7 @@ from typing import Any
 import click
 
 from replicad import __version__
-from replicad.admin.evidence import config_policy
+from replicad.admin.evidence import config_policy, fixed_policy
 from replicad.admin.proof_files import read_checkpoint, read_policy
 from replicad.admin.text import escape_text
 from replicad.archive import report
@@ -42,13 +42,13 @@ from replicad.cli.options import (
     timeout_option,
 )
 from replicad.cli.output import Output, ProgressLine
-from replicad.cli.proofs import chosen_record, record_options, show_receipt
+from replicad.cli.proofs import chosen_record, policies_option, record_options, show_receipt
 from replicad.config.file import load_config
 from replicad.config.model import Config
 from replicad.config.units import DAY_S, period_text
 from replicad.errors import ExitCode
-from replicad.log.checkpoint import Checkpoint, cluster_of
-from replicad.log.policy import Policy
+from replicad.log.checkpoint import cluster_of
+from replicad.log.policy import OUTDATED, Policy
 from replicad.security.keyring import keyring_of
 
 PROGRAM = "replicad-archive"
@@ -87,14 +87,7 @@ def _target_options(function: Callable[..., None]) -> Callable[..., None]:
     return click.argument("url", metavar="TARGET")(function)
 
 
-_policy_option = click.option(
-    "--policy",
-    "policy_files",
-    type=FilePath(),
-    multiple=True,
-    metavar="FILE",
-    help="Public keys from `replicad-cli policy`; can be repeated.",
-)
+_policy_option = policies_option("Public keys from `replicad-cli policy`; can be repeated.")
 
 
 def _open_target(url: str, timeout_s: float, lock_s: float | None = None) -> Target:
@@ -197,7 +190,8 @@ JSON fields, one object for each log: log, cluster, first, size, root, files,
   files_without_hash, continues, alone_from, needed_by, proved, proved_size,
   proved_time, cosigners. The error has problems, each with check, path, text.
 Exit code 10: a file is changed, missing or unknown, or is not proved by the
-  given keys; 7: files cannot be read, and nothing else is wrong.""",
+  given keys; 7: files cannot be read, and nothing else is wrong; 14: the
+  newest file was signed with keys that --config lists as retired.""",
         """\
 Examples:
   # Prove the archive with the cluster's public keys
@@ -281,6 +275,14 @@ def _verification_failure(target: Target, problems: Sequence[ArchiveProblem]) ->
             remedy="make these files readable, or give --from to pass over old ones in cold storage",
             facts=facts,
         )
+    if all(problem.check in (COLD, UNREADABLE, OUTDATED) for problem in problems):
+        return Failure(
+            f"Verification is incomplete:\n  {lines}",
+            exit_code=ExitCode.POLICY_OUTDATED,
+            remedy="run `replicad-archive run --once TARGET` to add a checkpoint signed with the current keys, "
+            "or add the --policy from before the change",
+            facts=facts,
+        )
     return Failure(f"Verification failed:\n  {lines}", exit_code=ExitCode.VERIFY_FAILED, facts=facts)
 
 
@@ -290,7 +292,8 @@ def _verification_failure(target: Target, problems: Sequence[ArchiveProblem]) ->
 JSON fields: file, log, begin, size, root, proved, and former_keys, each with
   node, public_key and until.
 Exit code 10: a file that is needed is changed, missing or not proved; 7: it
-  cannot be read; 2: there are several histories, and you must choose one.""",
+  cannot be read; 2: there are several histories, and you must choose one;
+  14: the newest file was signed with keys that --config lists as retired.""",
         """\
 Examples:
   # Then restore each node from the file
@@ -425,12 +428,7 @@ def _cluster_of(policies: Sequence[Policy], config: Config | None) -> str:
 
 def _verify_options(policies: Sequence[Policy], config: Config | None, **fields: Any) -> VerifyOptions:
     """Return options that trust the policies and the keys of the config, with these other ``fields``."""
-    trusted = [partial(_fixed_policy, policy) for policy in policies]
+    trusted = [fixed_policy(policy) for policy in policies]
     if config:
         trusted.append(partial(config_policy, config))
     return VerifyOptions(trusted, origins=_origins(policies), **fields)
-
-
-def _fixed_policy(policy: Policy, _: Checkpoint) -> Policy:
-    """Return the policy of a file. Unlike that of a config, it does not depend on the checkpoint."""
-    return policy

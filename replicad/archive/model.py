@@ -26,7 +26,7 @@ A *checkpoint* is a size and Merkle root of the log that the nodes have signed. 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from itertools import pairwise
@@ -35,14 +35,11 @@ from typing import NamedTuple
 from replicad.archive.layout import FileName, directory_of
 from replicad.archive.notes import Ledger, note_of
 from replicad.archive.target import StoredFile
-from replicad.errors import UnreadableFileError, VerificationError
+from replicad.errors import OutdatedPolicyError, UnreadableFileError, VerificationError
 from replicad.log.base import Retain
 from replicad.log.checkpoint import Checkpoint, Consistency
-from replicad.log.policy import Cosigned, Policy
+from replicad.log.policy import Cosigned, PolicyFor, verify_with_any
 from replicad.log.position import Position
-
-#: Returns the policy by which a checkpoint is judged. May raise VerificationError.
-PolicyFor = Callable[[Checkpoint], Policy]
 
 
 class Point(NamedTuple):
@@ -64,7 +61,7 @@ class ArchiveFile:
     end: Point
     consistency: Consistency  # its checkpoint, with the proof that leads there from its end
     cosigned: Cosigned | None  # if a policy accepts its checkpoint
-    refusal: str  # otherwise why none does
+    refusal: VerificationError | None  # otherwise why none does
     #: Its end, and the points that another file or a checkpoint may have. The values are their times in ms.
     points: Mapping[Point, int]
     #: By offset, the Merkle leaves of those of its records at which any file begins. They show overlaps.
@@ -72,6 +69,11 @@ class ArchiveFile:
     positions: Sequence[tuple[int, Position]]  # of the archiver, with their offsets
     retains: Sequence[tuple[int, Retain]]
     flaw: VerificationError | None  # of its encoding, which matters only if its bytes are not proved
+
+    @property
+    def has_retired_signers(self) -> bool:
+        """Whether its checkpoint was rejected only because keys or voters have changed since."""
+        return isinstance(self.refusal, OutdatedPolicyError)
 
 
 class PathVersions(NamedTuple):
@@ -89,16 +91,14 @@ class PathVersions(NamedTuple):
         return self.errors.get(self.stored.current or "", oldest_error)
 
 
-def judge_checkpoint(checkpoint: Checkpoint, policies: Iterable[PolicyFor]) -> tuple[Cosigned | None, str]:
+def judge_checkpoint(
+    checkpoint: Checkpoint, policies: Iterable[PolicyFor]
+) -> tuple[Cosigned | None, VerificationError | None]:
     """Return the result of the first policy that accepts the checkpoint; or None, and the most telling refusal."""
-    refusal = ""
-    for policy_for in policies:
-        try:
-            return policy_for(checkpoint).verify(checkpoint), ""
-        except VerificationError as error:
-            if not refusal or error.check != "origin":  # "origin" only says that the policy is for another log
-                refusal = str(error)
-    return None, refusal
+    try:
+        return verify_with_any(checkpoint, policies), None
+    except VerificationError as error:
+        return None, type(error)(error.check, str(error))  # a copy, because a traceback keeps the file's rows in memory
 
 
 class _Rank(NamedTuple):

@@ -31,11 +31,20 @@ from replicad.archive.layout import FileName, directory_of
 from replicad.archive.model import Archive, ChainLink, History
 from replicad.archive.reading import ArchiveReader, Progress
 from replicad.archive.target import Target
-from replicad.errors import CommandRefused, ExitCode, PeerError, TargetError, UnreadableFileError, VerificationError
+from replicad.errors import (
+    CommandRefused,
+    ExitCode,
+    OutdatedPolicyError,
+    PeerError,
+    TargetError,
+    UnreadableFileError,
+    VerificationError,
+)
 from replicad.log.base import Base, Retain
 from replicad.log.batch import Batch
 from replicad.log.body import encode_records, leaf_hashes_of
 from replicad.log.keyring import NoKeyring
+from replicad.log.policy import OUTDATED
 from replicad.log.state import Membership
 from replicad.log.tree import Tree, tree_from_edge
 from replicad.storage.backup import new_backup
@@ -163,7 +172,11 @@ def _check_end(archive: Archive, history: History, possible_successors: set[str]
             first = history.size
             leave_out = f"a copy of the archive without {unproved_files[0].name.path}, "
         text = f"the records from offset {first} on are not proved: {unproved_files[-1].refusal}"
-        raise VerificationError("unproved", f"{text}; give the --policy of that time, {leave_out}or --unproved")
+        text += f"; give the --policy of that time, {leave_out}or --unproved"
+        if unproved_files[-1].has_retired_signers:
+            _check_whole(archive, archive.history_to(unproved_files[-1]))  # a changed file is the more serious error
+            raise OutdatedPolicyError(OUTDATED, text)
+        raise VerificationError("unproved", text)
     for entry in archive.unusable:
         name = entry.name
         if name.directory == history.directory and name.first >= history.size:

@@ -20,10 +20,11 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from replicad.archive.layout import FileName, directory_of
-from replicad.archive.model import Archive, ArchiveFile, PathVersions, Point, PolicyFor
+from replicad.archive.model import Archive, ArchiveFile, PathVersions, Point
 from replicad.errors import ColdFileError, VerificationError
 from replicad.log.checkpoint import Checkpoint, cluster_of
 from replicad.log.keyring import Keyring
+from replicad.log.policy import OUTDATED, PolicyFor
 
 # These two values of `check` mean that a file could not be checked, which is no sign of a change.
 COLD = "cold"  # it is in cold storage
@@ -206,9 +207,11 @@ def _unproved(archive: Archive) -> Iterator[ArchiveProblem]:
         unproved = [file for file in files if file.end not in proofs.points]
         if unproved:
             offsets = f"offsets {proofs.size(unproved[0])} to {unproved[-1].end.size - 1}"
-            yield ArchiveProblem("unproved", unproved[0].name.path, f"{offsets} are not proved: {unproved[-1].refusal}")
+            check = OUTDATED if unproved[-1].has_retired_signers else "unproved"
+            yield ArchiveProblem(check, unproved[0].name.path, f"{offsets} are not proved: {unproved[-1].refusal}")
         elif directory not in proofs.directories:
-            yield ArchiveProblem("origin", directory, f"nothing proves that this log has existed: {files[-1].refusal}")
+            check = OUTDATED if files[-1].has_retired_signers else "origin"
+            yield ArchiveProblem(check, directory, f"nothing proves that this log has existed: {files[-1].refusal}")
 
 
 def _against_checkpoint(archive: Archive | None, name: str, kept: Checkpoint) -> Iterator[ArchiveProblem]:

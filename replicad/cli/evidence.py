@@ -17,16 +17,22 @@ import click
 from replicad.admin.evidence import gather_evidence
 from replicad.admin.text import cosigners_fields, cosigners_text, count_text, second_text
 from replicad.cli.options import FilePath
-from replicad.cli.proofs import policy_option
+from replicad.cli.proofs import policies_option
 from replicad.config.model import Config
-from replicad.storage.evidence import Evidence
+from replicad.errors import ExitCode
+from replicad.log.policy import OUTDATED
+from replicad.storage.evidence import TRUNCATED, Evidence
 from replicad.storage.verify import VerificationReport
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 
+#: The checks that fail after routine maintenance, with their exit codes. All others indicate tampering or corruption.
+INCONCLUSIVE = {OUTDATED: ExitCode.POLICY_OUTDATED, TRUNCATED: ExitCode.DROPPED}
+NEWER_CHECKPOINT = "use a newer --checkpoint, or compare this one with the archive: replicad-archive verify"
+
 
 def evidence_options(function: _Function) -> _Function:
-    """Add --policy and --checkpoint, passed as ``policy_file`` and ``checkpoint_files``."""
+    """Add --policy and --checkpoint, passed as ``policy_files`` and ``checkpoint_files``."""
     function = click.option(
         "--checkpoint",
         "checkpoint_files",
@@ -35,16 +41,16 @@ def evidence_options(function: _Function) -> _Function:
         metavar="FILE",
         help="A checkpoint that you have kept elsewhere; the copy must have its records. Can be repeated.",
     )(function)
-    return policy_option(
-        "Policy that verifies the checkpoints; a copy without a valid one then fails.  [default: a majority of the "
-        "config's voters]"
+    return policies_option(
+        "Policy that verifies the checkpoints; a copy without a valid one then fails. Can be repeated.  "
+        "[default: a majority of the config's voters]"
     )(function)
 
 
-def evidence_of(config: Config | None, policy_file: Path | None, checkpoint_files: Sequence[Path]) -> Evidence:
+def evidence_of(config: Config | None, policy_files: Sequence[Path], checkpoint_files: Sequence[Path]) -> Evidence:
     """Return the evidence from the options. Raises click.UsageError, KeyFileError, VerificationError, OSError."""
-    evidence = gather_evidence(config, policy_file, checkpoint_files)
-    if evidence.kept and evidence.policy_for is None:
+    evidence = gather_evidence(config, policy_files, checkpoint_files)
+    if evidence.kept and not evidence.policies:
         raise click.UsageError("--checkpoint requires --policy or --config.")
     return evidence
 
@@ -67,6 +73,8 @@ def proof_text(report: VerificationReport) -> str:
     if unproved:
         verb = "is" if unproved == 1 else "are"
         parts.append(f"{count_text(unproved, 'later record')} {verb} undamaged, not proved")
+    for name in proof.unverified:
+        parts.append(f"{name} matches, but its signatures were not verified (that needs the --policy of its time)")
     if not proof.was_kept:
         parts.append("only a checkpoint that you have kept elsewhere shows that the copy is complete (--checkpoint)")
     return "; ".join(parts)

@@ -27,6 +27,11 @@ def policy_option(help_text: str, *, required: bool = False) -> Callable[[_Funct
     return click.option("--policy", "policy_file", type=FilePath(), metavar="FILE", required=required, help=help_text)
 
 
+def policies_option(help_text: str) -> Callable[[_Function], _Function]:
+    """Add a repeatable --policy, passed as ``policy_files``."""
+    return click.option("--policy", "policy_files", type=FilePath(), multiple=True, metavar="FILE", help=help_text)
+
+
 def cosigners_option(help_text: str) -> Callable[[_Function], _Function]:
     """Add --cosigners."""
     return click.option("--cosigners", type=click.IntRange(1, MAX_VOTERS), metavar="K", help=help_text)

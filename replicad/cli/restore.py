@@ -14,14 +14,24 @@ import click
 
 from replicad.admin.restore import restore_node
 from replicad.cli.errors import Failure
-from replicad.cli.evidence import evidence_of, evidence_options, proof_fields, proof_text, records_text
+from replicad.cli.evidence import (
+    INCONCLUSIVE,
+    NEWER_CHECKPOINT,
+    evidence_of,
+    evidence_options,
+    proof_fields,
+    proof_text,
+    records_text,
+)
 from replicad.cli.options import FilePath, Session, config_option, epilog, output_option
 from replicad.cli.output import Output, confirm
 from replicad.config.file import load_config
 from replicad.config.model import Config
 from replicad.errors import DamagedError, ExitCode
+from replicad.log.policy import OUTDATED
 from replicad.node.missing_keys import missing_keys
 from replicad.storage.bootstrap import new_log_id
+from replicad.storage.evidence import TRUNCATED
 from replicad.storage.restore import UNPROVED
 from replicad.storage.verify import VerificationReport
 
@@ -84,7 +94,7 @@ def command(
     backup: Path,
     config_file: Path,
     log_id: int | None,
-    policy_file: Path | None,
+    policy_files: tuple[Path, ...],
     checkpoint_files: tuple[Path, ...],
     unproved: bool,
     yes: bool,
@@ -101,7 +111,7 @@ def command(
     output = Output(session)
     # This command neither signs nor connects (dials) as the node, so the config may lack its private keys.
     config = load_config(config_file, signs=False, dials=False)
-    evidence = evidence_of(config, policy_file, checkpoint_files)
+    evidence = evidence_of(config, policy_files, checkpoint_files)
     if config.retention:
         output.note("the config has retention, so the nodes will drop the expired records of the backup")
     if not yes:
@@ -136,13 +146,15 @@ def _require_restored(report: VerificationReport, config: Config, backup: Path) 
         return
     if missing := missing_keys(config, backup):
         remedy = "; ".join(key.remedy for key in missing)
-    elif fault.check == UNPROVED:
+    elif fault.check == TRUNCATED:
+        remedy = NEWER_CHECKPOINT
+    elif fault.check in (UNPROVED, OUTDATED):
         remedy = _HOW_TO_PROVE
     else:
         remedy = "use another backup"
     raise Failure(
         f"Verification failed: {backup}: {fault.reason}; nothing was restored",
-        exit_code=ExitCode.VERIFY_FAILED,
+        exit_code=INCONCLUSIVE.get(fault.check, ExitCode.VERIFY_FAILED),
         remedy=remedy,
         facts={"offset": fault.offset, "check": fault.check or None},
     )

@@ -18,7 +18,15 @@ from replicad.admin.proof_files import read_policy
 from replicad.admin.text import escape_text
 from replicad.admin.verify import CopyToVerify, CopyVerification, verify_copy
 from replicad.cli.errors import Failure
-from replicad.cli.evidence import evidence_of, evidence_options, proof_fields, proof_text, records_text
+from replicad.cli.evidence import (
+    INCONCLUSIVE,
+    NEWER_CHECKPOINT,
+    evidence_of,
+    evidence_options,
+    proof_fields,
+    proof_text,
+    records_text,
+)
 from replicad.cli.options import FilePath, Session, epilog, offset, output_option
 from replicad.cli.output import Output
 from replicad.config.file import load_config
@@ -27,14 +35,16 @@ from replicad.errors import DamagedError, ExitCode, KeyFileError
 from replicad.files import is_file
 from replicad.log.checkpoint import cluster_of
 from replicad.log.keyring import Keyring, NoKeyring, TrustedKey
+from replicad.log.policy import OUTDATED
 from replicad.log.public_key import parse_vkey
 from replicad.security.keyring import keyring_of
+from replicad.storage.evidence import TRUNCATED
 from replicad.storage.verify import VerificationReport
 
 _ANOTHER_COPY = "use another copy of this backup, or another backup"
 _REBUILD = "use another copy of the directory; to repair a node's own log: replicad-cli rebuild"
-_OTHER_POLICY = "check that the policy is the one of the checkpoint's time"
-_POLICY_CHECKS = ("origin", "signature", "quorum")  # an intact checkpoint fails these with the wrong policy
+_OTHER_POLICY = "add the --policy that was current when the checkpoint was signed"
+_POLICY_CHECKS = ("origin", "signature", "quorum", OUTDATED)  # an intact checkpoint fails these with the wrong policy
 _COMPARE = "do not change the directory; run `replicad-cli verify` on other nodes or a backup, and compare the results"
 
 
@@ -48,7 +58,8 @@ JSON fields: ok (nothing is wrong), proved (checkpoints cover all records),
   bad_offset (null if no record is damaged), reason.
 Exit code 10: the log is damaged or contradicts a checkpoint, or the config
   lacks a public key; 3: it is neither a data directory nor a backup, belongs
-  to another cluster, or is in use; 11: the disk could not be read.""",
+  to another cluster, or is in use; 11: the disk could not be read; 14: retired
+  keys signed a --checkpoint; 15: retention has dropped its records.""",
         """\
 Examples:
   # Verify the log of this host's node, which must be stopped
@@ -93,7 +104,7 @@ def command(
     config_file: Path | None,
     key_lines: tuple[str, ...],
     cluster: str | None,
-    policy_file: Path | None,
+    policy_files: tuple[Path, ...],
     checkpoint_files: tuple[Path, ...],
 ) -> None:
     """Verify a data directory or a backup offline.
@@ -110,8 +121,8 @@ def command(
         raise click.UsageError("--config already has the keys and the cluster's name: omit --key and --cluster.")
     # This command neither signs nor connects (dials) as the node, so the config may lack its private keys.
     config = None if config_file is None else load_config(config_file, signs=False, dials=False)
-    copy = _chosen_copy(data_dir, config, key_lines, cluster, policy_file)
-    evidence = evidence_of(config, policy_file, checkpoint_files)
+    copy = _chosen_copy(data_dir, config, key_lines, cluster, policy_files)
+    evidence = evidence_of(config, policy_files, checkpoint_files)
     began = time.monotonic()
     with output.busy(f"verifying {copy.path} ..."):
         try:
@@ -137,6 +148,8 @@ def _require_valid(result: CopyVerification, path: Path) -> None:
         raise Failure(f"Verification failed: {path}: {faults}", exit_code=ExitCode.VERIFY_FAILED, remedy=remedy)
     if fault.check in _POLICY_CHECKS:
         remedy = _OTHER_POLICY
+    elif fault.check == TRUNCATED:
+        remedy = NEWER_CHECKPOINT
     elif is_file(path):
         remedy = _ANOTHER_COPY
     else:
@@ -144,7 +157,7 @@ def _require_valid(result: CopyVerification, path: Path) -> None:
     where = "" if fault.offset is None else f"first bad offset {fault.offset}: "
     raise Failure(
         f"Verification failed: {path}: {where}{fault.reason}",
-        exit_code=ExitCode.VERIFY_FAILED,
+        exit_code=INCONCLUSIVE.get(fault.check, ExitCode.VERIFY_FAILED),
         remedy=remedy,
         facts={"offset": fault.offset, "check": fault.check or None},
     )
@@ -155,16 +168,16 @@ def _chosen_copy(
     config: Config | None,
     key_lines: tuple[str, ...],
     cluster: str | None,
-    policy_file: Path | None,
+    policy_files: tuple[Path, ...],
 ) -> CopyToVerify:
     """Return what to verify, and with which keys. Raises click.UsageError if the options do not say that."""
     if config is not None:
         return CopyToVerify(data_dir or Path(config.data_dir), config.cluster, keyring_of(config))
     if data_dir is None:
         raise click.UsageError("Missing data directory: give DATA_DIR, or --config FILE.")
-    if policy_file is not None:
+    if policy_files:
         if not cluster:
-            origin = read_policy(policy_file).policy.logs[0].name  # the log's name contains the cluster's
+            origin = read_policy(policy_files[0]).policy.logs[0].name  # the log's name contains the cluster's
             cluster = cluster_of(origin)
         if cluster and not key_lines:
             return CopyToVerify(data_dir, cluster, NoKeyring())
@@ -208,7 +221,8 @@ def _text(result: CopyVerification, seconds: float) -> str:
         signers = _signers_text(report) if result.signatures_checked else "not checked; give --config or --key"
         return f"{proof_text(report)}\n{node}: {verified}\nsignatures of batches: {signers}"
     if report.fault is not None and report.fault.check:  # all records were read; a checkpoint has failed
-        return f"INVALID: {node}: {verified}"
+        headline = "undamaged, but not verified" if report.fault.check in INCONCLUSIVE else "INVALID"
+        return f"{headline}: {node}: {verified}"
     headline = "not verified, a public key is missing" if result.missing_keys else "INVALID"
     return f"{headline}: {node}: verified only {verified}"
 

@@ -37,7 +37,7 @@ from replicad.errors import (
     VerificationError,
 )
 from replicad.log.checkpoint import Checkpoint, Consistency, parse_checkpoint
-from replicad.log.policy import Cosigned, Policy, parse_policy
+from replicad.log.policy import OUTDATED, Cosigned, Policy, parse_policy
 from replicad.log.receipt import RecordProof, parse_receipt
 from replicad.log.tree import consistency_from_nodes, proof_nodes
 from replicad.log.voters import MAX_VOTERS
@@ -99,7 +99,7 @@ def _verify_signatures(policy: Policy, checkpoint: Checkpoint) -> Cosigned:
         if not policy.lacks_signatures(checkpoint):
             raise
         raise OutdatedPolicyError(
-            "outdated",
+            OUTDATED,
             "the answer is consistent, but too few keys of the policy have signed it; if the operator confirms that "
             "keys or voters have changed, get a new policy; otherwise this is not your cluster",
         ) from error

@@ -20,16 +20,17 @@ from __future__ import annotations
 
 import re
 from collections import Counter, deque
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import NamedTuple
 
-from replicad.errors import KeyFileError, VerificationError
+from replicad.errors import BadSignatureError, KeyFileError, OutdatedPolicyError, VerificationError
 from replicad.log.checkpoint import MAX_TEXT_BYTES, Checkpoint, cosigner_key
 from replicad.log.public_key import COSIGNATURE, ED25519, Verifier, has_small_order, make_verifier, parse_vkey
 
 NO_QUORUM = "none"
+OUTDATED = "outdated"  # the check of an OutdatedPolicyError
 MAX_LINES = 1000  # with keys and groups; 31 nodes in the middle of a key rotation need 157
 CACHED_POLICIES = 4  # a program passes the same text with each receipt
 CACHED_CHECKPOINTS = 4  # of each policy: concurrent receipts share a few checkpoints
@@ -97,7 +98,7 @@ class Policy:
                     continue
                 if not checkpoint.has_cosignature(signature, key):
                     text = f"the cosignature of {key.name} is wrong: the checkpoint was changed"
-                    raise VerificationError("cosignature", text)
+                    raise BadSignatureError("cosignature", text)
                 met.add(name)
                 cosigners[_node_of(key)] = signature.time_s
         for name, (needed, members) in self.groups.items():
@@ -137,7 +138,27 @@ class Policy:
             text = "no key of the policy has signed the checkpoint; if keys have changed, use the policy of that time"
             raise VerificationError("signature", text)
         if not all(key.verify(signature.value, checkpoint.text.encode()) for signature, key in signed):
-            raise VerificationError("signature", "the log's signature is wrong: the checkpoint was changed")
+            raise BadSignatureError("signature", "the log's signature is wrong: the checkpoint was changed")
+
+
+#: Returns the policy by which a checkpoint is judged. May raise VerificationError.
+PolicyFor = Callable[[Checkpoint], Policy]
+
+
+def verify_with_any(checkpoint: Checkpoint, policies: Iterable[PolicyFor]) -> Cosigned:
+    """Return the result of the first policy that accepts the checkpoint, or raise the most specific rejection."""
+    errors = []
+    for policy_for in policies:
+        try:
+            return policy_for(checkpoint).verify(checkpoint)
+        except VerificationError as error:
+            errors.append(error)
+
+    def specificity(error: VerificationError) -> tuple[bool, ...]:
+        # "origin" only says that the policy is for another log.
+        return isinstance(error, BadSignatureError), isinstance(error, OutdatedPolicyError), error.check != "origin"
+
+    raise max(errors, key=specificity, default=VerificationError("signature", "it needs --policy or --config"))
 
 
 def _node_of(key: Verifier) -> str:

@@ -73,3 +73,11 @@ def policy_of(config: Config, origin: str, *, voters: VoterList = (), cosigners:
     names = voters or [node.name for node in config.nodes if node.voter]
     keys = {node.name: current_keys(node) for node in config.nodes if node.name in names}
     return policy_text(origin, config.cluster, keys, cosigners=cosigners or commit_quorum(len(keys)))
+
+
+def historical_policy_of(config: Config, origin: str) -> str:
+    """Like :func:`policy_of`, but include retired keys and former voters. Use it only to explain a rejection."""
+    keys: dict[str, list[Verifier]] = {}
+    for key in map(parse_vkey, public_lines(config)):
+        keys.setdefault(key.name, []).append(key)
+    return policy_text(origin, config.cluster, keys, cosigners=config.commit_quorum)

@@ -10,13 +10,15 @@ checkpoint.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from replicad.errors import VerificationError
+from replicad.errors import BadSignatureError, VerificationError
 from replicad.log.checkpoint import Checkpoint, Consistency, parse_consistency
-from replicad.log.policy import Cosigned, Policy
+from replicad.log.policy import OUTDATED, Cosigned, PolicyFor, verify_with_any
+
+TRUNCATED = "truncated"  # the check that fails if retention has dropped all records of a kept checkpoint
 
 _STORED = "the checkpoint in the backup"
 
@@ -29,14 +31,16 @@ class Proof(NamedTuple):
     was_kept: bool = False
     remark: str = ""  # why the copy's own checkpoint proves nothing
     size: int = 0  # of the records that it proves; less than its own in a backup from an archive
+    is_outdated: bool = False  # the copy's own checkpoint covers all of it, but was signed by retired keys
+    unverified: tuple[str, ...] = ()  # the kept checkpoints that match the copy, but that no policy accepts
+    expired: tuple[str, ...] = ()  # the kept checkpoints that end before the copy starts, and so were not compared
 
 
 class _Claim(NamedTuple):
-    """What a checkpoint with valid signatures says about the first records of the log."""
+    """What a checkpoint says about the first records of the log."""
 
     name: str  # of the checkpoint, for errors
     consistency: Consistency
-    cosigned: Cosigned
 
     @property
     def size(self) -> int:
@@ -60,7 +64,7 @@ class _Claim(NamedTuple):
 class Evidence:
     """What the operator has outside the copy."""
 
-    policy_for: Callable[[Checkpoint], Policy] | None = None  # may raise VerificationError
+    policies: Sequence[PolicyFor] = ()
     is_required: bool = False  # a copy without a valid checkpoint fails
     kept: Mapping[str, Checkpoint] = field(default_factory=dict)  # checkpoints, by the names of their files
 
@@ -73,39 +77,44 @@ class Evidence:
             root_at: Returns the copy's root at one of these sizes.
 
         Raises:
-            VerificationError: A kept checkpoint is not valid, a valid one contradicts the copy, or one is required and
-                there is none.
+            VerificationError: A checkpoint contradicts the copy, a kept one is neither valid nor covered by a valid
+                one, or a valid one is required and there is none.
         """
-        claims = []
-        for name, checkpoint in self.kept.items():
-            claims.append(
-                _Claim(name, Consistency(checkpoint.size, (), checkpoint), self._verify_signatures(name, checkpoint))
-            )
-        remark = "it has no checkpoint"
-        if stored_note is not None:
+        proof = self._prove_by_stored(stored_note, sizes, root_at)
+        # Largest first: a valid checkpoint vouches for all smaller ones that match, whichever keys signed them.
+        for name, checkpoint in sorted(self.kept.items(), key=lambda item: item[1].size, reverse=True):
+            if checkpoint.size < sizes.start and proof.cosigned:
+                proof = proof._replace(expired=(*proof.expired, name))
+                continue
+            _Claim(name, Consistency(checkpoint.size, (), checkpoint)).check(sizes, root_at)
             try:
-                stored = parse_consistency(stored_note)
-                claims.append(_Claim(_STORED, stored, self._verify_signatures(_STORED, stored.checkpoint)))
-                remark = ""
-            except VerificationError as error:  # the copy is then as good as one without a checkpoint
-                remark = str(error)
-        if not claims:
-            if self.is_required:
-                raise VerificationError("checkpoint", f"the policy proves nothing: {remark}")
-            return Proof(remark=remark)
-        for claim in claims:
-            claim.check(sizes, root_at)
-        largest = max(claims, key=lambda claim: claim.size)
-        return Proof(largest.cosigned, was_kept=bool(self.kept), remark=remark, size=largest.size)
+                cosigned = verify_with_any(checkpoint, self.policies)
+            except VerificationError as error:
+                if isinstance(error, BadSignatureError) or checkpoint.size > proof.size:
+                    raise VerificationError(error.check, f"{name} cannot be verified: {error}") from error
+                proof = proof._replace(unverified=(*proof.unverified, name))
+            else:
+                if checkpoint.size >= proof.size:
+                    proof = proof._replace(cosigned=cosigned, size=checkpoint.size)
+        if self.is_required and proof.cosigned is None:
+            raise VerificationError("checkpoint", f"the policy proves nothing: {proof.remark}")
+        return proof._replace(was_kept=bool(self.kept))
 
-    def _verify_signatures(self, name: str, checkpoint: Checkpoint) -> Cosigned:
-        """Check a checkpoint's signatures with the operator's policy. Raises VerificationError, with its name."""
+    def _prove_by_stored(self, note: str | None, sizes: range, root_at: Callable[[int], bytes]) -> Proof:
+        """Return what the copy's own checkpoint proves. Raises VerificationError if it contradicts the copy."""
+        if note is None:
+            return Proof(remark="it has no checkpoint")
         try:
-            if self.policy_for is None:
-                raise VerificationError("signature", "it needs --policy or --config")
-            return self.policy_for(checkpoint).verify(checkpoint)
-        except VerificationError as error:
-            raise VerificationError(error.check, f"{name} cannot be verified: {error}") from error
+            stored = parse_consistency(note)
+            cosigned = verify_with_any(stored.checkpoint, self.policies)
+        except VerificationError as error:  # the copy is then as good as one without a checkpoint
+            is_outdated = error.check == OUTDATED
+            if is_outdated:  # a rotation must not be blamed for a copy that was changed
+                _Claim(_STORED, stored).check(sizes, root_at)
+                is_outdated = stored.old_size == sizes[-1]
+            return Proof(remark=f"{_STORED} cannot be verified: {error}", is_outdated=is_outdated)
+        _Claim(_STORED, stored).check(sizes, root_at)
+        return Proof(cosigned, size=stored.old_size)
 
 
 NO_EVIDENCE = Evidence()

@@ -34,7 +34,7 @@ from replicad.log.check import check_batch
 from replicad.log.keyring import Keyring
 from replicad.log.tree import Tree, root_at
 from replicad.storage.errors import translated
-from replicad.storage.evidence import NO_EVIDENCE, NO_PROOF, Evidence, Proof
+from replicad.storage.evidence import NO_EVIDENCE, NO_PROOF, TRUNCATED, Evidence, Proof
 from replicad.storage.lock import DirectoryLock
 from replicad.storage.sqlite import database
 from replicad.storage.sqlite.inspection import Inspection, InvalidLogError, inspecting
@@ -191,6 +191,10 @@ class _Verification:
         if self._proof.cosigned and self._retain_offset is not None and self._retain_offset >= self._proof.size:
             text = f"it begins at offset {begin}, and no checkpoint proves the retain record that allows this"
             raise VerificationError("begin", f"{text}: its older records were cut off, or you need a newer checkpoint")
+        if self._proof.expired:
+            names = ", ".join(self._proof.expired)
+            text = f"retention has dropped the records below offset {begin}, so it cannot be compared with {names}"
+            raise VerificationError(TRUNCATED, text)
 
     def report(self, violation: Violation | None) -> VerificationReport:
         return VerificationReport(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import shutil
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -11,6 +12,7 @@ import pytest
 import yaml
 
 from replicad.client import archiving
+from tests.support.nodes import edit, reload
 
 pytest.importorskip("pyarrow", reason="only with the extra archive")
 
@@ -224,3 +226,23 @@ def test_the_archiver_of_dev_fills_each_new_directory(site: Site, tmp_path: Path
         assert other.is_dir()
     site.archive(root=other)
     assert offsets_in(other) == list(range(site.client.consumer("archive").position))
+
+
+def test_key_rotation_on_an_idle_log_adds_one_file(site: Site, tmp_path: Path) -> None:
+    site.archive("before the rotation")
+    node = site.cluster.master
+    status = site.client.status()
+    (node.directory / "key").unlink()
+    public_key = signing_key.generate(node.name, node.directory / "key")
+    former_keys = [{"public_key": status.public_keys[0], "until": status.size}]
+    [entry] = yaml.safe_load(node.config_file.read_text())["nodes"]
+    edit(node, nodes=[entry | {"public_key": public_key, "former_keys": former_keys}])
+    asyncio.run(reload(site.cluster, node.name))
+    assert site.client.consumer("archive").lag == 0
+
+    assert site.archive().are_new == [True]
+    assert site.archive().are_new == []
+
+    assert site.problems() == []
+    archive_program(None, tmp_path).good("verify", "archive", f"--config={node.config_file}")
+    archive_program(None, tmp_path).good("restore", "archive", f"--config={node.config_file}", "--out=backup")

@@ -68,7 +68,7 @@ def test_batches_come_back_byte_for_byte(
         report = verify(target, VerifyOptions(trusting(), keyring()))
         assert report.problems == []
         restore(root, backup, VerifyOptions(trusting()))
-        found = verify_directory(backup, cluster=CLUSTER, keyring=keyring(), evidence=Evidence(trusting()[0]))
+        found = verify_directory(backup, cluster=CLUSTER, keyring=keyring(), evidence=Evidence(trusting()))
         assert (found.fault, found.proof.size, found.root) == (None, log.size, log.tree.root())
         with closing(LogReader(backup)) as reader:
             assert reader.read(0, max_bytes=1 << 30) == [each.batch for each in log.appends]

@@ -74,7 +74,7 @@ class Archive(NamedTuple):
     def restored_size(self, *, log: str | None = None, unproved: bool = False, **wanted: Any) -> int:
         (out := self.root.with_name("log.backup")).unlink(missing_ok=True)
         restore(self.root, out, VerifyOptions(**{"policies": trusting(), **wanted}), log=log, unproved=unproved)
-        evidence = Evidence(wanted.get("policies", trusting())[0])
+        evidence = Evidence(wanted.get("policies", trusting()))
         report = verify_directory(out, cluster=CLUSTER, keyring=keyring(), evidence=evidence)
         assert report.ok
         assert unproved or report.proof.size == report.records

@@ -257,8 +257,17 @@ def test_a_retain_record_that_no_checkpoint_covers_proves_no_begin(tmp_path: Pat
     before = checkpoint_of(log)
     with closing(open_store(data := tmp_path / "data")) as store:
         store.drop(retain(store, log, 6))
-    for kept, check in ((before, "begin"), (checkpoint_of(log), None)):
-        evidence = Evidence(trusting()[0], kept={"kept": kept})
+    # Only a checkpointed truncation excuses that the oldest checkpoint can no longer be compared.
+    oldest = checkpoint_of(log_of(2))
+    after = checkpoint_of(log)
+    for kept, check in (
+        ([before], "begin"),
+        ([after], None),
+        ([oldest], "expired"),
+        ([oldest, before], "begin"),
+        ([oldest, after], "truncated"),
+    ):
+        evidence = Evidence(trusting(), kept={str(checkpoint.size): checkpoint for checkpoint in kept})
         fault = verify_directory(data, cluster=CLUSTER, keyring=keyring(), evidence=evidence).fault
         assert (fault and fault.check) == check
 
