@@ -248,6 +248,8 @@ def verify(
     from replicad.archive import reading
 
     config = load_config(config_file, signs=False, dials=False) if config_file else None
+    if config and cluster and cluster != config.cluster:
+        raise click.UsageError(f"--config is for the cluster {config.cluster}, not {cluster}; omit one of the options.")
     options = _verify_options(
         _policies(policy_files),
         config,

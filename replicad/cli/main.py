@@ -28,7 +28,7 @@ from replicad.cli.errors import (
     expected_failure,
     unexpected_failure,
 )
-from replicad.cli.options import Session, common_options, epilog, wants_json
+from replicad.cli.options import Session, StrictGroup, common_options, epilog, wants_json
 from replicad.cli.output import Output, OutputClosed, discard_output, escape_unencodable
 from replicad.errors import ExitCode
 from replicad.files import fill_standard_streams
@@ -136,7 +136,7 @@ Examples:
 )
 
 
-class Commands(click.Group):
+class Commands(StrictGroup):
     """A group that imports a command's module only when it is called."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
@@ -19,6 +20,8 @@ from replicad.log.limits import MAX_INT64, MAX_PAYLOAD_BYTES
 from replicad.log.streams import STREAM_VARIABLE, Streams, stream_fault, stream_in_environment
 
 FORMATS = ("text", "json")
+# Settings rather than input: a shell alias may preset them, so the last value wins.
+_OVERRIDABLE = ("output", "timeout_s", "ca", "certificate", "key")
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 
@@ -157,7 +160,31 @@ def epilog(*paragraphs: str) -> str:
     return "\n\n".join("\b\n" + paragraph.replace("\n\n", "\n \n") for paragraph in paragraphs)
 
 
-class CommandGroup(click.Group):
+class StrictGroup(click.Group):
+    """A group whose commands reject a repeated single-value option. Click would silently use the last value."""
+
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        name, command, arguments = super().resolve_command(ctx, args)
+        if command is not None and not ctx.resilient_parsing:  # which is set during shell completion
+            # A dry run that skips callbacks, and leaves syntax errors to the real one.
+            settings = {**command.context_settings, "resilient_parsing": True}
+            trial = click.Context(command, parent=ctx, info_name=name, **settings)
+            _, _, parameters = command.make_parser(trial).parse_args(list(arguments))
+            for parameter, times in Counter(parameters).items():
+                if times > 1 and not _may_repeat(parameter):
+                    raise click.UsageError(f"{parameter.opts[-1]} was specified {times} times; pass it once.", trial)
+        return name, command, arguments
+
+
+def _may_repeat(parameter: click.Parameter) -> bool:
+    if parameter.name in _OVERRIDABLE or not isinstance(parameter, click.Option):
+        return True
+    return parameter.multiple or parameter.is_flag
+
+
+class CommandGroup(StrictGroup):
     """A group whose help has the whole first sentence of each command; click shortens it to about 45 characters."""
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:

@@ -104,9 +104,16 @@ def _text(verified: Verified, *, has_headers: bool) -> str:
         headers = "none"
     else:
         headers = "NOT CHECKED; give each --header"
+    unchecked = []
+    if not verified.payload_checked:
+        unchecked.append("payload")
+    if not verified.headers_checked:
+        unchecked.append("headers")
+    verdict = f"content NOT CHECKED ({' and '.join(unchecked)})" if unchecked else "proved"
+    place = f"offset {verified.offset} of {escape_text(verified.origin)}"
     lines = (
         # The writer chooses the id, so it ends its line: it cannot imitate text that would follow it.
-        f"proved: offset {verified.offset} of {escape_text(verified.origin)} has the record {escape_text(verified.id)}",
+        f"{verdict}: {place} has the record {escape_text(verified.id)}",
         f"on disk: of {cosigners_text(cosigners, verified.nodes)}{when}",
         f"payload: {'proved' if verified.payload_checked else 'NOT CHECKED; give --payload FILE'}",
         f"headers: {headers}",

@@ -116,7 +116,7 @@ def test_the_command_line_posts_with_a_receipt_and_verifies_it_offline(cluster: 
     assert cli.objects("receipt", posted["id"], "--bare")[0]["headers"] is None
     verify = ("verify-receipt", "receipt", "--policy", "policy", "--payload", "/dev/stdin")
     lines = offline.good(*verify, stdin=b"pay 100 EUR").out.splitlines()
-    assert lines[0].startswith(f"proved: offset {posted['offset']} of replicad/dev/")
+    assert lines[0].startswith(f"content NOT CHECKED (headers): offset {posted['offset']} of replicad/dev/")
     assert lines[0].endswith(f" has the record {posted['id']}")
     assert lines[2:4] == ["payload: proved", "headers: NOT CHECKED; give each --header"]
     assert offline.fails(10, *verify, stdin=b"pay 900 EUR")["check"] == "payload"

@@ -136,3 +136,7 @@ def test_retired_keys_cannot_extend_the_archive(log: LogBuilder) -> None:
     write_file(Path("archive"), log, retired_at)
     assert archive("verify archive --config config") == ExitCode.VERIFY_FAILED
     assert archive("restore archive --config config --out restored --unproved") == ExitCode.VERIFY_FAILED
+
+
+def test_cluster_option_is_not_ignored_beside_a_config() -> None:
+    assert archive("verify archive --config config --policy old.policy --cluster other") == ExitCode.USAGE

@@ -1,4 +1,4 @@
-"""``verify-receipt`` takes the file of headers that the page saves."""
+"""``verify-receipt`` checks all of its input, and says what it was not given."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
+from replicad.cli.main import main
 from replicad.cli.options import Session
 from replicad.cli.verify_receipt import command
 from replicad.errors import VerificationError
@@ -45,3 +46,28 @@ def test_a_file_that_is_no_object_of_texts_is_an_error(tmp_path: Path, headers: 
 
 def test_no_header_is_ignored_beside_the_file(tmp_path: Path) -> None:
     assert verify(tmp_path, json.dumps(HEADERS).encode(), "--header=paid=yes").exit_code == 2
+
+
+def test_first_line_says_proved_only_if_the_content_was_checked(tmp_path: Path) -> None:
+    headers = json.dumps(HEADERS).encode()
+    assert verify(tmp_path, headers).output.startswith("content NOT CHECKED (payload): offset ")
+    (tmp_path / "payload").write_bytes(Claim().payload)
+    assert verify(tmp_path, headers, f"--payload={tmp_path}/payload").output.startswith("proved: offset ")
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        "verify-receipt --payload",
+        "verify-receipt --policy",
+        "verify-receipt --headers-file",
+        "verify --config",
+        "checkpoint --policy",
+        "post --id",
+        "quarantine list --config",
+    ],
+)
+def test_repeated_option_is_rejected(arguments: str, capsys: pytest.CaptureFixture[str]) -> None:
+    *names, option = arguments.split()
+    assert main([*names, option, "forged", f"{option}=genuine"]) == 2
+    assert f"{option} was specified 2 times" in capsys.readouterr().err
