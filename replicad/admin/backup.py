@@ -66,7 +66,7 @@ def _back_up_once(config: Config, config_file: Path, target: Path) -> BackupResu
 def _verified_checkpoint(config_file: Path) -> Checkpoint:
     """Return the cluster's newest checkpoint, verified with the keys of the config. Raises ReplicadError."""
     # Nothing is signed here, so the config may lack the node's signing key.
-    config = load_config(config_file, signs=False)
+    config = load_config(config_file, signs=False, unused=["PORT"])
     checkpoint = asyncio.run(repair_client(config).checkpoint())
     config_policy(config, checkpoint).verify(checkpoint)
     return checkpoint

@@ -43,7 +43,7 @@ from replicad.cli.options import (
 )
 from replicad.cli.output import Output, ProgressLine
 from replicad.cli.proofs import chosen_record, policies_option, record_options, show_receipt
-from replicad.config.file import load_config
+from replicad.config.file import load_for_tool
 from replicad.config.model import Config
 from replicad.config.units import DAY_S, period_text
 from replicad.errors import ExitCode
@@ -247,7 +247,7 @@ def verify(
     output = Output(session)
     from replicad.archive import reading
 
-    config = load_config(config_file, signs=False, dials=False) if config_file else None
+    config = load_for_tool(config_file, as_node=False) if config_file else None
     if config and cluster and cluster != config.cluster:
         raise click.UsageError(f"--config is for the cluster {config.cluster}, not {cluster}; omit one of the options.")
     options = _verify_options(
@@ -344,7 +344,7 @@ def restore(
     from replicad.storage.backup import check_missing
 
     check_missing(out)
-    config = load_config(config_file, signs=False, dials=False) if config_file else None
+    config = load_for_tool(config_file, as_node=False) if config_file else None
     policies = _policies(policy_files)
     cluster = _cluster_of(policies, config)
     options = _verify_options(policies, config, cluster=cluster, consumer=consumer, before_offset=before_offset)

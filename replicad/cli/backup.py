@@ -16,7 +16,7 @@ import click
 from replicad.admin.proof_files import write_file
 from replicad.cli.options import FilePath, Session, config_option, epilog, output_option
 from replicad.cli.output import Output
-from replicad.config.file import load_config
+from replicad.config.file import load_for_tool
 from replicad.config.model import Config
 from replicad.errors import Unavailable
 from replicad.node.missing_keys import require_keys
@@ -77,7 +77,7 @@ def command(session: Session, *, config_file: Path, out: Path, checkpoint_out: P
 
     output = Output(session)
     # Copying neither signs nor connects (dials) as the node, so the config may lack its private keys.
-    config = load_config(config_file, signs=False, dials=False)
+    config = load_for_tool(config_file)
     require_keys(config, config_file)
     began = time.monotonic()
     began_unix_s = time.time()

@@ -7,6 +7,7 @@ oldest offset that a log still keeps. A *sighting* is the size that one run has 
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
 import click
@@ -60,7 +61,6 @@ Examples:
     "keep_s",
     type=period,
     metavar="PERIOD",
-    envvar="REPLICAD_KEEP",
     help="With --state: how long the cluster must keep each record.  [default: REPLICAD_KEEP, else for ever]",
 )
 @cosigners_option("How many nodes must cosign.  [default: as many as --policy requires, else a majority]")
@@ -88,6 +88,8 @@ def command(
         raise click.UsageError("--state requires --policy; `replicad-cli policy` prints one.")
     if keep_s is not None and (state is None or keep_s < DAY_S):
         raise click.UsageError("--keep requires --state, and at least 1d. The unit m is minutes, not months.")
+    if keep_s is None and state is not None:
+        keep_s = _keep_from_environment()
     trusted = read_policy(policy_file) if policy_file else None
     cluster = _Cluster(session, trusted.text if trusted else None, cosigners=cosigners, timeout_s=timeout_s)
     output = Output(session)
@@ -96,6 +98,20 @@ def command(
         output.document(checkpoint.note, _fields(checkpoint))
     else:
         _audit(Auditor(cluster, state, trusted.policy, keep_s=keep_s), output)
+
+
+def _keep_from_environment() -> float | None:
+    """Return the seconds in REPLICAD_KEEP, or None if it is unset. Raises click.UsageError."""
+    text = os.environ.get("REPLICAD_KEEP")
+    if not text:
+        return None
+    try:
+        keep_s = period(text)
+    except click.BadParameter as exc:
+        raise click.UsageError(f"REPLICAD_KEEP: {exc.message}") from exc
+    if keep_s < DAY_S:
+        raise click.UsageError("REPLICAD_KEEP must be at least 1d. The unit m is minutes, not months.")
+    return keep_s
 
 
 class _Cluster:

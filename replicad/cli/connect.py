@@ -87,10 +87,10 @@ def use_local_config(session: Session) -> Config | None:
         return None
     if not os.access(DEFAULT_CONFIG, os.R_OK):
         return None
-    from replicad.config.file import load_as_unit  # noqa: PLC0415 - slow to import
+    from replicad.config.file import OVERRIDES, load_as_unit  # noqa: PLC0415 - slow to import
 
     try:
-        config = load_as_unit(Path(DEFAULT_CONFIG), "replicad")
+        config = load_as_unit(Path(DEFAULT_CONFIG), "replicad", unused=OVERRIDES)
     except ConfigError:  # such as the package's example
         return None
     configured = {address_for(session, node) for node in config.nodes}

@@ -12,7 +12,7 @@ import click
 from replicad.cli.errors import Failure
 from replicad.cli.options import Session, config_option, epilog, output_option
 from replicad.cli.output import Output
-from replicad.config.file import load_config
+from replicad.config.file import load_for_tool
 from replicad.errors import ExitCode
 
 
@@ -43,8 +43,7 @@ def command(session: Session, *, config_file: Path) -> None:
     """
     from replicad.storage.bootstrap import mark_new_cluster  # noqa: PLC0415 - slow to import
 
-    # This command neither signs nor connects (dials) as the node, so the config may lack its private keys.
-    config = load_config(config_file, signs=False, dials=False)
+    config = load_for_tool(config_file)
     if config.role != "master":
         raise Failure(
             f"Node {config.node} cannot begin a new cluster: it has `role: {config.role}`",

@@ -29,7 +29,7 @@ from replicad.cli.options import (
 )
 from replicad.cli.output import Output
 from replicad.cli.resubmit import post_again
-from replicad.config.file import load_config
+from replicad.config.file import load_for_tool
 from replicad.errors import DamagedError, ExitCode
 from replicad.storage.quarantine import QuarantineEntry
 from replicad.wire.json_text import time_text
@@ -79,7 +79,7 @@ def list_(session: Session, *, config_file: Path) -> None:
     """List the entries and verify each of them."""
     output = Output(session)
     # These commands neither sign nor connect (dial) as the node, so the config may lack its private keys.
-    entries = quarantine_entries(load_config(config_file, signs=False, dials=False))
+    entries = quarantine_entries(load_for_tool(config_file))
     output.table(COLUMNS, [(_row(entry), _fields(entry)) for entry in entries])
     if not entries and not session.json:
         output.write("the quarantine is empty\n")
@@ -118,7 +118,7 @@ def show(session: Session, *, name: str, config_file: Path, key_file: Path | Non
     """Print the records of an entry, with their former offsets."""
     output = Output(session)
     encryption = find_encryption(key_file)
-    config = load_config(config_file, signs=False, dials=False)
+    config = load_for_tool(config_file)
     entry = entry_named(config, name)
     try:
         for records in entry_batches(config, entry):
@@ -159,7 +159,7 @@ def resubmit(session: Session, *, name: str, config_file: Path, write_concern: s
     They keep their ids and headers, and get new offsets at the end of the log. Their author is now the principal of
     AUTH_TOKEN. The entry stays in quarantine.
     """
-    config = load_config(config_file, signs=False, dials=False)
+    config = load_for_tool(config_file)
     entry = entry_named(config, name)
     require_proven(entry)
     post_again(session, config, entry_messages(config, entry), write_concern=write_concern, is_confirmed=yes)

@@ -57,7 +57,7 @@ def command(session: Session, *, config_file: Path, drop_older: bool) -> None:
 
     output = Output(session)
     # Nothing is signed here, so the config may lack the node's signing key.
-    config = load_config(config_file, signs=False)
+    config = load_config(config_file, signs=False, unused=["PORT"])
     client = repair_client(config)
     require_keys(config, config_file)
     with output.busy(f"rebuilding {config.data_dir} ..."):

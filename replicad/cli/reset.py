@@ -55,7 +55,7 @@ def command(session: Session, *, config_file: Path, name: str, key_file: Path | 
 
     output = Output(session)
     # The config must name the signing key only if --key does not.
-    config = load_config(config_file, signs=key_file is None)
+    config = load_config(config_file, signs=key_file is None, unused=["PORT"])
     others = [node.name for node in config.nodes if node.name != config.node]
     if name not in others:
         raise click.UsageError(f"--follow must name another node of the config: {', '.join(others) or 'it has none'}")

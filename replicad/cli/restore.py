@@ -25,7 +25,7 @@ from replicad.cli.evidence import (
 )
 from replicad.cli.options import FilePath, Session, config_option, epilog, output_option
 from replicad.cli.output import Output, confirm
-from replicad.config.file import load_config
+from replicad.config.file import load_for_tool
 from replicad.config.model import Config
 from replicad.errors import DamagedError, ExitCode
 from replicad.log.policy import OUTDATED
@@ -109,8 +109,7 @@ def command(
     An existing log is never overwritten: move it to another directory before you restore.
     """
     output = Output(session)
-    # This command neither signs nor connects (dials) as the node, so the config may lack its private keys.
-    config = load_config(config_file, signs=False, dials=False)
+    config = load_for_tool(config_file)
     evidence = evidence_of(config, policy_files, checkpoint_files)
     if config.retention:
         output.note("the config has retention, so the nodes will drop the expired records of the backup")

@@ -18,7 +18,7 @@ from replicad.security.key_rotation import KeyFiles
 def run_step(name: str, session: Session, config_file: Path, key_file: Path | None, timeout_s: float) -> None:
     """Run the step with this name."""
     # The config must name the signing key only if --key does not.
-    config = load_config(config_file, signs=key_file is None)
+    config = load_config(config_file, signs=key_file is None, unused=["PORT"])
     key_path = key_file or Path(config.key_file)
     files = KeyFiles(config.node, key_path.resolve())  # if it is a link, the new key replaces its target
     options = f"--config {config_file}"  # for the commands that the result suggests

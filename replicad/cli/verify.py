@@ -29,7 +29,7 @@ from replicad.cli.evidence import (
 )
 from replicad.cli.options import FilePath, Session, epilog, offset, output_option
 from replicad.cli.output import Output
-from replicad.config.file import load_config
+from replicad.config.file import load_for_tool
 from replicad.config.model import Config
 from replicad.errors import DamagedError, ExitCode, KeyFileError
 from replicad.files import is_file
@@ -119,8 +119,7 @@ def command(
     output = Output(session)
     if config_file is not None and (key_lines or cluster):
         raise click.UsageError("--config already has the keys and the cluster's name: omit --key and --cluster.")
-    # This command neither signs nor connects (dials) as the node, so the config may lack its private keys.
-    config = None if config_file is None else load_config(config_file, signs=False, dials=False)
+    config = None if config_file is None else load_for_tool(config_file, as_node=False)
     copy = _chosen_copy(data_dir, config, key_lines, cluster, policy_files)
     evidence = evidence_of(config, policy_files, checkpoint_files)
     began = time.monotonic()

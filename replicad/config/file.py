@@ -12,9 +12,10 @@ from __future__ import annotations
 import os
 import re
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from itertools import combinations
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -36,9 +37,16 @@ _PLACEHOLDER = "+PUT-THE-LINE-"  # in the example, instead of a public key
 _BARE_IPV6 = re.compile(r"[:\s]\s*\[[^\]\s]*:[^\]\s]*\]:\d")  # without quotes, YAML reads the brackets as a list
 _STANDARD_TAGS = ("tag:yaml.org,2002:map", "tag:yaml.org,2002:seq")
 
+OVERRIDES = ("PORT", "AUTH_TOKEN", "MACHINE_ID")  # the environment variables that change a config
+
 
 def load_config(
-    path: str | Path, env: Mapping[str, str] = os.environ, *, signs: bool = True, dials: bool = True
+    path: str | Path,
+    env: Mapping[str, str] = os.environ,
+    *,
+    signs: bool = True,
+    dials: bool = True,
+    unused: Sequence[str] = (),
 ) -> Config:
     """Return the config in a file.
 
@@ -48,6 +56,8 @@ def load_config(
             files that systemd provides (credentials), these replace ``key`` and ``tls.key``.
         signs: False if the caller needs no signing key. The file may then lack ``key``.
         dials: False if the caller does not connect as this node. The file may then lack ``tls.key``.
+        unused: The overrides that do not matter to the caller. A shell may export them for another program, so they
+            are ignored if they make the config invalid.
 
     Raises:
         ConfigError: With all errors in the file, one line each, like ``/etc/replicad.yaml:12: nodes[1].address: what is
@@ -72,21 +82,44 @@ def load_config(
             credential = os.devnull
         if not tls_credential and not dials:
             tls_credential = os.devnull
-        return model.parse(value, env=env, credential=credential, tls_credential=tls_credential)
+        # Ignore as few as possible, because a file that several nodes share may be invalid without them.
+        *attempts, last_attempt = _environments(env, unused)
+        for attempt in attempts:
+            with suppress(ConfigError):
+                return model.parse(value, env=attempt, credential=credential, tls_credential=tls_credential)
+        return model.parse(value, env=last_attempt, credential=credential, tls_credential=tls_credential)
 
     config = parse_yaml(path, _read(path), parse)
     return _with_absolute_paths(config, path.absolute().parent)
 
 
-def load_as_unit(path: Path, unit: str, *, credential_stores: Sequence[str] = CREDENTIAL_STORES) -> Config:
+def _environments(env: Mapping[str, str], optional: Sequence[str]) -> Iterator[Mapping[str, str]]:
+    """Yield the environment without each subset of the optional variables, smallest subset first."""
+    present = [name for name in optional if name in env]
+    for count in range(len(present) + 1):
+        for ignored in combinations(present, count):
+            yield {name: value for name, value in env.items() if name not in ignored}
+
+
+def load_for_tool(path: str | Path, *, as_node: bool = True) -> Config:
+    """Return the config for a command that needs none of the node's private keys, port or token. Raises ConfigError.
+
+    ``as_node`` is False if it does not even matter which node the config is for.
+    """
+    return load_config(path, signs=False, dials=False, unused=("PORT", "AUTH_TOKEN") if as_node else OVERRIDES)
+
+
+def load_as_unit(
+    path: Path, unit: str, *, credential_stores: Sequence[str] = CREDENTIAL_STORES, unused: Sequence[str] = ()
+) -> Config:
     """Return the config as the daemon would see it in a systemd unit, for a tool that runs outside that unit.
 
     The key files are those that systemd would load as the unit's credentials. ``unit`` is "" if there is none. Raises
     ConfigError.
     """
     if not unit:
-        return load_config(path)
-    config = _load_with_optional_keys(path)
+        return load_config(path, unused=unused)
+    config = _load_with_optional_keys(path, unused)
     if config.tls is not None and (tls_key_file := _credential(f"{unit}.tls.key", credential_stores)):
         config = replace(config, tls=replace(config.tls, key_file=tls_key_file))
     if key_file := _credential(f"{unit}.key", credential_stores):
@@ -94,7 +127,7 @@ def load_as_unit(path: Path, unit: str, *, credential_stores: Sequence[str] = CR
     return config
 
 
-def _load_with_optional_keys(path: Path) -> Config:
+def _load_with_optional_keys(path: Path, unused: Sequence[str]) -> Config:
     """Return the config of a file that may lack ``key``, ``tls.key`` or both. Raises ConfigError.
 
     :func:`load_config` replaces a key that is not required, even if the file has it. So require as many as possible.
@@ -102,12 +135,12 @@ def _load_with_optional_keys(path: Path) -> Config:
     These are the paths of the node's private keys, which a unit may get from systemd instead.
     """
     with suppress(ConfigError):
-        return load_config(path)
+        return load_config(path, unused=unused)
     with suppress(ConfigError):
-        return load_config(path, signs=False)
+        return load_config(path, signs=False, unused=unused)
     with suppress(ConfigError):
-        return load_config(path, dials=False)
-    return load_config(path, signs=False, dials=False)
+        return load_config(path, dials=False, unused=unused)
+    return load_config(path, signs=False, dials=False, unused=unused)
 
 
 def _credential(name: str, stores: Sequence[str]) -> str:

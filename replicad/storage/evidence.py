@@ -106,8 +106,11 @@ class Evidence:
             return Proof(remark="it has no checkpoint")
         try:
             stored = parse_consistency(note)
-            cosigned = verify_with_any(stored.checkpoint, self.policies)
         except VerificationError as error:  # the copy is then as good as one without a checkpoint
+            return Proof(remark=str(error))
+        try:
+            cosigned = verify_with_any(stored.checkpoint, self.policies)
+        except VerificationError as error:
             is_outdated = error.check == OUTDATED
             if is_outdated:  # a rotation must not be blamed for a copy that was changed
                 _Claim(_STORED, stored).check(sizes, root_at)

@@ -84,3 +84,8 @@ def test_a_policy_works_while_enough_of_its_keys_do_and_is_then_outdated(cluster
             with pytest.raises(VerificationError) as raised:
                 client.checkpoint(policy=policy, since=replace(parse_checkpoint(saved), root=bytes(32)).note)
             assert (raised.value.check, raised.value.exit_code) == ("consistency", 10)
+
+
+@pytest.mark.parametrize("keep", ["400d", "nonsense"])
+def test_keep_variable_is_ignored_without_state(cluster: DevCluster, keep: str) -> None:
+    assert CommandLine.of(cluster).but(REPLICAD_KEEP=keep).good("checkpoint").out.startswith("replicad/dev/")

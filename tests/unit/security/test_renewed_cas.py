@@ -85,8 +85,9 @@ async def assert_handshake(server_side: grpc.ServerCredentials, client_side: grp
     options = [("grpc.ssl_target_name_override", NODE), ("grpc.enable_http_proxy", 0)]
     try:
         async with aio.secure_channel(f"127.0.0.1:{port}", client_side, options) as channel:
+            call: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary("/no/Method")
             with pytest.raises(aio.AioRpcError, match="UNIMPLEMENTED"):
-                await channel.unary_unary("/no/Method")(b"", timeout=PATIENCE_S)
+                await call(b"", timeout=PATIENCE_S)
     finally:
         await server.stop(None)
 
