@@ -43,6 +43,10 @@ NOT_INHERITED = (
     "NOTIFY_SOCKET",
     "WATCHDOG_USEC",
     "WATCHDOG_PID",
+    "REPLICAD_CERTIFICATE",
+    "REPLICAD_KEY",
+    "REPLICAD_GATEWAY_TLS_CERT",
+    "REPLICAD_GATEWAY_TLS_KEY",
 )
 
 #: System calls with the same number on all processors (Linux's include/uapi/asm-generic/unistd.h).
@@ -263,10 +267,7 @@ def node_command(module: str = "replicad") -> list[str]:
 
 def node_env(env: Mapping[str, str] = os.environ, *, token: str) -> dict[str, str]:
     """Return the environment for a program of the cluster."""
-    # The REPLICAD_ variables of the shell describe another cluster or gateway. Ours get their settings as options.
-    child_env = {
-        name: value for name, value in env.items() if name not in NOT_INHERITED and not name.startswith("REPLICAD_")
-    }
+    child_env = {name: value for name, value in env.items() if name not in NOT_INHERITED}
     package = str(Path(replicad.__file__).resolve().parent.parent)  # replicad may not be installed
     paths = [package]
     if env.get("PYTHONPATH"):

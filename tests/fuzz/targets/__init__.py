@@ -16,6 +16,7 @@ EXEMPT = {
     "admin.proof_files.read_checkpoint": "reads a file by log.checkpoint.parse_checkpoint",
     "client.connection.read_response": "returns bytes, which its callers parse",
     "client.post.messages.split": "cuts what the caller of the library posts",
+    "config.file.load_for_tool": "reads a config by config.file.load_config",
     "config.file.load_as_unit": "reads a config by config.file.load_config",
     "dev.layout.load": "reads configs by config.file.load_config",
     "dev.process.readable": "waits for descriptors",

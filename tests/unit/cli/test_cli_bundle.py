@@ -133,9 +133,8 @@ def test_create_warns_about_the_keys_and_never_writes_a_directory_twice(tmp_path
     ],
 )
 def test_create_leaves_nothing_after_a_wrong_name(tmp_path: Path, run: Run, arguments: str, complaint: str) -> None:
-    assert complaint in run(
-        "create", "--cluster", "c", "--dir", tmp_path / "c", *arguments.split(), code=ExitCode.USAGE
-    )
+    cluster = () if "--cluster" in arguments else ("--cluster", "c")
+    assert complaint in run("create", *cluster, "--dir", tmp_path / "c", *arguments.split(), code=ExitCode.USAGE)
     assert list(tmp_path.iterdir()) == []
 
 

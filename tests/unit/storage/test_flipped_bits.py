@@ -221,7 +221,7 @@ class Trial:
             if repair := await self._serve(store):
                 return repair
         try:
-            await rebuild(self._config, keyring=KEYRING, fetch=self._fetch, None), base_of=self._base_of)
+            await rebuild(self._config, keyring=KEYRING, fetch=self._fetch, base_of=self._base_of)
         except (PromiseLostError, DataDirectoryError):
             may_overwrite_any_page = self._flip.part in ("child pointer", "overflow pointer")
             assert self._flip.table in VITAL or may_overwrite_any_page
