@@ -354,7 +354,7 @@ def _remedy_if_unavailable(error: Unavailable) -> str:
     if error.variant == ErrorVariant.STREAMS_DIFFER:
         return "run the command again; with --stream, a change of the token's other streams does not end it"
     if error.variant == ErrorVariant.OLD_RELEASE:
-        return "replicad-cli status shows the releases; until the upgrade, use list with --text and --header"
+        return "replicad-cli status shows the releases"
     if error.offset is not None:  # a read has met damaged records, which end there
         return f"continue after the damaged records: --from {error.offset}"
     if error.master:  # a worker has answered, but the master that it names has not

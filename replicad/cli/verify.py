@@ -59,7 +59,7 @@ JSON fields: ok (nothing is wrong), proved (checkpoints cover all records),
 Exit code 10: the log is damaged or contradicts a checkpoint, or the config
   lacks a public key; 3: it is neither a data directory nor a backup, belongs
   to another cluster, or is in use; 11: the disk could not be read;
-  14: retired keys signed a --checkpoint; 15: retention has dropped its records.""",
+  14: retired keys signed a --checkpoint; 15: its records have expired.""",
         """\
 Examples:
   # Verify the log of this host's node, which must be stopped
