@@ -2,18 +2,19 @@
 """Exit with 0 if this container's node is live, as its gRPC health service reports: healthcheck.py [CONFIG]."""
 
 import sys
+import time
 from pathlib import Path
 
 import grpc
 
 from replicad.config.file import load_config
-from replicad.storage.conversion import is_converting
+from replicad.security.certificates import handshake_bundle
 from replicad.wire.v1 import health_pb2 as pb
 
 config = load_config(*(sys.argv[1:] or ["/etc/replicad.yaml"]), signs=False, dials=False)
 options = [("grpc.enable_http_proxy", 0), ("grpc.ssl_target_name_override", config.node)]
 if config.tls:
-    credentials = grpc.ssl_channel_credentials(Path(config.tls.ca).read_bytes())
+    credentials = grpc.ssl_channel_credentials(handshake_bundle(Path(config.tls.ca).read_bytes(), now_s=time.time()))
     channel = grpc.secure_channel(config.listen, credentials, options)
 else:
     channel = grpc.insecure_channel(config.listen, options)
@@ -21,9 +22,6 @@ check = channel.unary_unary("/grpc.health.v1.Health/Check", response_deserialize
 try:
     status = check(b"", timeout=5).status
 except grpc.RpcError as exc:
-    if is_converting(Path(config.data_dir)):  # the ports open only afterwards, and a restart would begin it again
-        print("CONVERTING")
-        sys.exit(0)
     sys.exit(f"{config.listen}: {exc.details()}")
 print(pb.HealthCheckResponse.ServingStatus.Name(status))
 sys.exit(status != pb.HealthCheckResponse.SERVING)

@@ -67,8 +67,8 @@ EXIT_CODES: dict[int, str] = {
     Exit.STORAGE: "disk error, full disk or damaged data",
     Exit.NO_POSTS: "status: the cluster accepts no posts, or its log has forked",
     Exit.CHECK_FAILED: "doctor: at least one check failed",
-    Exit.POLICY_OUTDATED: "the policy lacks the current keys or voters of the cluster",
-    Exit.DROPPED: "checkpoint: records were dropped, and there is no --keep",
+    Exit.POLICY_OUTDATED: "keys or voters have changed, so another policy is needed",
+    Exit.DROPPED: "records were dropped: use --keep, or a newer --checkpoint",
     INTERRUPTED: "interrupted by Ctrl-C",
     CLOSED_OUTPUT: "standard output was closed by its reader (no message)",
     TERMINATED: "terminated by SIGTERM",
@@ -354,7 +354,7 @@ def _remedy_if_unavailable(error: Unavailable) -> str:
     if error.variant == ErrorVariant.STREAMS_DIFFER:
         return "run the command again; with --stream, a change of the token's other streams does not end it"
     if error.variant == ErrorVariant.OLD_RELEASE:
-        return "replicad-cli status shows the releases; until the upgrade, use list with --text and --header"
+        return "replicad-cli status shows the releases"
     if error.offset is not None:  # a read has met damaged records, which end there
         return f"continue after the damaged records: --from {error.offset}"
     if error.master:  # a worker has answered, but the master that it names has not
