@@ -19,6 +19,7 @@ from replicad.core.health import Problem, Reason, is_chore, rank_of
 from replicad.core.master import Master
 from replicad.core.progress import Lag
 from replicad.core.worker import Worker
+from replicad.log.block import BLOCK_RECORDS
 from replicad.log.parsing import parse_request
 from replicad.node.runtime import origin_at, role_of
 from replicad.process.metric import Metric, Values
@@ -222,6 +223,9 @@ def _hide_others(status: pb.StatusResponse, principal: Principal) -> None:
     status.retention_waits = ""
     status.expired_size = 0
     status.overdue = 0
+
+    # The index ends where a block is full, which depends on the lengths of its records.
+    status.indexed -= status.indexed % BLOCK_RECORDS
 
 
 def _describe_self(entry: pb.NodeStatus, machine: Master | Worker) -> None:

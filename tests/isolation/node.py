@@ -2,8 +2,8 @@
 
 It differs from an installed node in three ways:
 
-1. A search ends after a few blocks, and its processor time does not count as work. So a small log has many pages, and
-   their ends show each block that was read, and each record that was decoded. Leaks through time are not tested.
+1. A search ends after a few blocks, and its processor time does not count as work. So a small log has many pages.
+   Leaks through time are not tested.
 2. Its index has small groups, so that a small log has columns.
 3. Its metrics port asks for a token, as it does if it is not on loopback.
 """
@@ -37,8 +37,8 @@ from tests.support import tuned_node
 
 PROGRAM = (sys.executable, "-m", "tests.isolation")
 
-_NO_PAUSE = SearchLimits(pause_s=1e6)
-_SHORT_CALLS = replace(_NO_PAUSE, call_work=192 << 10, step_work=16 << 10, key_records=32)
+_NO_PAUSE = SearchLimits(pause_s=1e6, limited_s=1e6)
+_SHORT_CALLS = replace(_NO_PAUSE, call_work=192 << 10, step_work=16 << 10, key_records=32, limited_offsets=200)
 _streams_by_name: dict[str, Streams] = {}
 
 

@@ -1,8 +1,9 @@
 """Two clusters whose logs differ only in what a limited token must not see, and the comparison of their answers.
 
 The first log gets the records of a scene as they are. The second gets those of other streams *disguised*, at the same
-offsets and with the same lengths: ids, authors, headers and payloads have other letters. So have the consumers of
-others. The questions use the first log's words. If a node looks at the wrong record, it finds something only there.
+offsets: ids, authors, headers and payloads have other letters, and payloads have other lengths. The consumers of others
+are disguised too. The questions use the first log's words. If a node looks at the wrong record, it finds something only
+there.
 
 The logs grow from scene to scene, because new clusters would take seconds. So Hypothesis cannot shrink a failure.
 """
@@ -33,6 +34,8 @@ T = TypeVar("T")
 
 _ROTATED = [part[len(part) // 2 :] + part[: len(part) // 2] for part in (ascii_lowercase, ascii_uppercase, digits)]
 _DISGUISE = str.maketrans(ascii_letters + digits, "".join(_ROTATED))
+#: Added to disguised payloads in turn. The large ones split the blocks of the index and of the store.
+_PADDING_BYTES = (*range(45), 17_000, 66_000)
 #: These also report a slow disk or a late answer. Such a difference passes, and a leak does not.
 _HEALTH = (rpcs.STATUS.path, rpcs.FULL_STATUS.path, "/v1/status", "/readyz", "/syncz")
 
@@ -101,11 +104,14 @@ class Twins:
 
     def _post(self, world: World, runs: dict[int, Run], *, is_blank: bool) -> None:
         """Post a record for each offset. Both logs get the same batches."""
-        for (author, is_own), offsets in groupby(runs, lambda offset: (runs[offset].author, runs[offset].is_own)):
+        for (author, is_own), group in groupby(runs, lambda offset: (runs[offset].author, runs[offset].is_own)):
+            offsets = list(group)
             messages = [_message(runs[offset], offset) for offset in offsets]
             token = AUTHOR_TOKENS[author]
             if world is self.second and not is_own:
                 messages = [_disguised_message(message, is_blank=is_blank) for message in messages]
+                for offset, message in zip(offsets, messages, strict=True):
+                    message.payload += b" " * _PADDING_BYTES[offset % len(_PADDING_BYTES)]
                 token = AUTHOR_TOKENS[disguised(author)]
             response = world.call(rpcs.POST_STREAM, token=token, messages=messages)
             assert not response.HasField("error"), response

@@ -164,7 +164,11 @@ def test_the_index_and_a_scan_agree(seed: int) -> None:
     """Hypothesis draws only the seed: its own examples are so small that few queries would have a match."""
     random = Random(seed)
     limits = SearchLimits(
-        step_work=0, call_work=random.choice([1, 5000, 1 << 20, 1 << 20]), pause_s=random.choice([0, 1])
+        step_work=0,
+        call_work=random.choice([1, 5000, 1 << 20, 1 << 20]),
+        pause_s=random.choice([0, 1]),
+        limited_offsets=random.choice([7, 1000]),
+        limited_s=random.choice([0, 60]),
     )
     with new_log(small_limits(random), limits) as log:
         log.tuning = Tuning(read_bytes=random.choice([1, 200, 1 << 20]))

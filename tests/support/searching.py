@@ -122,19 +122,24 @@ class SearchedLog:
 
     def responses(self, kind: type[ResponseT], request: ReadRequest, offsets: range | None = None) -> list[ResponseT]:
         """Return the responses of as many calls as the offsets need."""
+        return [response for response, _ in self.pages(kind, request, offsets)]
+
+    def pages(self, kind: type[ResponseT], request: ReadRequest, offsets: range | None) -> list[tuple[ResponseT, int]]:
+        """Return each response with the offset at which the next call starts."""
         answers = self.answers
         question = question_of(request)
-        responses: list[ResponseT] = []
+        pages: list[tuple[ResponseT, int]] = []
 
         async def call_all(left: range) -> None:
             while left:
-                responses.append(kind())
+                response = kind()
                 before = left
-                left = await answers.fill(responses[-1], question, left, Quota(1 << 30).share("reader"))
+                left = await answers.fill(response, question, left, Quota(1 << 30).share("reader"))
                 assert len(left) < len(before)
+                pages.append((response, left.start))
 
         asyncio.run(call_all(range(len(self.records)) if offsets is None else offsets))
-        return responses
+        return pages
 
     @property
     def answers(self) -> Answers:

@@ -12,6 +12,7 @@ from functools import partial
 from replicad.config.digests import EVENT_TIME_GROUP
 from replicad.config.principals import Principal
 from replicad.errors import ErrorVariant, OffsetExpired, Unavailable
+from replicad.log.limits import MAX_INT64
 from replicad.log.streams import Streams
 from replicad.net.quota import Share
 from replicad.node.runtime import Runtime
@@ -66,6 +67,11 @@ class Question:
     #: Finds the records that might match if their events had a time. None if the answer does not depend on that time.
     undated: Condition | None
     query_leaves: list[Leaf]  # without those of the other filters
+
+    @property
+    def inspects_log(self) -> bool:
+        """Whether its notes on unknown fields and empty streams depend on records outside of the requested offsets."""
+        return bool(self.needs) or self.request.filter.streams.is_limited
 
     @property
     def uses_event_time(self) -> bool:
@@ -171,8 +177,15 @@ class Answers:
         self._event_time_fields = index.settings.event_time
         self._searching = Searching(runtime, reader, index, limits)
         # A page may need only a few of the offsets that the search for undated records passes, so that one is short.
-        self._brief_searching = Searching(runtime, reader, index, replace(limits, call_work=limits.call_work // 4))
-        self._recent_fields = RecentFields(runtime, self._searching)
+        brief = replace(
+            limits,
+            call_work=limits.call_work // 4,
+            limited_offsets=max(1, limits.limited_offsets // 4),
+        )
+        self._brief_searching = Searching(runtime, reader, index, brief)
+        # The records of a small stream can be far back, and one call can need a dozen of these searches.
+        far = replace(limits, limited_offsets=MAX_INT64, limited_s=limits.limited_s / 4)
+        self._recent_fields = RecentFields(runtime, self._searching.with_limits(far))
 
     async def question(self, request: ReadRequest, principal: Principal, share: Share) -> Question:
         """Return the question of a request. Raises BadRequest or Forbidden."""
@@ -211,13 +224,18 @@ class Answers:
         if isinstance(response, pb.CountResponse):
             tally = Tally(question.grouping)
             left = await collect(tally)
+            if question.streams.is_limited:
+                tally.sort()
             tally.write(response)
         elif isinstance(response, pb.FieldsResponse):
             summary = FieldSummary(request.limit)
             left = await collect(summary)
             summary.write(response)
         else:
-            left = await collect(PageFiller(response, limit=request.limit, first_offset=offsets.start))
+            page = PageFiller(
+                response, limit=request.limit, first_offset=offsets.start, is_limited=question.streams.is_limited
+            )
+            left = await collect(page)
         if unmet.needs:  # the answer may have older records than those that were checked
             _write_doubts(response.explanation, question, unmet, shown=_needs_shown(response, question))
         share.give(-response.ByteSize())  # a negative size takes from the quota without waiting

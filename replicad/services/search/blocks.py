@@ -201,7 +201,7 @@ def _apart_from_large_records(block: Block, limits: IndexLimits) -> Iterator[Blo
     """Yield the block in parts, so that each large record is a part of its own.
 
     A search tests all records of a block that has its terms. A writer must not be able to put a costly payload beside
-    each event of the others. Only sizes decide: the parts can move the end of a page, which any reader sees.
+    each event of the others.
     """
     part_start = block.first_offset
     for offset, (headers, payload) in enumerate(zip(block.headers, block.payloads, strict=True), block.first_offset):

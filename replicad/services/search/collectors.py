@@ -19,6 +19,8 @@ from replicad.v1 import log_pb2 as pb
 from replicad.wire.public import PAGE_BYTES, Page, set_record
 
 ENOUGH_BYTES = 128 << 10  # a response of this size is sent: the memory quota does not cover it while it is filled
+#: Replaces it for pages that are limited to streams. They end in mid-read, and would waste most of each read otherwise.
+LIMITED_PAGE_BYTES = 1 << 20
 MAX_TALLY_BYTES = 3 << 19  # two of this size still fit into a response, which has one and adds another
 ROW_BYTES = 32  # of a count or a field in a response, apart from its texts
 MAX_BY = 2
@@ -45,7 +47,8 @@ class PageFiller(Collector):
     receive it knows its offset.
     """
 
-    def __init__(self, page: Page, *, limit: int, first_offset: int) -> None:
+    def __init__(self, page: Page, *, limit: int, first_offset: int, is_limited: bool = False) -> None:
+        self._enough_bytes = LIMITED_PAGE_BYTES if is_limited else ENOUGH_BYTES
         self._records = page.records
         self._limit = limit
         self._first_offset = first_offset
@@ -65,7 +68,7 @@ class PageFiller(Collector):
 
     @property
     def has_enough(self) -> bool:
-        return len(self._records) >= self._limit or self._size_bytes >= ENOUGH_BYTES
+        return len(self._records) >= self._limit or self._size_bytes >= self._enough_bytes
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,6 +100,11 @@ class TooManyRows(Exception):
 
 
 _RowKey = tuple[int, tuple[str | None, ...]]  # the bucket, and a value of each field; None if the record has none
+
+
+def _row_bytes(key: _RowKey) -> int:
+    _, values = key
+    return ROW_BYTES + len("".join(filter(None, values)).encode())
 
 
 class Tally(Collector):
@@ -142,13 +150,22 @@ class Tally(Collector):
         if key in self._counts:
             self._counts[key] += count
             return
-        _, values = key
         self._counts[key] = count
-        self.size_bytes += ROW_BYTES + len("".join(filter(None, values)).encode())
+        self.size_bytes += _row_bytes(key)
+
+    def is_filled_by(self, other: Tally) -> bool:
+        """Return whether merging the other tally would fill the response."""
+        return (
+            self.size_bytes + sum(_row_bytes(key) for key in other._counts if key not in self._counts) >= ENOUGH_BYTES
+        )
 
     @property
     def has_enough(self) -> bool:
         return self.size_bytes >= ENOUGH_BYTES
+
+    def sort(self) -> None:
+        """Put the rows in a fixed order, which does not reveal how the index has grouped the records."""
+        self._counts = dict(sorted(self._counts.items(), key=repr))
 
     def write(self, response: pb.CountResponse) -> None:
         response.total = self.total

@@ -69,7 +69,8 @@ class LookUp:
         # A look-up for each group would multiply the time that depends on other streams; see MAX_LIMITED_TERMS.
         self._asks_words_by_group = settings.words and not streams.is_limited
         self._limits = limits
-        self.blocks_s = 0.0  # the processor time that the last look-up took to choose the blocks
+        # A limited search reads the records of the tally that fills its response, so each must cover few.
+        self._merges_tallies = not streams.is_limited
         self.times = _arrival_times(self._required)
 
         counts_by_columns = settings.fields and grouping is not None
@@ -98,9 +99,7 @@ class LookUp:
         ranges = [offsets]
         stop = offsets.stop
         if self._uses_blocks:
-            began_s = time.thread_time()
             blocks = tables.blocks(self._expression, offsets, times=self.times, limit=limits.look_up_blocks)
-            self.blocks_s = time.thread_time() - began_s
             if len(blocks) == limits.look_up_blocks:  # the file may have more
                 stop = blocks[-1].stop
             ranges = join_adjacent(blocks)
@@ -113,7 +112,10 @@ class LookUp:
         for piece, group in self._pieces(tables, ranges):
             in_piece = self._in_group(tables, group, piece) if group else [Candidates(piece)]
             for found in in_piece:
-                _append(candidates, found)
+                if self._merges_tallies:
+                    _append(candidates, found)
+                else:
+                    candidates.append(found)
                 if found.counted is None:
                     records_to_read += len(found.offsets)
             counted_bytes = sum(found.counted.size_bytes for found in candidates if found.counted)

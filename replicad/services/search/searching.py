@@ -7,10 +7,16 @@ rules out most records by their bytes; the others are decoded, and the condition
 No search may hold up the node. A call counts its *work*; at a limit it ends, and says where to continue. The disk is
 read in threads. Records are tested on the event loop, so after a short time the search *pauses* until the next read has
 returned. It cannot pause within a record, so a thread tests those that can take long.
+
+Work depends on the lengths of all records, as do the ends of reads, blocks and index groups. A search that is limited
+to streams must not reveal any of these, so it ignores work. It ends right after the match that fills its collector, or
+after a fixed number of offsets. To avoid client timeouts, a slow call ends earlier, but only after one of its own
+records or at a multiple of BLOCK_RECORDS, which reveals no more than the response time does.
 """
 
 from __future__ import annotations
 
+import math
 import time
 from collections import deque
 from collections.abc import Sequence
@@ -53,6 +59,8 @@ class SearchLimits:
     """How much a search does at a time. That changes the number of calls, never the matches."""
 
     call_work: int = CALL_WORK  # a call ends after this work
+    limited_offsets: int = 1 << 18  # a call that is limited to streams ends after this many offsets instead
+    limited_s: float = 2.0  # or after this time
     step_work: int = 256 << 10  # the work of handing a read or a look-up to a thread
     pause_s: float = 0.02  # a search pauses, and a look-up ends, after this time
     key_records: int = 4096  # one call takes at most so many from the index of ids
@@ -69,6 +77,12 @@ class Searching:
         self._index = index
         self._limits = limits
         self._places = Quota(limits.principal_searches)
+
+    def with_limits(self, limits: SearchLimits) -> Searching:
+        """Return an instance with other limits that shares this one's quota of concurrent searches."""
+        other = Searching(self._runtime, self._reader, self._index, limits)
+        other._places = self._places
+        return other
 
     async def collect(
         self,
@@ -97,6 +111,10 @@ class Searching:
         """
         if not offsets:
             return offsets
+        stop = offsets.stop
+        ids = [] if scan else _possible_ids(condition)
+        if streams.is_limited and not ids:  # the ID index covers any range in one lookup
+            offsets = offsets[: self._limits.limited_offsets]
         runtime = self._runtime
         commit_size = await runtime.visible_size("committed")
         search = _Search(
@@ -110,8 +128,7 @@ class Searching:
         )
         grouping = collector.grouping if isinstance(collector, Tally) else None
         look_up = self._index.look_up(condition, grouping, streams)
-        ids = _possible_ids(condition)
-        if ids and not scan:
+        if ids:
             # Any writer can post a record with the exact id. It must hide nothing if another condition could reject it.
             is_only_condition = sum(part != NOT_SYSTEM for part in required_parts(condition)) == 1
             hides_keys = prefers_exact_id and is_only_condition
@@ -124,7 +141,7 @@ class Searching:
         if searched:
             # The indexes skip records that were dropped meanwhile. The caller must not take that for "no match".
             self._reader.check_kept(min(searched[0], searched[-1]))
-        return search.left
+        return range(search.left.start, stop, offsets.step)
 
     async def _run(self, search: _Search, look_up: LookUp, share: Share) -> None:
         """Wait for a place among the principal's searches, and search until the call must return."""
@@ -132,12 +149,16 @@ class Searching:
             await place.take(1)
             # A count from columns reads no block. It too must wait while unsent responses exceed the quota.
             await share.take(0)
+            if search.streams.is_limited:
+                search.deadline = time.monotonic() + self._limits.limited_s
             while not search.is_done:
                 search.work += self._limits.step_work
                 if search.candidates:
                     await self._read(search, share)
                 else:
                     await in_thread(self._runtime, partial(search.ask_index, self._index, look_up), share.principal)
+                if search.is_late and not search.is_done:
+                    search.end_at_block_boundary()
 
     def _ranges_with_ids(
         self, ids: Sequence[str], offsets: range, commit_size: int, *, streams: Streams, hides_keys: bool
@@ -240,7 +261,8 @@ class _Search:
         self._rest = offsets  # follows the candidates; no index was asked about it yet
         self.work = 0.0
         self.pause_at = 0.0  # by the monotonic clock
-        self._is_full = False  # the collector has refused a match
+        self.deadline = math.inf  # likewise; set only if the search is limited to streams
+        self._is_full = False  # the call takes no more matches
 
     @property
     def left(self) -> range:
@@ -253,7 +275,22 @@ class _Search:
         """Whether the call must return now."""
         left = self.left
         is_exhausted = self.work >= self._limits.call_work and left != self._offsets  # each call must advance
-        return self._is_full or not left or is_exhausted or self._collector.has_enough
+        if is_exhausted and not self.streams.is_limited:
+            return True
+        return self._is_full or not left or self._collector.has_enough
+
+    @property
+    def is_late(self) -> bool:
+        return time.monotonic() >= self.deadline
+
+    def end_at_block_boundary(self) -> None:
+        """Leave the offsets beyond the next multiple of BLOCK_RECORDS to the next call."""
+        last = next(cut_at_multiples(self.left, BLOCK_RECORDS))
+        bounds = last[:: last.step]
+        self._offsets = range(self._offsets.start, last.stop, last.step)
+        self._rest, _ = part_within(self._rest, bounds.start, bounds.stop)
+        parts = [part_within(candidates.offsets, bounds.start, bounds.stop) for candidates in self.candidates]
+        self.candidates = deque(Candidates(within) for within, _ in parts if within)
 
     @property
     def is_paused(self) -> bool:
@@ -272,9 +309,6 @@ class _Search:
         self.candidates = deque(candidates)
         self._take_counted()
         used_s = time.thread_time() - began_s
-        if self.streams.is_limited:
-            # The time of the terms depends on other streams. Unless it is long, it must not move the end of the page.
-            used_s = max(0.0, used_s - min(look_up.blocks_s, self._limits.pause_s))
         # A slow look-up must leave work for its candidates. The next call would have to repeat it.
         self.work += min(SECOND_WORK * used_s, self._limits.call_work / 4)
 
@@ -303,6 +337,12 @@ class _Search:
             if must_pause or not self._offer(record):
                 remaining = range(record.offset, remaining.stop, remaining.step)
                 break
+            if self.streams.is_limited and (self._collector.has_enough or self.is_late):
+                # Even the position of the next candidate depends on other streams.
+                self._rest = range(record.offset + remaining.step, self._offsets.stop, remaining.step)
+                self.candidates.clear()
+                self._is_full = True
+                return
         if remaining:
             self.candidates[0] = first._replace(offsets=remaining)
         else:
@@ -345,6 +385,10 @@ class _Search:
             assert isinstance(self._collector, Tally)
             if self._collector.has_enough:
                 self._is_full = True
+                return
+            if self.streams.is_limited and self._collector.is_filled_by(counted):
+                # Read the records to find the one that fills the response.
+                self.candidates[0] = Candidates(self.candidates[0].offsets)
                 return
             self._collector.merge(counted)
             self.candidates.popleft()

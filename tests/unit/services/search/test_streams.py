@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator, Sequence
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
@@ -128,6 +129,42 @@ def steps_beside(directory: Path, other: object) -> list[object]:
 def test_no_step_depends_on_the_content_of_another_stream(tmp_path: Path) -> None:
     wide = {"salary": 9, **dict.fromkeys("abcdefgh", 0), "user": "secret"}
     assert steps_beside(tmp_path / "wide", wide) == steps_beside(tmp_path / "plain", {"time": 1_600_000_000})
+
+
+def responses_beside(directory: Path, foreign_bytes: int, *, is_indexed: bool) -> list[object]:
+    """Return all responses for a stream whose records alternate with foreign ones of this size."""
+    index_limits = IndexLimits(group_records=128, group_bytes=200_000, look_up_blocks=4, value_chars=4000)
+    with closing(SearchedLog(directory, index_limits, SearchLimits(limited_offsets=170, limited_s=60))) as log:
+        for number in range(70):
+            own = json.dumps({"user": f"{number:03000}", "verb": "paid" if number % 3 else "refund"}).encode()
+            foreign = (b" " * foreign_bytes, {})
+            log.add([foreign, (own, {}), foreign], ids=[f"hr:{number}", f"billing:{number}", f"it:{number}"])
+        if is_indexed:
+            log.build()
+        responses: list[object] = []
+        offsets = range(len(log.records))
+        for query in (None, "verb:refund", "paid refund", "@event_time:<2001-01-01 salery:1"):
+            asked = replace(request(query, stream="billing"), limit=20)
+            responses += log.pages(pb.ListResponse, asked, offsets)
+            responses += log.pages(pb.ListResponse, replace(asked, scan=True), offsets[::-1])
+            responses += log.pages(pb.CountResponse, replace(asked, by=("user",)), offsets)
+            responses += log.pages(pb.FieldsResponse, asked, offsets[::-1])
+        return responses
+
+
+@pytest.mark.parametrize("is_indexed", [False, True])
+def test_page_boundaries_do_not_depend_on_foreign_lengths(tmp_path: Path, is_indexed: bool) -> None:
+    expected = responses_beside(tmp_path / "empty", 0, is_indexed=False)
+    for foreign_bytes in (900, 20_000):
+        assert responses_beside(tmp_path / str(foreign_bytes), foreign_bytes, is_indexed=is_indexed) == expected
+
+
+def test_a_slow_call_ends_after_an_own_record_or_at_a_fixed_offset(log: SearchedLog) -> None:
+    log.limits = SearchLimits(limited_s=0, pause_s=0)
+    ids = [f"{'billing' if offset == 70 else 'hr'}:{offset}" for offset in range(140)]
+    log.add([(b" " * 5000, {})] * len(ids), ids=ids)
+    pages = log.pages(pb.ListResponse, request(stream="billing"), range(len(ids)))
+    assert [(len(page.records), next_offset) for page, next_offset in pages] == [(0, 64), (1, 71), (0, 128), (0, 140)]
 
 
 def test_a_limited_search_looks_up_few_terms_and_no_prefix() -> None:
