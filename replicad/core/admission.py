@@ -38,7 +38,7 @@ from replicad.errors import (
     WriteConcernTimeout,
 )
 from replicad.log.record import LEAF_HEAD, NO_HEADERS, Messages, headers_digest, is_marked_encrypted
-from replicad.log.results import FrameResult, Run
+from replicad.log.results import Comparison, FrameResult, Run
 from replicad.log.seal import Part
 
 # Each message that times out gets an error of its own, which takes time. One step ends after about this many.
@@ -68,6 +68,7 @@ class Post:
     contents: dict[int, SaltedLeaf] = field(default_factory=dict)  # records to compare with, by offset
     runs: list[Run] = field(default_factory=list)
     errors: list[tuple[int, ServiceError]] = field(default_factory=list)  # with the index of the message
+    comparisons: list[Comparison] = field(default_factory=list)
     end: int = 0
 
 
@@ -209,6 +210,9 @@ class Posts:
                 _add_to_runs(post.runs, index, offset, duplicate=False)
                 new_indexes.append(index)
                 continue
+            is_foreign = is_stored and _author_of(post.contents[offset]) != post.author.encode()
+            if is_foreign or not same:
+                post.comparisons.append(Comparison(message_id, offset, is_conflict=not same, is_foreign=is_foreign))
             if same and is_stored:
                 _add_to_runs(post.runs, index, offset, duplicate=True)
             elif same:  # a separate run: it fails if the first message with this id is refused
@@ -224,7 +228,7 @@ class Posts:
         if post.runs:
             self._await_concern(post)
             return []
-        return [Answer(post.ticket, FrameResult(errors=post.errors))]
+        return [Answer(post.ticket, FrameResult(errors=post.errors, comparisons=post.comparisons))]
 
     def _size_mismatch(self, expected_size: int) -> ServiceError:
         """Return the error of a conditional post whose offset is not the next one.
@@ -321,7 +325,9 @@ class Posts:
         answers: list[Effect] = []
         for ticket in self._waiting.reached(sizes):
             post = self._admitted.pop(ticket)
-            result = FrameResult(runs=post.runs, errors=post.errors, nodes=_nodes_with(post.end, sizes))
+            result = FrameResult(
+                runs=post.runs, errors=post.errors, nodes=_nodes_with(post.end, sizes), comparisons=post.comparisons
+            )
             answers.append(Answer(ticket, result))
         return answers
 
@@ -406,7 +412,7 @@ class Posts:
         if not kept:
             self._waiting.discard([ticket])
             del self._admitted[ticket]
-            return [Answer(ticket, FrameResult(errors=post.errors))]
+            return [Answer(ticket, FrameResult(errors=post.errors, comparisons=post.comparisons))]
         post.runs = kept
         self._await_concern(post)
         return []
@@ -472,7 +478,7 @@ def _timeout_result(post: Post, sizes: Sequence[int]) -> FrameResult:
             error = _timeout_error(post.nodes, run.first_offset + position, sizes)
             errors.append((run.first_index + position, error))
     nodes = min((_nodes_with(run.first_offset + run.count, sizes) for run in met_runs), default=0)
-    return FrameResult(runs=met_runs, errors=errors, nodes=nodes)
+    return FrameResult(runs=met_runs, errors=errors, nodes=nodes, comparisons=post.comparisons)
 
 
 def _timeout_error(write_concern: int, offset: int, sizes: Sequence[int]) -> ServiceError:
@@ -513,12 +519,16 @@ def _same_content(messages: Messages, index: int, stored: SaltedLeaf, *, author:
     headers are, because they hold a tag of the plain content. That counts only for the author of the stored record:
     anyone can copy a tag.
     """
-    version, _, _, _, length, payload_digest, stored_headers_digest, id_length, _ = LEAF_HEAD.unpack_from(stored.leaf)
+    version, _, _, _, length, payload_digest, stored_headers_digest, _, _ = LEAF_HEAD.unpack_from(stored.leaf)
     payload = messages.payloads[index]
     headers = messages.headers[index] if messages.headers else NO_HEADERS
     if len(payload) != length or headers_digest(version, stored.salt, headers) != stored_headers_digest:
         return False
     if sha256(stored.salt + payload).digest() == payload_digest:
         return True
-    stored_author = stored.leaf[LEAF_HEAD.size + id_length :]
-    return is_marked_encrypted(headers) and stored_author == author.encode()
+    return is_marked_encrypted(headers) and _author_of(stored) == author.encode()
+
+
+def _author_of(stored: SaltedLeaf) -> bytes:
+    *_, id_length, _ = LEAF_HEAD.unpack_from(stored.leaf)
+    return stored.leaf[LEAF_HEAD.size + id_length :]

@@ -6,7 +6,8 @@ A *frame* is a group of messages that a client sends together.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from replicad.errors import ServiceError
 
@@ -21,6 +22,15 @@ class Run:
     duplicate: bool  # the messages were in the log before
 
 
+class Comparison(NamedTuple):
+    """A message that conflicts with a record, or duplicates another author's. Either result can confirm a guess."""
+
+    id: str
+    offset: int
+    is_conflict: bool
+    is_foreign: bool  # the record has another author
+
+
 @dataclass(frozen=True, slots=True)
 class FrameResult:
     """The outcome of a frame. Each message is in exactly one run or error, unless ``error`` applies to all of them."""
@@ -30,3 +40,4 @@ class FrameResult:
     errors: Sequence[tuple[int, ServiceError]] = ()  # with the index of the message
     error: ServiceError | None = None
     nodes: int = 0  # nodes that had the records on disk when the result was sent
+    comparisons: Sequence[Comparison] = field(default=(), compare=False, repr=False)  # not sent to the client

@@ -74,7 +74,7 @@ from replicad.core.ownlog import OwnLog
 from replicad.core.worker import Worker
 from replicad.errors import DamagedError, DiskFullError, ExcludedError, Unavailable
 from replicad.log.checkpoint import origin_of
-from replicad.log.record import Messages
+from replicad.log.record import RESERVED_ID_PREFIX, Messages
 from replicad.log.results import FrameResult
 from replicad.log.state import StoreState
 from replicad.node.disk import Disk
@@ -223,6 +223,7 @@ class Runtime:
         self.sizes = SizeWatch()
         self.turns = self.disk.turns
         self.no_space = ""  # why the disk accepts no records, from the latest check
+        self.client_records_end = machine.log.stored_size  # only system records follow this offset
         self.campaigns = 0  # how often this process has tried to become the master
         self.is_changing_role = False  # ``machine`` has ended, and the next one waits for the disk
 
@@ -242,7 +243,7 @@ class Runtime:
     def _performers(self) -> dict[type, Callable[..., None]]:
         """Return the function that performs each type of effect."""
         return {
-            StoreBatch: lambda effect: self.disk.append(effect.append, commit_size=effect.commit_size),
+            StoreBatch: self._store_batch,
             StorePromise: self._writes.store_promise,
             DropTail: self._writes.drop_tail,
             StoreBase: self._writes.store_base,
@@ -619,6 +620,11 @@ class Runtime:
         self.sizes.wake()  # a promotion can fail without a change of state
 
     # --- disk -----------------------------------------------------------------------------------------------------
+
+    def _store_batch(self, effect: StoreBatch) -> None:
+        if not all(record_id.startswith(RESERVED_ID_PREFIX) for record_id in effect.append.ids):
+            self.client_records_end = effect.append.batch.end
+        self.disk.append(effect.append, commit_size=effect.commit_size)
 
     def _disk_stored(self, size: int, commit_size: int) -> None:
         self._commit.size = max(self._commit.size, commit_size)

@@ -7,7 +7,7 @@ from typing import Literal, get_args
 from replicad.errors import RateLimited
 from replicad.process.logger import Logger
 
-Limit = Literal["calls", "connections", "sockets", "rate", "size", "waiting_posts", "backlog", "processor"]
+Limit = Literal["calls", "connections", "sockets", "rate", "size", "waiting_posts", "backlog", "processor", "conflicts"]
 
 
 class LimitLog:

@@ -15,15 +15,21 @@ from typing import NamedTuple
 
 from replicad.config.live import LiveConfig
 from replicad.config.principals import Principal
-from replicad.errors import Forbidden
+from replicad.errors import BadRequest, Forbidden
+from replicad.log.results import Comparison
 from replicad.net.guard import ip_of
 from replicad.security.certificates import names_in
 from replicad.transport.access import Caller, Context
 from replicad.wire.filters import ALL_RECORDS, Filter
+from replicad.wire.json_text import to_json
 from replicad.wire.rpcs import CLIENT_METADATA
 
 #: The key of the metadata in which a worker names the address of its caller. It counts only with a node's certificate.
 FROM_METADATA = "replicad-from"
+
+#: The largest filter, as JSON, that fits into a read record. A query of 4096 non-ASCII characters takes 24 KiB.
+FILTER_BYTES = 25 << 10
+ID_BYTES = 256  # a longer ID is recorded as part of the filter
 
 _ADDRESS = re.compile(r"[\w.:%/\[\]-]{1,64}", re.ASCII)  # loose: it only keeps long or odd texts out of the log
 
@@ -51,6 +57,25 @@ class Activity(NamedTuple):
     offsets: Iterable[range] = ()  # can be read only once
     only_system: bool = True  # replicad has written all these records itself
     searched: range = range(0)
+    inspected: range = range(0)
+    conflicts: int = 0
+    duplicates: int = 0
+
+
+def filter_json(match: Filter, count_by: Sequence[str], *, with_id: bool = False) -> str:
+    """Return a filter as it is recorded. Times and short IDs are left out, because an entry collects them."""
+    parts = {
+        "id": match.id if with_id or len(to_json(match.id)) > ID_BYTES else "",
+        "query": match.query,
+        "text": match.texts,
+        "author": match.author,
+        # As values. As keys, a caller could give the record more fields than a query can read.
+        "headers": [f"{key}={value}" for key, value in sorted(match.headers.items())],
+        "streams": match.streams.patterns,
+        "count_by": count_by,
+        "clock": "" if match.clock == "arrival" else match.clock,
+    }
+    return to_json({name: value for name, value in parts.items() if value})
 
 
 def spanning(first: range, second: range) -> range:
@@ -88,6 +113,7 @@ class Trace:
         self._filter = ALL_RECORDS
         self._count_by: Sequence[str] = ()
         self._searched = range(0)  # since the last report
+        self._inspected = range(0)  # likewise
         self._origin: Origin | None = None
         self._is_counted = False
         self.is_forwarded = False
@@ -95,9 +121,21 @@ class Trace:
     # --- for handlers ---------------------------------------------------------------------------------------------
 
     def asked(self, match: Filter, *, count_by: Sequence[str] = ()) -> None:
-        """Note the question. Do so first, so that a refused or failed call has it too."""
+        """Note the question. Do so first, so that a refused or failed call has it too.
+
+        Raises:
+            BadRequest: Reads are recorded, and the filter is too large to record in full.
+        """
         self._filter = match
         self._count_by = count_by
+        if not self._is_wanted:
+            return
+        size_bytes = len(filter_json(match, count_by, with_id=True))
+        if size_bytes > FILTER_BYTES:
+            raise BadRequest(
+                f"the filter is too large for the read audit: {size_bytes} bytes as JSON, and the limit is"
+                f" {FILTER_BYTES}; shorten it, or split it into several searches"
+            )
 
     def searches(self, offsets: range) -> None:
         """Note the offsets that the question is about, before the search.
@@ -106,6 +144,24 @@ class Trace:
         an error, or the time that it waits.
         """
         self._searched = spanning(self._searched, offsets)
+
+    def inspects(self, offsets: range) -> None:
+        """Note the offsets from which the explanation can reveal field names and value types."""
+        self._inspected = spanning(self._inspected, offsets)
+
+    def compared(self, comparisons: Sequence[Comparison]) -> None:
+        """Report posted messages whose results reveal whether they equal existing records."""
+        if comparisons and self._is_wanted:
+            conflicts = sum(comparison.is_conflict for comparison in comparisons)
+            ids = {comparison.offset: comparison.id for comparison in comparisons}
+            activity = self._activity()._replace(
+                conflicts=conflicts,
+                duplicates=len(comparisons) - conflicts,
+                ids=list(ids.values()),
+                offsets=(range(offset, offset + 1) for offset in ids),
+                only_system=False,
+            )
+            self._report(activity)
 
     def returned(self, records: int, offsets: Iterable[range], *, only_system: bool) -> None:
         """Report the records that the next response has, or is about.
@@ -132,8 +188,9 @@ class Trace:
         self.ended(error if isinstance(error, Exception) else None)  # a cancellation is no Exception
 
     def count(self) -> None:
-        """Count a read, unless that has happened."""
-        if self._is_read and not self._is_counted and self._is_wanted:
+        """Count a read if it is new, and report what it has searched since the last report."""
+        has_news = not self._is_counted or self._searched or self._inspected
+        if self._is_read and has_news and self._is_wanted:
             self._report(self._activity())
 
     def ended(self, error: Exception | None) -> None:
@@ -141,8 +198,6 @@ class Trace:
         if not self._is_wanted:
             return
         if error is None:
-            if self._searched:
-                self._report(self._activity())
             self.count()
         elif isinstance(error, Forbidden):
             self._report(self._activity()._replace(refused=1))
@@ -166,13 +221,23 @@ class Trace:
             self._origin = self._find_origin()
         ids = [self._filter.id] if self._filter.id else []
         calls = 0 if self._is_counted else 1
-        return Activity(self._method, self._origin, self._filter, self._count_by, ids, calls, searched=self._searched)
+        return Activity(
+            self._method,
+            self._origin,
+            self._filter,
+            self._count_by,
+            ids,
+            calls,
+            searched=self._searched,
+            inspected=self._inspected,
+        )
 
     def _report(self, activity: Activity) -> None:
         if self._traces.on_activity is not None:
             self._traces.on_activity(self._caller.principal, activity)
             self._is_counted = True
             self._searched = range(0)
+            self._inspected = range(0)
 
     def _find_origin(self) -> Origin:
         metadata = dict(self._context.invocation_metadata() or ())

@@ -21,6 +21,7 @@ from replicad.dev import DevCluster
 from replicad.log.streams import Streams
 from replicad.security import tokens_file
 from replicad.security.roles import hash_of, new_token
+from replicad.services.post.conflicts import BURST_S, CONFLICT_S
 from replicad.transport.forwarding import FORWARDED
 from replicad.transport.trace import FROM_METADATA
 from replicad.v1 import log_pb2 as pb
@@ -36,7 +37,7 @@ from tests.support.rawlog import RawLog
 from tests.support.tuned_node import READY_AT_ONCE
 from tests.support.waiting import PATIENCE_S, eventually
 
-TOKENS = {name: new_token() for name in ("anna", "remote", "limited", "guesser")}
+TOKENS = {name: new_token() for name in ("anna", "remote", "limited", "guesser", "quiet", "till")}
 TUNING = READY_AT_ONCE | {
     "audit_reads_s": 0.1,
     "audit_known_reads_s": 0.3,
@@ -82,7 +83,10 @@ def sums_of(entries: Iterable[dict[str, Any]]) -> Counter[str]:
     sums = Counter[str]()
     for entry in entries:
         sums.update(
-            {f"{entry['method']} {key}": entry.get(key, 0) for key in ("calls", "records", "failed", "refused")}
+            {
+                f"{entry['method']} {key}": entry.get(key, 0)
+                for key in ("calls", "records", "failed", "refused", "conflicts", "duplicates")
+            }
         )
     return +sums
 
@@ -165,6 +169,45 @@ async def test_a_guess_leaves_the_offset_of_its_record(audited: DevCluster, admi
     assert [entry["offsets"] for entry in entries if "offsets" in entry] == [[[offset, offset]]]
 
 
+async def test_repeated_searches_of_a_new_record_are_recorded(audited: DevCluster, admin: AsyncClient) -> None:
+    match = pb.Filter(query="salary:<9000")
+
+    async def is_recorded() -> bool:
+        entries = await entries_of(admin, "quiet")
+        methods = {entry["method"] for entry in entries if max(entry.get("searched", [0])) >= offset}
+        return methods == {"List", "Count", "Fields", "Tail"}
+
+    async with connect(audited, audited.node("node-3").address, "quiet") as raw:
+        log = PublicLog(raw)
+        tail = log.call("Tail", filter=match)
+        for _ in range(2):
+            offset = (await admin.post({"salary": 9000})).offset
+            for method in "List", "Count", "Fields":
+                await log.call(method, filter=match, from_offset=offset, min_offset=offset)
+            await eventually(is_recorded, what="each search is recorded")
+        tail.cancel()
+
+
+async def test_guesses_through_id_conflicts_are_delayed_and_recorded(audited: DevCluster, admin: AsyncClient) -> None:
+    secret = await admin.post("4711")
+    guesses = [pb.Message(id=secret.id, payload=b"%d" % code) for code in range(55)]
+    async with connect(audited, audited.node("node-3").address, "till") as raw:
+        log = PublicLog(raw)
+        began = time.monotonic()
+        posts = log.call("PostStream")
+        await posts.write(pb.PostStreamRequest(messages=[*guesses, pb.Message(id="genuine")]))
+        *conflicts, genuine = (await posts.read()).results
+        posts.cancel()
+        assert {result.error.name for result in conflicts} == {"ID_CONFLICT"}
+        assert genuine.HasField("posted")
+        right = await asyncio.gather(*(log.post(id=secret.id, payload=b"4711") for _ in range(5)))
+        assert all(response.duplicate for response in right)
+        assert time.monotonic() - began > 59 * CONFLICT_S - BURST_S
+    sums = {"PostStream calls": 1, "PostStream conflicts": 55, "Post calls": 5, "Post duplicates": 5}
+    for entry in await expect(admin, "till", sums):
+        assert (entry["ids"], entry["offsets"]) == ([secret.id], [[secret.offset, secret.offset]])
+
+
 async def test_each_refusal_is_counted_once(audited: DevCluster, admin: AsyncClient) -> None:
     async with connect(audited, audited.node("node-3").address, "limited") as raw:
         log = PublicLog(raw)
@@ -204,6 +247,7 @@ async def test_an_idle_cluster_comes_to_rest(audited: DevCluster, admin: AsyncCl
             async def is_at_rest() -> bool:
                 assert (await page.get("/v1/status")).status == 200
                 assert (await page.get("/v1/records?text=absent")).status == 200
+                assert (await page.get("/v1/count?q=absent:1&since=1h&until=now")).status == 200
                 archive = await admin.consumer("archive")
                 unchanged_s = time.monotonic() - first_seen.setdefault(archive.commit_size, time.monotonic())
                 return not archive.lag and unchanged_s > REST_S

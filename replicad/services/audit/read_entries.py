@@ -13,13 +13,16 @@ from operator import attrgetter
 from typing import Any, NamedTuple, TypeVar
 
 from replicad.log.limits import MAX_INT64
-from replicad.transport.trace import Activity, Origin, spanning
+from replicad.log.record import RESERVED_ID_PREFIX
+from replicad.transport.trace import FILTER_BYTES, ID_BYTES, Activity, Origin, filter_json, spanning
 from replicad.wire.json_text import time_text, to_json
 
-FILTER_BYTES = 1024
+CUT_BYTES = 1024  # recorded of a filter that was rejected for its size
 MAX_RANGES = 100
+LARGE_FILTER_BYTES = 16 << 10  # a larger filter leaves room for only FEW_RANGES
+FEW_RANGES = 16
+CLOCK_SLACK_MS = 60_000  # by which a caller's "now" may gain on ours between two calls
 MAX_EXAMPLES = 8  # of the ids of an entry, and of the addresses of the entry "other"
-ID_BYTES = 256
 OTHER_BYTES = 8 << 10  # the entry "other" is smaller, by the limits above
 
 _Value = TypeVar("_Value")
@@ -30,29 +33,16 @@ class EntryKey(NamedTuple):
 
     method: str
     origin: Origin
-    filter: str  # as JSON, without the id and the times
-    filter_hash: int  # tells filters apart that are equal up to their cut, so that no new one counts as known
+    filter: str  # as JSON
     is_refusal: bool
 
 
-def key_of(activity: Activity) -> EntryKey:
+def key_of(activity: Activity, *, with_id: bool = False) -> EntryKey:
     """Return the key of the entry that counts this activity."""
-    match = activity.filter
-    parts = {
-        "query": match.query,
-        "text": match.texts,
-        "author": match.author,
-        # As values. As keys, a caller could give the record more fields than a query can read.
-        "headers": [f"{key}={value}" for key, value in sorted(match.headers.items())],
-        "streams": match.streams.patterns,
-        "count_by": activity.count_by,
-        "clock": "" if match.clock == "arrival" else match.clock,
-    }
-    text = to_json(_without_empty(parts))
-    filter_hash = hash(text)
+    text = filter_json(activity.filter, activity.count_by, with_id=with_id)
     if len(text) > FILTER_BYTES:
-        text = to_json({"cut": _cut(text, FILTER_BYTES - len('{"cut":}'))})
-    return EntryKey(activity.method, activity.origin, text, filter_hash, is_refusal=bool(activity.refused))
+        text = to_json({"cut": _cut(text, CUT_BYTES)})
+    return EntryKey(activity.method, activity.origin, text, is_refusal=bool(activity.refused))
 
 
 @dataclass(slots=True, kw_only=True)
@@ -70,6 +60,9 @@ class Entry:
     offsets: list[range]
     ids: list[str]
     searched: range
+    inspected: range
+    conflicts: int
+    duplicates: int
     origins: list[Origin]  # one more than a record names, to show that there are more
 
     @classmethod
@@ -87,6 +80,9 @@ class Entry:
             offsets=joined(activity.offsets),
             ids=[_cut(record_id, ID_BYTES) for record_id in activity.ids[:MAX_EXAMPLES]],
             searched=activity.searched,
+            inspected=activity.inspected,
+            conflicts=activity.conflicts,
+            duplicates=activity.duplicates,
             origins=[activity.origin],
         )
 
@@ -103,9 +99,28 @@ class Entry:
         self.ids = _distinct([*self.ids, *other.ids])[:MAX_EXAMPLES]
         self.origins = _distinct([*self.origins, *other.origins])[: MAX_EXAMPLES + 1]
         self.searched = spanning(self.searched, other.searched)
+        self.inspected = spanning(self.inspected, other.inspected)
+        self.conflicts += other.conflicts
+        self.duplicates += other.duplicates
         self.offsets += other.offsets
         if len(self.offsets) > 2 * MAX_RANGES:  # joining them for each call would cost more than the rest
             self.offsets = joined(self.offsets)
+
+    def exceeds(self, recorded: Entry | None, *, client_records_end: int) -> bool:
+        """Return whether this entry asks anything about client records that the recorded one does not cover."""
+        searched = range(self.searched.start, min(self.searched.stop, client_records_end))
+        inspected = range(self.inspected.start, min(self.inspected.stop, client_records_end))
+        if recorded is None:
+            return bool(searched or inspected)
+        if spanning(recorded.searched, searched) != recorded.searched:
+            return True
+        if spanning(recorded.inspected, inspected) != recorded.inspected:
+            return True
+        if any(not record_id.startswith(RESERVED_ID_PREFIX) for record_id in set(self.ids) - set(recorded.ids)):
+            return True
+        # A time range that only slides with the clock is polling, which must not keep an idle cluster writing.
+        slid_until_ms = recorded.until_ms + max(0, self.last_ms - recorded.first_ms) + CLOCK_SLACK_MS
+        return bool(searched) and (self.since_ms < recorded.since_ms or self.until_ms > slid_until_ms)
 
     def fields(self, key: EntryKey | None) -> dict[str, Any]:
         """Return the entry as its record has it; without a key, as the entry "other"."""
@@ -126,6 +141,7 @@ class Entry:
                 fields["filter"]["since"] = time_text(self.since_ms)
             if self.until_ms != MAX_INT64:
                 fields["filter"]["until"] = time_text(self.until_ms)
+        max_ranges = FEW_RANGES if key and len(key.filter) > LARGE_FILTER_BYTES else MAX_RANGES
         fields |= {
             "ids": self.ids,
             "first": time_text(self.first_ms),
@@ -133,9 +149,12 @@ class Entry:
             "calls": self.calls,
             "failed": self.failed,
             "refused": self.refused,
+            "conflicts": self.conflicts,
+            "duplicates": self.duplicates,
             "records": self.records,
-            "offsets": [[offsets.start, offsets.stop - 1] for offsets in joined(self.offsets)],
+            "offsets": [[offsets.start, offsets.stop - 1] for offsets in joined(self.offsets, max_ranges)],
             "searched": [self.searched.start, self.searched.stop - 1] if self.searched else [],
+            "inspected": [self.inspected.start, self.inspected.stop - 1] if self.inspected else [],
         }
         return _without_empty(fields)
 

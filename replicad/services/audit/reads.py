@@ -4,11 +4,13 @@ Each token or certificate has an *account*, with an *entry* for each address, me
 entries of one account. An entry is *known* if an earlier record has had one with the same key. An account is due
 
 - in the next round, if it has an entry that is not known;
-- ``audit_known_reads_s`` after its last record, if a call has got a client's record since, or was refused;
+- ``audit_known_reads_s`` after its last record, if a call since then returned a client record, was refused, or searched
+  client records that the known entry does not cover;
 - otherwise only at a reload or the stop. A tail gets each read record, and an idle cluster must come to rest.
 
-No count is ever dropped. What does not fit into memory or into a record goes to the entry "other". While the queue has
-no room, the accounts count on.
+No count is ever dropped. Entries that do not fit into the record wait for the next round, so that padding cannot
+displace a filter. Only in a *flood* are they merged into the entry "other", like those that do not fit into memory.
+While the queue has no room, the accounts count on.
 """
 
 from __future__ import annotations
@@ -21,14 +23,16 @@ from typing import Any
 
 from replicad.config.live import LiveConfig
 from replicad.config.principals import SHARED_NAME, Principal
+from replicad.log.limits import MAX_INT64
 from replicad.services.audit.events import PAYLOAD_BYTES
 from replicad.services.audit.queue import AuditQueue
-from replicad.services.audit.read_entries import OTHER_BYTES, Entry, EntryKey, key_of
+from replicad.services.audit.read_entries import MAX_EXAMPLES, OTHER_BYTES, Entry, EntryKey, key_of
 from replicad.transport.trace import Activity, Traces
 from replicad.wire.json_text import time_text, to_json
 
 MAX_KNOWN = 128  # keys of an account: about as many as one record can have
 MAX_ENTRIES = 2 * MAX_KNOWN  # of an account, so that known entries leave room for new ones
+MAX_DEFERRED = 16  # more entries that do not fit into a record are a flood; each can take one more round
 TOKEN_DIGITS = 8  # of a token's hash, as `replicad-cli tokens list` shows them
 
 _FRAME_BYTES = 128  # for "event", "time", "since" and the brackets of "entries"
@@ -39,23 +43,49 @@ class _Account:
 
     def __init__(self) -> None:
         self._entries: dict[EntryKey | None, Entry] = {}  # None is the key of "other"
-        self._known: dict[EntryKey, None] = {}  # a set, in the order of their last records
+        self._known: dict[EntryKey, Entry] = {}  # as last recorded, oldest first
+        self._notable: set[EntryKey | None] = set()  # the entries that justify a record
         self.is_urgent = False
-        self.is_worth_record = False
         self.recorded_at = -math.inf  # by the monotonic clock
 
     @property
     def is_empty(self) -> bool:
         return not self._entries
 
-    def count(self, activity: Activity, *, now_ms: int) -> None:
-        key = key_of(activity)
-        has_room = key in self._entries or len(self._entries) < MAX_ENTRIES
-        self._add(key if has_room else None, Entry.of(activity, now_ms=now_ms))
-        if key not in self._known:
+    @property
+    def is_worth_record(self) -> bool:
+        return bool(self._notable)
+
+    def expedite(self) -> None:
+        """Make all entries due."""
+        self._notable.update(self._entries)
+        self.is_urgent = True
+
+    def count(self, activity: Activity, *, now_ms: int, client_records_end: int) -> None:
+        key = self._key_of(activity)
+        entry = Entry.of(activity, now_ms=now_ms)
+        recorded = self._known.get(key)
+        is_notable = (
+            activity.refused
+            or not activity.only_system
+            or entry.exceeds(recorded, client_records_end=client_records_end)
+        )
+        # An open tail searches each read record. That must not cause another one, even if its key was forgotten.
+        if recorded is None and (activity.calls or is_notable):
             self.is_urgent = True
-        if activity.refused or not activity.only_system:
-            self.is_worth_record = True
+            is_notable = True
+        slot = key if key in self._entries or len(self._entries) < MAX_ENTRIES else None
+        self._add(slot, entry)
+        if is_notable:
+            self._notable.add(slot)
+
+    def _key_of(self, activity: Activity) -> EntryKey:
+        """Return the activity's key, which includes the searched ID if neither "ids" nor "offsets" would show it."""
+        key = key_of(activity)
+        ids = self._entries[key].ids if key in self._entries else []
+        if activity.searched and not activity.records and len(ids) == MAX_EXAMPLES and activity.filter.id not in ids:
+            return key_of(activity, with_id=True)
+        return key
 
     def _add(self, key: EntryKey | None, entry: Entry) -> None:
         if key in self._entries:
@@ -64,32 +94,44 @@ class _Account:
             self._entries[key] = entry
 
     def take(self, *, max_bytes: int, now_s: float) -> dict[str, Any]:
-        """Empty the account, and return the fields "since" and "entries"; the entries have at most ``max_bytes``."""
+        """Remove entries of at most ``max_bytes``, and return the fields "since" and "entries" of their record."""
         since_ms = min(entry.first_ms for entry in self._entries.values())
-        room_bytes = max_bytes - OTHER_BYTES
-        entries = []
         keys = [key for key in self._entries if key is not None]
-        for key in sorted(keys, key=lambda key: key in self._known):  # first the filters that the log lacks
-            entry = self._entries.pop(key)
-            fields = entry.fields(key)
-            size_bytes = len(to_json(fields)) + len(",")
-            if size_bytes <= room_bytes:
-                room_bytes -= size_bytes
-                entries.append(fields)
-                self._remember(key)
-            else:
-                self._add(None, entry)
+        fitting = self._fitting(sorted(keys, key=lambda key: key not in self._notable), max_bytes)
+        is_flood = None in self._entries or len(keys) - len(fitting) > MAX_DEFERRED or not fitting
+        if is_flood:  # first the filters that the log lacks
+            fitting = self._fitting(sorted(keys, key=lambda key: key in self._known), max_bytes - OTHER_BYTES)
+        for key in keys:
+            if key in fitting:
+                self._remember(key, self._entries.pop(key))
+            elif is_flood:
+                self._add(None, self._entries.pop(key))
+        entries = list(fitting.values())
         if other := self._entries.pop(None, None):
             entries.append(other.fields(None))
 
-        self.is_urgent = False
-        self.is_worth_record = False
+        self._notable.intersection_update(self._entries)
+        self.is_urgent = bool(self._notable)
         self.recorded_at = now_s
         return {"since": time_text(since_ms), "entries": entries}
 
-    def _remember(self, key: EntryKey) -> None:
+    def _fitting(self, keys: list[EntryKey], room_bytes: int) -> dict[EntryKey, dict[str, Any]]:
+        """Return the fields of the entries that fit into ``room_bytes``, preferring earlier keys."""
+        fitting = {}
+        for key in keys:
+            if len(key.filter) > room_bytes:
+                continue
+            fields = self._entries[key].fields(key)
+            size_bytes = len(to_json(fields)) + len(",")
+            if size_bytes <= room_bytes:
+                room_bytes -= size_bytes
+                fitting[key] = fields
+        return fitting
+
+    def _remember(self, key: EntryKey, entry: Entry) -> None:
+        entry.offsets.clear()  # to save memory
         self._known.pop(key, None)
-        self._known[key] = None
+        self._known[key] = entry
         if len(self._known) > MAX_KNOWN:
             del self._known[next(iter(self._known))]
 
@@ -98,9 +140,16 @@ class ReadRecorder:
     """Creates this node's read records, while ``audit.events`` has the word "reads"."""
 
     def __init__(
-        self, live: LiveConfig, traces: Traces, queue: AuditQueue, *, clock: Callable[[], float] = time.time
+        self,
+        live: LiveConfig,
+        traces: Traces,
+        queue: AuditQueue,
+        *,
+        client_records_end: Callable[[], int] = lambda: MAX_INT64,
+        clock: Callable[[], float] = time.time,
     ) -> None:
-        """``clock`` gives the times in the entries, in seconds since 1970."""
+        """Only system records follow the offset ``client_records_end()``. ``clock`` returns seconds since 1970."""
+        self._client_records_end = client_records_end
         self._live = live
         self._traces = traces
         self._queue = queue
@@ -115,13 +164,15 @@ class ReadRecorder:
         principals = set(config.principals)
         for principal, account in list(self._accounts.items()):
             if not account.is_empty:  # its token may be revoked, or the word removed: then no next record would come
-                account.is_urgent = True
+                account.expedite()
             elif principal not in principals:
                 del self._accounts[principal]
 
     def count(self, principal: Principal, activity: Activity) -> None:
         """Add an activity to the principal's account."""
-        self._accounts[principal].count(activity, now_ms=int(self._clock() * 1000))
+        self._accounts[principal].count(
+            activity, now_ms=int(self._clock() * 1000), client_records_end=self._client_records_end()
+        )
 
     def record_due(self, *, now_s: float) -> None:
         """Run a round: queue a record of each account that is due, while there is room. ``now_s`` is monotonic."""
@@ -136,7 +187,7 @@ class ReadRecorder:
     def record_all(self, *, now_s: float) -> None:
         """Queue all counts, even beyond the limits of the queue, because the node stops."""
         for principal, account in self._accounts.items():
-            if not account.is_empty:
+            while not account.is_empty:
                 self._record(principal, now_s)
 
     def _record(self, principal: Principal, now_s: float) -> None:

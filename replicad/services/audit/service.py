@@ -76,7 +76,9 @@ class AuditService(Service):
             log=node.logger,
         )
         self._queue = self.recorder.queue
-        self._reads = ReadRecorder(node.live, gate.traces, self._queue)
+        self._reads = ReadRecorder(
+            node.live, gate.traces, self._queue, client_records_end=lambda: node.runtime.client_records_end
+        )
 
     def methods(self) -> Methods:
         return {rpcs.AUDIT: self._audit}

@@ -33,6 +33,7 @@ from replicad.log.results import FrameResult
 from replicad.node.rate_limit import Rate, Rates, stored_bytes
 from replicad.security.roles import ANONYMOUS
 from replicad.services.context import NodeContext
+from replicad.services.post.conflicts import CONFLICT_S, ConflictThrottle
 from replicad.services.post.counts import PostCounts
 from replicad.services.post.refusals import refusal_of
 from replicad.services.post.results import STREAM_FRAMES, PostResults
@@ -120,6 +121,8 @@ class Intake:
         self.rate_limits = RateLimits(node.live, gate)
         self.counts = PostCounts()
         self._waiting = Shares()  # the weight of the posts whose answer is not sent yet, by author
+        self._throttle = ConflictThrottle()
+        self._delayed = Shares()  # the number of results that it holds back, by author
         self._waiting_limit = node.tuning.waiting_posts or node.runtime.machine.settings.waiting_frames
         self._line_by_author: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)  # frames wait in order
         self._arrivals = _Arrivals(node.live)
@@ -127,11 +130,17 @@ class Intake:
 
     def new_results(self, author: str) -> PostResults:
         """Return the place for the results of a new call, which must close it."""
-        return PostResults(author, waiting=self._waiting, withdraw=self._runtime.withdraw)
+        return PostResults(author, waiting=self._waiting, delayed=self._delayed, withdraw=self._runtime.withdraw)
 
-    async def wait_for_room(self, author: str) -> None:
-        """Return when a frame of this principal may be decoded and submitted."""
+    async def wait_for_room(self, results: PostResults) -> None:
+        """Return when the call's next frame may be decoded and submitted."""
+        author = results.author
         async with self._line_by_author[author]:
+            # Delayed results count as waiting posts, but must not cause admit() to reject a frame.
+            while self._delayed.of(author):
+                if not results.is_full and self._waiting.has_room(author, self._waiting_limit):
+                    break
+                await asyncio.sleep(CONFLICT_S)
             began = time.monotonic()
             await self._runtime.wait_for_posts(lambda posts: posts.backlog.has_room(author, QUEUE_BYTES))
             if time.monotonic() - began >= PACE_S:  # shorter waits are normal for a bulk post
@@ -192,7 +201,13 @@ class Intake:
             if refusal is not None:
                 result = refusal.complete(result)
             self.counts.answered(result, messages=message_count, write_concern=label, duration_s=duration_s)
-            results.answered(pending, result)
+            call.trace.compared(result.comparisons)
+            if delay_s := self._throttle.charge(results.author, result, now=time.monotonic()):
+                text = f"responses to {results.author} are delayed: it keeps causing ID conflicts; check its IDs"
+                self._limit_log.reached("conflicts", text, principal=results.author)
+                results.answer_later(pending, result, delay_s=delay_s)
+            else:
+                results.answered(pending, result)
 
         timeout_s = frame.timeout_ms / 1000 if frame.timeout_ms else defaults.timeout_s
         pending.ticket = self._runtime.submit(

@@ -25,6 +25,7 @@ class PendingFrame:
     sequence: int  # the client's number for it
     weight: int  # it counts as so many waiting posts, by the memory that it keeps
     ticket: int = 0  # the runtime's number for it, once it is submitted
+    timer: asyncio.TimerHandle | None = None  # set if its result is known, but delayed
 
 
 class _ReadyResult(NamedTuple):
@@ -39,16 +40,20 @@ class PostResults:
     client that does not read its results cannot fill the node's memory.
     """
 
-    def __init__(self, author: str, *, waiting: Shares, withdraw: Callable[[Sequence[int]], None]) -> None:
+    def __init__(
+        self, author: str, *, waiting: Shares, delayed: Shares, withdraw: Callable[[Sequence[int]], None]
+    ) -> None:
         """Begin without any frame.
 
         Args:
             author: The name of the caller.
             waiting: The weight of the waiting posts of all calls, by author.
+            delayed: The number of delayed results of all calls, by author.
             withdraw: Gets the tickets of the frames that are still pending when the call ends.
         """
         self.author = author
         self._waiting = waiting
+        self._delayed = delayed
         self._withdraw = withdraw
         self._pending: set[PendingFrame] = set()
         self._ready: deque[_ReadyResult] = deque()
@@ -84,6 +89,16 @@ class PostResults:
         """Add the master's result for a pending frame."""
         self._pending.remove(frame)
         self._add_ready(replace(result, sequence=frame.sequence), weight=frame.weight)
+
+    def answer_later(self, frame: PendingFrame, result: FrameResult, *, delay_s: float) -> None:
+        """Add the master's result after a delay. The call's other frames do not wait for it."""
+
+        def release() -> None:
+            self._delayed.give(self.author)
+            self.answered(frame, result)
+
+        self._delayed.take(self.author)
+        frame.timer = asyncio.get_running_loop().call_later(delay_s, release)
 
     def refused(self, sequence: int, error: ServiceError) -> None:
         """Add the error of a frame that was not submitted."""
@@ -125,5 +140,9 @@ class PostResults:
         pending_weight = sum(frame.weight for frame in self._pending)
         ready_weight = sum(ready.weight for ready in self._ready)
         self._waiting.give(self.author, pending_weight + ready_weight + self.sending_weight)
-        if self._pending:
-            self._withdraw([frame.ticket for frame in self._pending])
+        for frame in self._pending:
+            if frame.timer is not None:
+                frame.timer.cancel()
+                self._delayed.give(self.author)
+        if tickets := [frame.ticket for frame in self._pending if frame.timer is None]:
+            self._withdraw(tickets)

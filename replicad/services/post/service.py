@@ -92,8 +92,8 @@ class PostService(Service):
         author = call.principal.name
         for _ in range(ACCEPT_ITERATIONS):  # let a call begin that gRPC has already accepted: both then share a batch
             await asyncio.sleep(0)
-        await self._intake.wait_for_room(author)
         with closing(self._intake.new_results(author)) as results:
+            await self._intake.wait_for_room(results)
             with node.runtime.turns.of(author):
                 try:
                     self._intake.admit(results, message_count=1)

@@ -85,7 +85,7 @@ class PostStream:
             while (request := await self._call.read()) is not None:
                 self._has_heard = True
                 await self._results.wait_until_read()
-                await self._intake.wait_for_room(self._results.author)
+                await self._intake.wait_for_room(self._results)
                 with self._turn:
                     ticket = self._submit(request)
                 del request  # free the memory: the next frame may come much later

@@ -58,7 +58,9 @@ class ReadingService(Service):
 
         # With a range of times, records are skipped. Without one, the offsets that must be sent are known.
         has_times = request.HasField("since_ms") or request.HasField("until_ms")
-        if not has_times:
+        if has_times:
+            call.trace.searches(range(request.from_offset, stop))
+        else:
             stop = min(stop, request.from_offset + records_left)
         read_from = partial(self._read, call, stop=stop, times=range(since_ms, until_ms), as_blocks=request.blocks)
 

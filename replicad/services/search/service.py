@@ -88,6 +88,8 @@ class SearchService(Service):
         stop = max(start, min(response.size, request.before_offset))
         offsets = range(start, stop)
         call.trace.searches(offsets)
+        if question.inspects_log:
+            call.trace.inspects(range(response.begin, response.size))
 
         if request.newest_first:
             unsearched = await self._answers.fill(response, question, offsets[::-1], call.share)
@@ -112,9 +114,14 @@ class SearchService(Service):
         call.trace.asked(request.filter)
         question = await self._answers.question(request, call.principal, call.share)
         offset = runtime.store.begin if request.from_offset is None else request.from_offset
+        inspected_to = runtime.store.begin
         while True:
             page = pb.TailResponse(begin=runtime.store.begin)
-            stop = max(offset, await runtime.visible_size(request.level))
+            size = await runtime.visible_size(request.level)
+            if question.inspects_log:
+                call.trace.inspects(range(inspected_to, size))
+                inspected_to = size
+            stop = max(offset, size)
             call.trace.searches(range(offset, stop))
             unsearched = await self._answers.fill(page, question, range(offset, stop), call.share)
             offset = unsearched.start

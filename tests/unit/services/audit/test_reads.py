@@ -16,7 +16,7 @@ from replicad.config.principals import SHARED_NAME, Principal
 from replicad.config.role import Role
 from replicad.config.tuning import Tuning
 from replicad.dev import create
-from replicad.errors import Forbidden, Unavailable
+from replicad.errors import BadRequest, Forbidden, Unavailable
 from replicad.log.limits import MAX_INT64
 from replicad.log.streams import Streams
 from replicad.net.turns import Turns
@@ -24,11 +24,11 @@ from replicad.process.logger import get_logger
 from replicad.security.roles import hash_of
 from replicad.services.audit.events import PAYLOAD_BYTES
 from replicad.services.audit.queue import READS_BYTES, AuditQueue
-from replicad.services.audit.read_entries import FILTER_BYTES, MAX_EXAMPLES, joined
+from replicad.services.audit.read_entries import MAX_EXAMPLES, joined
 from replicad.services.audit.reads import MAX_ENTRIES, ReadRecorder
 from replicad.transport.access import Caller
 from replicad.transport.gate import Gate
-from replicad.transport.trace import FROM_METADATA, Trace
+from replicad.transport.trace import FILTER_BYTES, FROM_METADATA, Trace
 from replicad.wire import rpcs
 from replicad.wire.filters import Filter
 from replicad.wire.json_text import to_json
@@ -59,10 +59,17 @@ class Host:
 
     def __init__(self, config: Config, data_dir: Path) -> None:
         self.now_s = 0.0
+        self.client_records_end = 100
         self.live = LiveConfig(config)
         self.gate = Gate(self.live, Turns(), tls=None, logger=LOG)
         self.queue = AuditQueue(data_dir, log=LOG, max_events=8)
-        self.recorder = ReadRecorder(self.live, self.gate.traces, self.queue, clock=lambda: self.now_s)
+        self.recorder = ReadRecorder(
+            self.live,
+            self.gate.traces,
+            self.queue,
+            client_records_end=lambda: self.client_records_end,
+            clock=lambda: self.now_s,
+        )
 
     def trace(self, *metadata: tuple[str, str], by: Principal = ANNA) -> Trace:
         return Trace(self.gate.traces, Caller(by, False, b""), Context(*metadata), method="List", is_read=True)
@@ -72,6 +79,14 @@ class Host:
         with trace:
             trace.asked(Filter(**match))
             trace.returned(len(offsets), [range(offset, offset + 1) for offset in offsets], only_system=only_system)
+
+    def search(self, offsets: range, *, inspected: range = range(0), **match: Any) -> None:
+        """Make a call without a match."""
+        trace = self.trace()
+        with trace:
+            trace.asked(Filter(**match))
+            trace.searches(offsets)
+            trace.inspects(inspected)
 
     def next_round(self, after_s: float = PERIODS.audit_reads_s) -> list[dict[str, Any]]:
         """Run a round, confirm all records, and return them."""
@@ -204,7 +219,7 @@ def test_a_flood_makes_one_record_that_has_every_call_and_offset(host: Host, pad
 @pytest.mark.parametrize("clients", [MAX_EXAMPLES, MAX_EXAMPLES + 1])
 def test_a_flood_hides_no_client_of_a_gateway_without_a_mark(host: Host, clients: int) -> None:
     addresses = [f"192.0.2.{number}" for number in range(clients)]
-    for number, address in enumerate(addresses[:1] * 40 + addresses):
+    for number, address in enumerate(addresses[:1] * 60 + addresses):
         trace = host.trace((rpcs.CLIENT_METADATA, address))
         with trace:
             trace.asked(Filter(query=f"{number:0900}"))
@@ -213,10 +228,70 @@ def test_a_flood_hides_no_client_of_a_gateway_without_a_mark(host: Host, clients
     assert other.get("more_addresses", False) == (clients > MAX_EXAMPLES)
 
 
-def test_a_filter_that_is_new_only_after_its_cut_is_recorded_at_once(host: Host) -> None:
-    for guess in "ab":
-        host.read(query=" " * FILTER_BYTES + guess)
-        assert host.next_entries()
+@pytest.mark.parametrize("padding", [" " * 1100, "\u3000" * 4090], ids=["spaces", "wide spaces"])
+def test_padded_filters_are_recorded_in_full_with_one_record_per_round(host: Host, padding: str) -> None:
+    queries = [f"a{padding}{number}" for number in range(12)]
+    for query in queries:
+        host.read(query=query)
+    recorded = []
+    while records := host.next_round():
+        [record] = records
+        recorded += [entry["filter"]["query"] for entry in record["entries"]]
+    assert recorded == queries
+
+
+def test_the_largest_accepted_filter_fits_and_a_larger_one_is_rejected(host: Host) -> None:
+    wide = replace(ANNA, name="a" * 64, certificate="c" * 253, streams=Streams.of([f"{n:064}" for n in range(32)]))
+    author = "x" * (FILTER_BYTES - 300)
+    for number in range(200):
+        host.read(MAX_INT64 - 1 - 2 * number, by=wide, author=author, id=f"{number:0254}", since_ms=1, until_ms=2)
+    assert [entry["filter"]["author"] for entry in host.next_entries()] == [author]
+    with pytest.raises(BadRequest, match="too large for the read audit"):
+        host.read(author="x" * FILTER_BYTES)
+    [entry] = host.next_entries()
+    assert (entry["failed"], list(entry["filter"])) == (1, ["cut"])
+
+
+def test_each_id_of_a_search_without_a_match_is_recorded(host: Host) -> None:
+    ids = [*"abcdefghijk", "x" * 1000]
+    for record_id in ids:
+        host.search(range(9), id=record_id)
+    recorded = to_json(host.next_entries())
+    assert all(to_json(record_id) in recorded for record_id in ids)
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"offsets": range(60, 61)},
+        {"offsets": range(1)},
+        {"inspected": range(100)},
+        {"id": "other"},
+        {"since_ms": 1},
+        {"until_ms": 10**9},
+    ],
+    ids=str,
+)
+def test_a_known_search_that_covers_more_is_recorded_without_a_match(host: Host, change: dict[str, Any]) -> None:
+    search: dict[str, Any] = {"offsets": range(50, 60), "since_ms": 5, "until_ms": 9}
+    host.search(**search)
+    assert host.next_entries()
+    host.search(**search | change)
+    assert host.next_entries(600)
+    host.search(**search | change)
+    assert not host.next_entries(600)
+
+
+def test_polling_and_open_tails_are_recorded_only_for_new_client_records(host: Host) -> None:
+    tail = host.trace()
+    for size, has_client_record in enumerate([True, False, True, False, False], start=100):
+        if has_client_record:
+            host.client_records_end = size
+        host.search(range(size), inspected=range(size), query="a:1", until_ms=int(host.now_s * 1000))
+        tail.searches(range(size - 1, size))
+        tail.count()
+        last_offsets = [entry["searched"][1] for entry in host.next_entries(600)]
+        assert last_offsets == ([size - 1] * 2 if has_client_record else [])
 
 
 @pytest.mark.parametrize("error", [None, Unavailable("damaged")])
