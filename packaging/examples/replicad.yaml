@@ -1,7 +1,8 @@
 # replicad.yaml: the config of a replicad node. Check it with: replicad --config FILE --check-config
 #
 # Keys without a "default" are required. Every other key has its default here, and you may leave it out.
-# Durations: 500ms, 5s, 2m, 1h, or a number of seconds. Sizes: 512KiB, 1MiB, 1GiB, or a number of bytes.
+# Durations: 500ms, 5s, 2m, 1h, 7d, 2w, 1y, or a number of seconds.
+# Sizes: 512KiB, 1MiB, 1GiB, or a number of bytes.
 # Environment variables: PORT overrides the port of listen, MACHINE_ID overrides node, and AUTH_TOKEN sets the token that
 # clients and nodes share, if you use one. Never write a token into this file.
 #

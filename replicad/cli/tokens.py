@@ -6,7 +6,7 @@ A *principal* is the name and the roles that a token stands for.
 from __future__ import annotations
 
 import json
-import re
+import math
 import shlex
 import time
 from collections.abc import Mapping
@@ -20,25 +20,23 @@ from replicad.cli.options import CommandGroup, FilePath, Session, epilog, output
 from replicad.cli.output import Output
 from replicad.config.principals import RESERVED_NAMES, Principal, Roles, time_text
 from replicad.config.role import Role
-from replicad.config.units import DAY_S
+from replicad.config.units import YEAR_S, parse_period
 from replicad.config.values import is_name
 from replicad.log.streams import ALL_STREAMS, SYSTEM_STREAM, Streams, streams_text
 from replicad.security import tokens_file
 
-MAX_DAYS = 36_500  # as for certificates; omit --expires for a token that does not expire
-_UNIT_S = {"m": 60, "h": 3600, "d": DAY_S}
+MAX_LIFETIME_S = 100 * YEAR_S  # omit --expires for a token that does not expire
 _SHOWN_HASH_CHARS = len("sha256:") + 8  # enough to tell the tokens of one name apart
 _RELOAD = "to apply the change, run on each node that uses this file: systemctl reload replicad"
 _INVENTORY = "add this entry to the inventory's one list replicad_tokens, and run the playbook replicad.cluster.tokens:"
 
 
 def lifetime(text: str) -> int:
-    """Return the seconds of ``90d``, ``12h`` or ``30m``."""
-    if match := re.fullmatch("(?P<number>[1-9][0-9]{0,5})(?P<unit>[mhd])", text):
-        seconds = int(match["number"]) * _UNIT_S[match["unit"]]
-        if seconds <= MAX_DAYS * DAY_S:
-            return seconds
-    raise click.BadParameter(f"{text!r} is not a lifetime; use 90d, 12h or 30m, at most {MAX_DAYS}d")
+    """Return a duration in whole seconds: see :func:`replicad.config.units.parse_period`."""
+    try:
+        return math.ceil(parse_period(text, max_s=MAX_LIFETIME_S))
+    except ValueError as exc:
+        raise click.BadParameter(f"{text!r} is not a lifetime; {exc}") from exc
 
 
 def _streams(_ctx: click.Context, _parameter: click.Parameter, patterns: tuple[str, ...]) -> Streams | None:
@@ -120,7 +118,7 @@ Examples:
     "lifetime_s",
     type=lifetime,
     metavar="LIFETIME",
-    help="Lifetime: 90d, 12h or 30m.  [default: unlimited]",
+    help="Lifetime, such as 12h, 90d or 1y.  [default: unlimited]",
 )
 @click.option("--rate", type=click.IntRange(1, 1_000_000_000), help="Messages per second that NAME may post.")
 @click.option("--rate-bytes", type=size, metavar="SIZE", help="Bytes per second that NAME may post, such as 1MiB.")

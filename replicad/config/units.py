@@ -11,14 +11,13 @@ from contextlib import suppress
 from datetime import UTC, date, datetime, timedelta
 
 DAY_S = 86_400
+WEEK_S = 7 * DAY_S
 YEAR_S = 366 * DAY_S  # a leap year, so that a period of retention is never too short
 MAX_PERIOD_S = 30 * YEAR_S
 SIZE_UNITS = {"GiB": 1 << 30, "MiB": 1 << 20, "KiB": 1 << 10, "B": 1}
-DURATION_UNITS = {"h": 3600, "m": 60, "s": 1, "ms": 0.001}
+DURATION_UNITS = {"y": YEAR_S, "w": WEEK_S, "d": DAY_S, "h": 3600, "m": 60, "s": 1, "ms": 0.001}
 
 _NUMBER_AND_UNIT = re.compile(r"([0-9]{1,15}(?:\.[0-9]{1,9})?) ?([A-Za-z]*)")
-_AGE_UNITS = {"w": 7 * DAY_S, "d": DAY_S, **DURATION_UNITS}
-_PERIOD_UNITS = {"y": YEAR_S, **_AGE_UNITS}
 _1970 = datetime(1970, 1, 1, tzinfo=UTC)
 
 #: datetime.fromisoformat alone takes any character for the T, and so reads 1799010100000 as a day of the year 1799.
@@ -42,26 +41,27 @@ def parse_size(value: object) -> int:
 
 
 def parse_duration(value: object) -> float:
-    """Return the seconds of ``500ms``, ``5s``, ``2m``, ``1h`` or a number of seconds."""
+    """Return the seconds of a number with one of DURATION_UNITS, such as ``1.5h``, or of a number of seconds."""
     seconds = _in_base_unit(value, DURATION_UNITS)
     if seconds is None:
-        raise ValueError("write 500ms, 5s, 2m, 1h or a number of seconds")
+        raise ValueError("write 500ms, 5s, 2m, 1h, 7d, 2w, 1y or a number of seconds")
     return round(float(seconds), 9)  # 300 * 0.001 is not 0.3
 
 
-def parse_period(text: str) -> float:
-    """Return the seconds of ``90m``, ``36h``, ``400d`` or ``7y``. Unlike a duration, a period must have a unit."""
-    seconds = _in_base_unit(text, _PERIOD_UNITS) if _has_unit(text) else None
-    if seconds is None or not 0.001 <= seconds <= MAX_PERIOD_S:
-        raise ValueError("write a number with a unit, such as 90m, 36h, 400d or 7y, up to 30y")
-    return seconds
+def parse_period(text: str, *, max_s: float = MAX_PERIOD_S) -> float:
+    """Return the seconds of a positive duration that must have a unit, because ``400`` could well mean days."""
+    with suppress(ValueError):
+        seconds = parse_duration(text)
+        if _has_unit(text) and 0.001 <= seconds <= max_s:
+            return seconds
+    raise ValueError(f"write a number with a unit, such as 90m, 36h, 400d or 7y, up to {max_s // YEAR_S:.0f}y")
 
 
 def period_text(seconds: float) -> str:
     """Return seconds for people, rounded down, in the largest unit up to days of which there are at least two."""
     for unit in ("d", "h", "m"):
-        if seconds >= 2 * _AGE_UNITS[unit]:
-            return f"{seconds // _AGE_UNITS[unit]:.0f}{unit}"
+        if seconds >= 2 * DURATION_UNITS[unit]:
+            return f"{seconds // DURATION_UNITS[unit]:.0f}{unit}"
     return f"{seconds // 1:.0f}s"
 
 
@@ -89,8 +89,8 @@ def parse_filter_time(text: str, *, now: datetime) -> datetime:
     with suppress(ValueError, OverflowError):
         if match := _UNIX_TIME.fullmatch(text):
             time = _1970 + timedelta(seconds=float(match["seconds"] or 0), milliseconds=int(match["ms"] or 0))
-        elif _has_unit(age) and (age_s := _in_base_unit(age, _AGE_UNITS)) is not None:
-            time = now - timedelta(seconds=age_s)
+        elif _has_unit(age) and _NUMBER_AND_UNIT.fullmatch(age):
+            time = now - timedelta(seconds=parse_duration(age))
         else:
             time = parse_time(text)
         if time >= _1970:
