@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import shutil
 from contextlib import closing
-from datetime import timedelta
 from functools import partial
 from typing import Any
 
@@ -18,6 +17,7 @@ from replicad.cli.output import Output
 from replicad.cli.records import field_names
 from replicad.cli.tables import Columns, shortened, value_in_pipe, value_on_terminal
 from replicad.client.counting import COUNT_LEVELS, CountRow, Counts, counts_json
+from replicad.client.periods import Periods
 from replicad.config.units import DAY_S
 from replicad.wire.csv_text import csv_head, csv_line
 from replicad.wire.json_text import time_text
@@ -27,6 +27,12 @@ MAX_BAR_WIDTH = 40
 _EIGHTHS = "▏▎▍▌▋▊▉█"
 #: How much of 2027-01-31T12:00:00.000Z tells periods apart whose length is a multiple of so many ms.
 _TIME_CHARS = {DAY_S * 1000: 10, 60_000: 16, 1000: 19, 1: 23}
+
+
+def _checked_period(text: str) -> str:
+    """Return a valid period as text, because the library needs its unit."""
+    period(text)
+    return text
 
 
 @click.command(
@@ -64,7 +70,10 @@ Examples:
 )
 @click.option("--rarest", type=click.IntRange(1), metavar="N", help="Print only the N least frequent values instead.")
 @click.option(
-    "--every", "every_s", type=period, metavar="PERIOD", help="Count each period, such as 10m, 1h or 1d (UTC)."
+    "--every",
+    type=_checked_period,
+    metavar="PERIOD",
+    help="Count each period in UTC, such as 10m, 1d, 1w (ISO weeks) or 1y (calendar years).",
 )
 @filter_options
 @click.option("--from", "from_offset", type=offset, metavar="N", help="Only records from this offset on.")
@@ -82,7 +91,7 @@ Examples:
 @timeout_option(DEFAULT_TIMEOUT, "How long to wait for an answer.")
 @partial(common_options, formats=(*FORMATS, "csv"))
 @click.pass_obj
-def command(session: Session, /, *, every_s: float | None, timeout_s: float, **options: Any) -> None:
+def command(session: Session, /, *, timeout_s: float, **options: Any) -> None:
     """Count records: in all, by the values of fields, or over time.
 
     A count is exact, or it fails. A record with several values of a field counts once for each of them.
@@ -92,14 +101,13 @@ def command(session: Session, /, *, every_s: float | None, timeout_s: float, **o
     cut = "rarest" if options["rarest"] else "top"
     if options[cut] and not options["by"]:
         raise click.UsageError(f"--{cut} ranks the values of a field: add --by FIELD.")
-    every = None if every_s is None else timedelta(seconds=every_s)
     output = Output(session)
     notes = Notes(output, options)
 
     async def work() -> Counts:
         async with make_client(session, timeout_s=timeout_s) as client:
             with closing(output.progress_line("counting")) as progress:
-                return await client.count(**options, every=every, all_notes=True, progress=progress.show)
+                return await client.count(**options, all_notes=True, progress=progress.show)
 
     counts = run(work())
     with notes.around_answer(counts.explanation, is_empty=not counts.total):
@@ -140,7 +148,7 @@ def _chart(counts: Counts, *, bar_ends: str) -> list[str]:
         time_cell = []
         if row.time_ms is not None:
             if previous_ms is not None:
-                table += _empty_rows(range(previous_ms + every_ms, row.time_ms, every_ms))
+                table += _empty_rows(Periods(every_ms), after_ms=previous_ms, before_ms=row.time_ms)
             time_cell = ["" if row.time_ms == previous_ms else _period_text(row.time_ms, every_ms)]
             previous_ms = row.time_ms
         bar = _bar(bar_width * row.count / greatest, bar_ends)
@@ -149,10 +157,11 @@ def _chart(counts: Counts, *, bar_ends: str) -> list[str]:
     return Columns(number_column=len(time_title)).lines(table)
 
 
-def _empty_rows(starts_ms: range) -> list[list[str]]:
-    if len(starts_ms) > MAX_EMPTY_ROWS:
-        return [[f"({len(starts_ms):,} periods)", "0"]]
-    return [[_period_text(start_ms, starts_ms.step), "0"] for start_ms in starts_ms]
+def _empty_rows(periods: Periods, *, after_ms: int, before_ms: int) -> list[list[str]]:
+    numbers = range(periods.number_at(after_ms) + 1, periods.number_at(before_ms))
+    if len(numbers) > MAX_EMPTY_ROWS:
+        return [[f"({len(numbers):,} periods)", "0"]]
+    return [[_period_text(periods.start_ms(number), periods.every_ms), "0"] for number in numbers]
 
 
 def _period_text(start_ms: int, every_ms: int) -> str:

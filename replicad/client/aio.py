@@ -675,7 +675,8 @@ class AsyncClient:
         Args:
             query: As for :meth:`list`. Default: all records.
             by: A field, or a list of two. A record counts once for each of its different values.
-            every: The width of buckets of time, such as "1h". They begin at its multiples since 1970 UTC.
+            every: The width of buckets of time, such as "1h". Weeks start on Monday, years on 1 January, and
+                other buckets at multiples of their width since 1970, all in UTC.
             top: Return only this many values of ``by``: the most frequent ones in all buckets together.
             rarest: The same for the least frequent ones. Not with ``top``.
             level: "committed" or "linearizable", as for :meth:`list`.

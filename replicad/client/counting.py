@@ -31,6 +31,7 @@ from replicad.client.notes import (
     with_notes,
     with_stale_note,
 )
+from replicad.client.periods import WEEK_MS, YEAR_MS, Periods
 from replicad.client.settings import checked_level, checked_number
 from replicad.client.types import OnProgress
 from replicad.config.units import parse_period
@@ -79,7 +80,7 @@ class Counts:
             equally frequent ones are sorted, with None last. ``rarest`` reverses the order of the values.
         distinct: The number of different ``values``, also those that ``top`` or ``rarest`` has cut.
         by: The fields of the ``values``.
-        every_ms: The width of the buckets; 0 without ``every``.
+        every_ms: The width of the buckets; 0 without ``every``. A calendar year is given as 366 days.
         offsets: The offsets that were searched.
         stale: The node was not in sync with a master, so the log may have had more records.
         explanation: How the node has understood the question.
@@ -163,9 +164,12 @@ def count_request(
 def _bucket_ms(every: timedelta | str) -> int:
     text = f"{every.total_seconds():f}s" if isinstance(every, timedelta) else str(every)
     try:
-        return round(parse_period(text) * 1000)
+        every_ms = round(parse_period(text) * 1000)
     except ValueError as exc:
         raise BadRequest(f"every is {every!r}; {exc}") from exc
+    if (text.endswith("w") and every_ms % WEEK_MS) or (text.endswith("y") and every_ms % YEAR_MS):
+        raise BadRequest(f"every is {every!r}, which is not a calendar period; give whole weeks or years, or use days")
+    return every_ms
 
 
 def fields_request(match: Filter, *, limit: int = PAGE_RECORDS, min_offset: int | None = None) -> pb.FieldsRequest:
@@ -217,9 +221,13 @@ def _kept_ranks(*, top: int | None, rarest: int | None, has_field: bool) -> slic
 async def _count_once(
     request: pb.CountRequest, call: _CountCall, kept: slice, on_progress: OnProgress, max_value_chars: int
 ) -> Counts:
+    sums = _Sums(request, max_value_chars)
+    every_ms = request.every_ms
+    if every_ms:
+        request = copy(request)
+        request.every_ms = Periods(every_ms).bucket_ms
     first = await call(request)
     offsets = _offsets_of(request, first)
-    sums = _Sums(request, max_value_chars)
     explanation = with_stale_note(explanation_of(first.explanation), first)
     counted_to = offsets.start
     response = first
@@ -239,9 +247,7 @@ async def _count_once(
     await asyncio.sleep(0)  # lets other tasks run: with many rows, both steps take long
     rows = sums.rows(ranking[kept])
     by = tuple(request.by)
-    return Counts(
-        sums.total, rows, len(ranking), by, request.every_ms, offsets, first.stale, explanation, sums.missing()
-    )
+    return Counts(sums.total, rows, len(ranking), by, every_ms, offsets, first.stale, explanation, sums.missing())
 
 
 def _offsets_of(request: _Request, first: pb.CountResponse | pb.FieldsResponse) -> range:
@@ -282,10 +288,14 @@ class _Sums:
         """Raises BadRequest if there are too many rows."""
         self.total += response.total
         field_count = len(self._request.by)
+        periods = Periods(self._request.every_ms or 1)
+        starts_ms = {
+            time_ms: periods.start_ms(periods.number_at(time_ms)) for time_ms in {row.time_ms for row in response.rows}
+        }
         for row in response.rows:
             value = row.value if row.HasField("value") else None
             second_value = row.second_value if row.HasField("second_value") else None
-            key = (row.time_ms, (value, second_value)[:field_count])
+            key = (starts_ms[row.time_ms], (value, second_value)[:field_count])
             if key not in self._counts:
                 self._value_chars += len(value or "") + len(second_value or "")
             self._counts[key] += row.count

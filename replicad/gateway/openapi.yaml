@@ -243,7 +243,9 @@ paths:
           schema: {type: integer, minimum: 1, maximum: 100000}
         - name: every
           in: query
-          description: The width of buckets of time, which begin at its multiples since 1970 UTC.
+          description: >-
+            The width of buckets of time. Weeks start on Monday, years on 1 January, and other buckets at multiples of their
+            width since 1970, all in UTC.
           schema: {type: string}
           example: 1h
         - name: buckets
@@ -809,7 +811,7 @@ components:
       properties:
         total: {type: integer, format: int64, description: The number of matches. One with several values is in several rows.}
         by: {type: array, items: {type: string}}
-        every_ms: {type: integer, format: int64, description: The width of the buckets; 0 without buckets.}
+        every_ms: {type: integer, format: int64, description: The width of the buckets; 0 without buckets. A calendar year is given as 366 days.}
         rows:
           type: array
           description: The oldest bucket first, then the most frequent values. No row has the count 0.

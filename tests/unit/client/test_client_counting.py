@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
-from datetime import timedelta
+from datetime import datetime, timedelta
 from typing import Any
 
 import pytest
@@ -13,6 +13,7 @@ from replicad.client import BadRequest, CountRow, Field, OffsetExpired, PeerErro
 from replicad.client.counting import MAX_ROWS, count_all, count_request, recent_fields, with_dropped_note
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter, timestamp_of
+from replicad.wire.json_text import time_text
 
 BY_USER = count_request(Filter(), by="user")
 
@@ -143,7 +144,7 @@ async def test_too_many_values_fail_also_with_a_top(count: int, width: int, limi
 @pytest.mark.parametrize(
     ("options", "cut"),
     [
-        *(({"every": every}, {}) for every in (60, "0s", timedelta(0), timedelta(hours=-1))),
+        *(({"every": every}, {}) for every in (60, "0.5y", "1.5w", "0s", timedelta(0), timedelta(hours=-1))),
         ({"by": [1]}, {}),
         ({"level": "local"}, {}),
         *(({"by": "user"}, {name: number}) for name in ("top", "rarest") for number in (0, -1)),
@@ -168,3 +169,22 @@ async def test_fields_are_added_up_to_the_limit_with_the_newest_example() -> Non
 
     recent = await recent_fields(pb.FieldsRequest(limit=3), call)
     assert (recent.fields, recent.offsets, limits) == ((Field("n", 3, "8"),), range(6, 9), [3, 2, 1])
+
+
+@pytest.mark.parametrize(
+    ("every", "expected"),
+    [
+        ("1y", {"2025-01-01": 1, "2026-01-01": 2, "9999-01-01": 1}),
+        ("10y", {"2020-01-01": 3, "9990-01-01": 1}),
+        ("1w", {"2025-12-29": 2, "2026-01-05": 1, "9999-12-27": 1}),
+    ],
+)
+async def test_years_and_weeks_follow_the_calendar(every: str, expected: dict[str, int]) -> None:
+    times = ["2025-12-31T23:59Z", "2026-01-04T23:59Z", "2026-01-05T00:00Z", "9999-12-31T23:59Z"]
+
+    async def count(request: pb.CountRequest) -> pb.CountResponse:
+        times_ms = [1000 * int(datetime.fromisoformat(time).timestamp()) for time in times]
+        return pb.CountResponse(rows=[pb.CountRow(time_ms=ms - ms % request.every_ms, count=1) for ms in times_ms])
+
+    counts = await count_all(count_request(Filter(), every=every), count)
+    assert {time_text(row.time_ms or 0).removesuffix("T00:00:00.000Z"): row.count for row in counts.rows} == expected

@@ -1,0 +1,56 @@
+"""The periods of a count over time.
+
+Nodes only know buckets that start at multiples of their width since 1970. For ISO weeks and calendar years, the client
+asks for days and adds them up. Periods are numbered consecutively, and all times are in ms since 1970 UTC.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import date, timedelta
+
+from replicad.config.units import DAY_S, WEEK_S, YEAR_S
+
+DAY_MS = 1000 * DAY_S
+WEEK_MS = 1000 * WEEK_S
+YEAR_MS = 1000 * YEAR_S
+
+_EPOCH = date(1970, 1, 1)
+_MONDAY_MS = -3 * DAY_MS
+# The calendar repeats after 400 years. That extends it beyond 9999, where datetime ends but a wrong clock does not.
+_CYCLE_YEARS = 400
+_CYCLE_DAYS = 146_097
+
+
+@dataclass(frozen=True, slots=True)
+class Periods:
+    """Periods with a positive nominal width: calendar years for multiples of YEAR_MS, and ISO weeks for WEEK_MS."""
+
+    every_ms: int
+
+    @property
+    def bucket_ms(self) -> int:
+        """The width to request from nodes."""
+        return DAY_MS if self._years or self._origin_ms else self.every_ms
+
+    @property
+    def _years(self) -> int:
+        return 0 if self.every_ms % YEAR_MS else self.every_ms // YEAR_MS
+
+    @property
+    def _origin_ms(self) -> int:
+        return 0 if self.every_ms % WEEK_MS else _MONDAY_MS
+
+    def number_at(self, time_ms: int) -> int:
+        """Return the number of the period that contains this time."""
+        if not self._years:
+            return (time_ms - self._origin_ms) // self.every_ms
+        cycles, days = divmod(time_ms // DAY_MS, _CYCLE_DAYS)
+        return (cycles * _CYCLE_YEARS + (_EPOCH + timedelta(days)).year) // self._years
+
+    def start_ms(self, number: int) -> int:
+        """Return when a period starts."""
+        if not self._years:
+            return self._origin_ms + number * self.every_ms
+        cycles, years = divmod(number * self._years - _EPOCH.year, _CYCLE_YEARS)
+        return (cycles * _CYCLE_DAYS + (date(_EPOCH.year + years, 1, 1) - _EPOCH).days) * DAY_MS
