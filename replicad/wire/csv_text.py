@@ -24,6 +24,7 @@ CUT = " (cut)"
 #: The start of a cell that begins like a formula.
 #: In many locales a semicolon begins a cell. Some programs also accept the full-width signs.
 _FORMULA = re.compile('(^|;)(?=[ "]*[-=+@\uff0d\uff1d\uff0b\uff20])')
+_NUMBER = re.compile(r"[-+](?:[0-9]+(?:\.[0-9]+)?|\.[0-9]+)(?:[eE][-+]?[0-9]+)?")
 
 
 def record_csv(record: Record) -> str:
@@ -62,7 +63,8 @@ def fields_csv(cells: Iterable[Sequence[str]]) -> str:
 def _cell(text: str) -> str:
     """Return a quoted cell of limited length, with hidden characters escaped, and an apostrophe before a formula."""
     text = printable(text[: CELL_CHARS + 1])
-    text = _FORMULA.sub(r"\1'", text)
+    if len(text) > CELL_CHARS or not _NUMBER.fullmatch(text):
+        text = _FORMULA.sub(r"\1'", text)
     encoded = text.encode("utf-16-le")  # Excel counts units of UTF-16, of 2 bytes each
     if len(encoded) > 2 * CELL_CHARS:
         text = encoded[: 2 * CELL_CHARS].decode("utf-16-le", errors="ignore") + CUT

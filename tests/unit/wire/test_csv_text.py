@@ -14,6 +14,8 @@ from replicad.wire.records import Record
     ("payload", "cell"),
     [
         ('{"a": "ü,"}', '{"a": "ü,"}'),
+        *((number, number) for number in ("-25", "-0.5", "+1.5E-3")),
+        *((formula, f"'{formula}") for formula in ("-1+1", "-E1", "-")),
         ("=1+1", "'=1+1"),
         (' "@SUM(1)', "' \"@SUM(1)"),
         ("a;-1", "a;'-1"),
