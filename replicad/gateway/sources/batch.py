@@ -20,7 +20,7 @@ from typing import Any
 from replicad.gateway.sources import FILE
 from replicad.gateway.sources.entry import Entry, Flaw, key_of, marked, short_text
 from replicad.gateway.sources.framing import Frame, FrameKind, Framer
-from replicad.gateway.sources.json_stream import Pointer, decoded, index_of, is_small, value_at
+from replicad.gateway.sources.json_stream import Pointer, decoded, index_of, is_small, scalars_at, value_at
 from replicad.gateway.sources.lookahead import Lookahead
 from replicad.gateway.sources.stream import WINDOW_BYTES, Stream, Work
 
@@ -48,9 +48,11 @@ class Selection:
             return Entry(None, payload, {})
         if is_small(payload):
             return self.entry_of(payload, decoded(payload), _text_at)
+        scalars = yield from scalars_at(payload, self.pointers)
         texts = {}
         for pointer in self.pointers:
-            texts[pointer] = yield from _search_text_at(payload, pointer)
+            texts[pointer] = _text_at(decoded(scalars.get(pointer, b"null")), ())
+            yield
         return self.entry_of(payload, texts, getitem)
 
     def entry_of(self, payload: bytes, document: Any, text_at: Callable[[Any, Pointer], str]) -> Entry:
@@ -133,7 +135,7 @@ def _stream_value(payload: bytes, pointer: Pointer) -> Work[str]:
             return ""
     if is_small(payload):
         return _text_at(decoded(payload, unique=True), pointer)
-    return (yield from _search_text_at(payload, pointer, unique=True))
+    return (yield from _unique_text_at(payload, pointer))
 
 
 def _flaw_of(frame: Frame, entry: Entry, selection: Selection, array_pointer: Pointer) -> Flaw | None:
@@ -194,10 +196,10 @@ def _text_at(value: Any, pointer: Pointer) -> str:
     return ""
 
 
-def _search_text_at(payload: bytes, pointer: Pointer, *, unique: bool = False) -> Work[str]:
-    """Return what :func:`_text_at` would, for a payload that is too large to decode as a whole."""
+def _unique_text_at(payload: bytes, pointer: Pointer) -> Work[str]:
+    """Return the value in a payload that is too large to decode; "" if it is missing or ambiguous."""
     try:
-        value = yield from value_at(payload, pointer, unique=unique)
+        value = yield from value_at(payload, pointer, unique=True)
     except ValueError:  # the payload is not JSON
         return ""
     if not value or value.startswith((b"{", b"[")):

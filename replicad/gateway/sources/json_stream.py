@@ -14,7 +14,8 @@ import json
 import re
 import sys
 from array import array
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from functools import partial
 from hashlib import sha256
 from itertools import accumulate
@@ -48,6 +49,7 @@ _SIGNS = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff")
 _NOT_BRACKETS = bytes(set(range(256)) - set(b"[{]}"))
 _WORD = re.compile(rb"[-+.0-9A-Za-z]*").match
 _IS_SCALAR = re.compile(rb"-?(?:0|[1-9][0-9]*)(?:\.[0-9]+)?(?:[eE][-+]?[0-9]+)?|true|false|null").fullmatch
+_CONSTANTS = (b"NaN", b"Infinity", b"-Infinity")  # not JSON, but decoded() accepts them
 _IS_INDEX = re.compile("0|[1-9][0-9]{0,8}").fullmatch
 #: Numbers stay as they were written: a float would round a large id.
 _DECODER = partial(json.JSONDecoder, parse_int=str, parse_float=str, parse_constant=str, strict=False)
@@ -118,6 +120,73 @@ def value_at(content: bytes, pointer: Pointer, *, unique: bool = False) -> Work[
         yield from _leave(stream, pointer)
         yield from _end(stream)
     return value.content
+
+
+def scalars_at(content: bytes, pointers: Sequence[Pointer]) -> Work[dict[Pointer, bytes]]:
+    """Return the scalars at the pointers. As in :func:`decoded`, the last of repeated names wins.
+
+    For malformed content, such as a truncated event, return those that precede the fault.
+    """
+    scalars: dict[Pointer, bytes] = {}
+    with suppress(ValueError):
+        yield from _collect_scalars(Stream(content), pointers, scalars, depth=0)
+    return scalars
+
+
+def _collect_scalars(
+    stream: Stream, pointers: Sequence[Pointer], scalars: dict[Pointer, bytes], *, depth: int
+) -> Work[None]:
+    """Read the next value, to which the first ``depth`` steps of all pointers lead."""
+    for pointer in pointers:
+        scalars.pop(pointer, None)
+    deeper = [pointer for pointer in pointers if len(pointer) > depth]
+    is_container = (yield from _peek(stream)) in (b"{", b"[")
+    if is_container and deeper:
+        for step in _steps(stream):
+            yield
+            if step is not None:
+                matching = [pointer for pointer in deeper if pointer[depth] == step]
+                yield from _collect_scalars(stream, matching, scalars, depth=depth + 1)
+        return
+    targets = [] if is_container else [pointer for pointer in pointers if len(pointer) == depth]
+    value = yield from _value(stream, keep_bytes=sys.maxsize if targets else 0, constants=_CONSTANTS)
+    scalars.update(dict.fromkeys(targets, value.content))
+
+
+def members_of(content: bytes) -> Iterator[tuple[str, bytes] | None]:
+    """Yield the name and value of each member, and pauses. Anything but an object has no members."""
+    stream = Stream(content)
+    if (yield from _peek(stream)) != b"{":
+        return
+    for name in _steps(stream):
+        yield None
+        if name is not None:
+            value = yield from _value(stream, constants=_CONSTANTS)
+            yield name, value.content
+
+
+def _steps(stream: Stream) -> Iterator[str | None]:
+    """Yield the names or indexes of the object or array that begins here, and pauses. The caller reads each value."""
+    is_object = (yield from _peek(stream)) == b"{"
+    stream.at += 1
+    closing = b"}" if is_object else b"]"
+    has_more = not (yield from _take(stream, closing))
+    index = 0
+    while has_more:
+        step = (yield from _name(stream)) if is_object else str(index)
+        if step is None:
+            yield from skip_value(stream)
+        yield step
+        has_more = yield from _comma(stream, closing)
+        index += 1
+
+
+def _name(stream: Stream) -> Work[str | None]:
+    """Read a member's name and its colon. Return None if the name is too long for any pointer."""
+    name = yield from _value(stream, keep_bytes=NAME_BYTES)
+    if not (name.content.startswith(b'"') and (yield from _take(stream, b":"))):
+        raise ValueError("a member of an object has no name")
+    return None if name.cut_bytes else str(_DECODE(name.content.decode(errors="replace"))[0])
 
 
 def check_one_value(content: bytes) -> Work[None]:
@@ -199,10 +268,7 @@ def _go_to_member(stream: Stream, member_name: str) -> Work[bool]:
     """Read from an object's opening bracket up to the value of this member. Return whether there is one."""
     has_more = not (yield from _take(stream, b"}"))
     while has_more:
-        name = yield from _value(stream, keep_bytes=NAME_BYTES)
-        if not (name.content.startswith(b'"') and (yield from _take(stream, b":"))):
-            raise ValueError("a member of an object has no name")
-        if not name.cut_bytes and json.loads(name.content.decode(errors="replace"), strict=False) == member_name:
+        if (yield from _name(stream)) == member_name:
             return True
         yield from _value(stream, keep_bytes=0)
         has_more = yield from _comma(stream, b"}")
@@ -254,7 +320,7 @@ def _end(stream: Stream) -> Work[None]:
         raise ValueError("it continues after its JSON value")
 
 
-def _value(stream: Stream, *, keep_bytes: int = sys.maxsize) -> Work[Value]:
+def _value(stream: Stream, *, keep_bytes: int = sys.maxsize, constants: Sequence[bytes] = ()) -> Work[Value]:
     """Read the next value. A number, true, false or null is returned whole, whatever ``keep_bytes`` is."""
     first_byte = yield from _peek(stream)
     if first_byte in (b"{", b"[", b'"'):
@@ -264,7 +330,7 @@ def _value(stream: Stream, *, keep_bytes: int = sys.maxsize) -> Work[Value]:
         ends_in_window = stream.at + len(word) < len(stream.data)
         if ends_in_window or len(word) > SCALAR_BYTES or not (yield from stream.more()):
             break
-    if len(word) > SCALAR_BYTES or not _IS_SCALAR(word):
+    if len(word) > SCALAR_BYTES or not (_IS_SCALAR(word) or word in constants):
         raise ValueError("a value is missing or is not JSON")
     stream.at += len(word)
     return Value(word)

@@ -19,6 +19,7 @@ from __future__ import annotations
 
 import json
 import math
+import re
 from base64 import b64encode
 from codecs import BOM_UTF8
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -28,7 +29,7 @@ from typing import Any, NamedTuple
 
 from replicad.errors import ServiceError
 from replicad.gateway.sources.entry import Entry, Flaw, canonical_json, marked, short_text
-from replicad.gateway.sources.json_stream import check_one_value, elements_at, value_at
+from replicad.gateway.sources.json_stream import check_one_value, elements_at, members_of, value_at
 from replicad.gateway.sources.stream import Stream, Work
 from replicad.log.parsing import fields_in, parse_request
 from replicad.log.source_ids import HASH_CHARS
@@ -42,7 +43,10 @@ UNDECODED = "undecoded"  # the field of a payload that has what could not be dec
 
 Fields = dict[str, Any]
 
-_FIELD_NUMBERS = {"resourceLogs": 1, "resource": 1, "scopeLogs": 2, "scope": 1, "logRecords": 2}
+_FIELD_NUMBERS = {"resourceLogs": 1, "resource": 1, "scopeLogs": 2, "scope": 1, "logRecords": 2, "schemaUrl": 3}
+#: The fields of the request, of resourceLogs and of scopeLogs. The first one leads to the records.
+_LEVELS = (("resourceLogs",), ("scopeLogs", "resource", "schemaUrl"), ("logRecords", "scope", "schemaUrl"))
+_HAS_CONTENT = re.compile(rb"[\[{]\s*[^\s\]}]").match  # a JSON array or object that is not empty
 #: Decoding does not check the types in JSON first, so an invalid record can raise any of these.
 _UNDECODABLE = (ValueError, TypeError, AttributeError, OverflowError, RecursionError, ServiceError)
 
@@ -52,6 +56,7 @@ class Encoding(NamedTuple):
 
     children: Callable[[bytes, str], Iterator[bytes | None]]  # the values of a repeated field, and pauses
     child: Callable[[bytes, str], Work[bytes]]  # the value of a single field
+    has_only: Callable[[bytes, tuple[str, ...]], Work[bool]]  # whether no other field could contain records
     decode: Callable[[bytes, str], Fields]  # a resource, a scope or one of the logRecords
     as_text: Callable[[bytes], str]  # what cannot be decoded
     response: Callable[[str], bytes]  # an ExportLogsServiceResponse with this warning, if it is not empty
@@ -77,19 +82,27 @@ def parse_logs(stream: Stream, *, encoding: Encoding) -> Iterator[Entry | None]:
             else:
                 yield _entry(record, request_hash, index=record_count)
                 record_count += 1
-        if record_count == count_before and b'"body"' in resource_logs:
+        may_hide_records = record_count == count_before and b'"body"' in resource_logs
+        if may_hide_records and not (yield from _is_empty(resource_logs, encoding, level=1)):
             # This is JSON with records under other names, as older drafts of OTLP had. Store it as it is.
             has_unknown_form = True
             yield _entry({UNDECODED: encoding.as_text(resource_logs)}, request_hash, index=record_count)
-    if not record_count and not has_unknown_form and not _is_empty_request(content):
+    if not record_count and not has_unknown_form and not (yield from _is_empty(content, encoding)):
         # A success would hide from the sender that nothing was stored.
-        raise ValueError("it has no logRecords in resourceLogs and scopeLogs")
+        raise ValueError(
+            "it has unknown fields instead of logRecords in resourceLogs and scopeLogs; send OTLP 1.x logs"
+        )
 
 
-def _is_empty_request(content: bytes) -> bool:
-    """Return whether the request is meant to have no records. Such a request is short, so its beginning decides."""
-    without_space = b"".join(content[:64].split())
-    return without_space in (b"", b"{}", b'{"resourceLogs":[]}')
+def _is_empty(content: bytes, encoding: Encoding, *, level: int = 0) -> Work[bool]:
+    """Return whether this part of a request has no records, not even in fields that we do not know."""
+    if level == len(_LEVELS) or not (yield from encoding.has_only(content, _LEVELS[level])):
+        return False
+    for child in encoding.children(content, _LEVELS[level][0]):
+        yield
+        if child is not None and not (yield from _is_empty(child, encoding, level=level + 1)):
+            return False
+    return True
 
 
 def _records(resource_logs: bytes, encoding: Encoding) -> Iterator[Fields | None]:
@@ -201,6 +214,15 @@ def _protobuf_child(content: bytes, name: str) -> Work[bytes]:
     return bytes(merged)
 
 
+def _protobuf_has_only(content: bytes, names: tuple[str, ...]) -> Work[bool]:
+    numbers = [_FIELD_NUMBERS[name] for name in names]
+    for number, value in fields_in(memoryview(content), "OTLP"):
+        if number not in numbers or value is None:
+            return False
+        yield
+    return True
+
+
 def _protobuf_decode(content: bytes, kind: str) -> Fields:
     if kind == "resource":
         return _protobuf_map(parse_request(pb.OtlpResource, content, fields=MAX_FIELDS).attributes)
@@ -269,14 +291,35 @@ _PROTOBUF_SCALARS: Mapping[str, Callable[[Any], object]] = {
 
 
 def _json_children(content: bytes, name: str) -> Iterator[bytes | None]:
-    """Yield the elements of the array with this name, and pauses. A missing array or null has none."""
+    """Yield the elements of each array with this name, and pauses. A missing array or null has none."""
     if name == "resourceLogs":  # the content is the whole request; whatever follows its first value would be lost
         yield from check_one_value(content)
-    array = yield from value_at(content, (name,))
-    if array is None or array == b"null":
-        return
-    for element in elements_at(Stream(array), ()):
-        yield None if element is None else element.content
+    for member in members_of(content):
+        yield None
+        if member is None:
+            continue
+        member_name, array = member
+        if member_name == name and array != b"null":
+            for element in elements_at(Stream(array), ()):
+                yield None if element is None else element.content
+
+
+def _json_has_only(content: bytes, names: tuple[str, ...]) -> Work[bool]:
+    """Tolerate unknown scalars next to a known field, because later OTLP versions may add some."""
+    has_known = False
+    has_unknown = False
+    for member in members_of(content):
+        yield
+        if member is None:
+            continue
+        name, value = member
+        if name in names:
+            has_known = True
+        elif name == "body" or _HAS_CONTENT(value):
+            return False
+        else:
+            has_unknown = True
+    return content.lstrip().startswith(b"{") and (has_known or not has_unknown)
 
 
 def _json_child(content: bytes, name: str) -> Work[bytes]:
@@ -368,7 +411,7 @@ _JSON_SCALARS: Mapping[str, Callable[[Any], object]] = {
 #: By Content-Type.
 FORMATS = {
     "application/x-protobuf": Encoding(
-        _protobuf_children, _protobuf_child, _protobuf_decode, _base64, _protobuf_response
+        _protobuf_children, _protobuf_child, _protobuf_has_only, _protobuf_decode, _base64, _protobuf_response
     ),
-    "application/json": Encoding(_json_children, _json_child, _json_decode, _text, _json_response),
+    "application/json": Encoding(_json_children, _json_child, _json_has_only, _json_decode, _text, _json_response),
 }

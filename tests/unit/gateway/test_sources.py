@@ -337,6 +337,36 @@ def test_a_request_that_is_not_otlp_is_never_a_success(body: bytes) -> None:
             entries_of(parser, body)
 
 
+def test_otlp_without_records_is_a_success() -> None:
+    resource = b'{"resource": {"attributes": [{"key": "body"}]}, "schemaUrl": "x", "scopeLogs": [{"scope": {}}]}'
+    for body in (otlp_json(), b'{"resourceLogs": null}', b'{"resourceLogs": [{}, %b], "new": 1}' % resource):
+        assert entries_of(OTLP_JSON, body) == []
+    for body in (b"\x0a\x00", b"\x0a\x02\x12\x00", b"\x0a\x07\x0a\x00\x12\x03\x1a\x01x"):
+        assert entries_of(OTLP_PROTOBUF, body) == []
+
+
+def test_otlp_loses_no_record_under_a_repeated_name() -> None:
+    body = b'{"resourceLogs": [{"scopeLogs": [{"logRecords": [], "logRecords": [{}], "logRecords": [{}]}]}]}'
+    assert len(entries_of(OTLP_JSON, body)) == 2
+
+
+@pytest.mark.parametrize("padding", [b"0", b'"%b"' % (b"x" * 140_000), b"[%b0]" % (b"[]," * 600)], ids=len)
+@pytest.mark.parametrize(
+    ("members", "value"),
+    [
+        (b'"a": [{"b": 1, "\\u0062": 2}]', "2"),
+        (b'"a": [{"b": 1}], "c": NaN, "a": {"0": {"b": true}}', "true"),
+        (b'"a": [{"b": 1}], "a": []', None),
+        (b'"a": [{"b": 1, "b": {}}]', None),
+    ],
+)
+def test_the_last_of_repeated_keys_wins_at_any_size(padding: bytes, members: bytes, value: str | None) -> None:
+    pointer = parse_pointer("/a/0/b")
+    parser = partial(parse_batch, selection=Selection([pointer], {"b": pointer}))
+    [entry] = entries_of(parser, b'{"padding": %b, %b}' % (padding, members))
+    assert entry.key == entry.headers.get("b") == value
+
+
 #: Bodies of 1 MiB whose decoding as a whole would take long, as a beginning, a unit that is repeated, and an end.
 COSTLY = [
     (b'{"items":[', b"[", b""),
