@@ -25,6 +25,7 @@ from replicad.cli.options import (
 )
 from replicad.cli.output import Output, ProgressLine
 from replicad.cli.records import RecordPrinter, printing_options
+from replicad.client.notes import expiry_reason
 from replicad.errors import OffsetExpired, Unavailable
 from replicad.log.limits import LEVELS
 
@@ -50,9 +51,7 @@ def dropped_notes(output: Output) -> Callable[[OffsetExpired], None]:
     """Return a function that reports that a read has reached the oldest record that retention keeps."""
 
     def report(error: OffsetExpired) -> None:
-        # An error has the form "what happened: why". Only the reason is shown: the user has asked for no offset.
-        _, _, reason = error.message.partition(": ")
-        output.note(f"older records were dropped: {reason}")
+        output.note(f"older records were dropped: {expiry_reason(error)}")
 
     return report
 

@@ -28,6 +28,7 @@ from replicad.client.notes import (
     explanation_of,
     further_notes,
     may_miss_dropped,
+    retention_hint,
     with_notes,
     with_stale_note,
 )
@@ -380,7 +381,7 @@ async def with_dropped_note(counts: Counts, request: pb.CountRequest, read_page:
     begin = counts.offsets.start
     if request.HasField("from_offset") or not await may_miss_dropped(Filter.decode(request.filter), begin, read_page):
         return counts
-    note = f"older records were dropped, and are not counted: the log begins at offset {begin}"
+    note = f"older records were dropped, and are not counted: {await retention_hint(begin, read_page)}"
     return replace(counts, explanation=with_notes(counts.explanation, [note]))
 
 

@@ -202,6 +202,26 @@ async def may_miss_dropped(match: Filter, begin: int, read_page: ReadPage) -> bo
     return begin > 0
 
 
+def expiry_reason(error: OffsetExpired) -> str:
+    """Return the error's text without the expired offset, for a user who has asked for none."""
+    _, _, reason = error.message.partition(": ")
+    return reason
+
+
+async def retention_hint(begin: int, read_page: ReadPage) -> str:
+    """Return a node's description of where the log begins, and where to find older records.
+
+    It comes from the error for an expired offset, because a limited token cannot read the oldest record's date.
+    """
+    with suppress(ServiceError):
+        try:
+            await read_page(pb.ListRequest(from_offset=0, before_offset=0))
+        except OffsetExpired as error:
+            if error.offset == begin:  # another node may have answered
+                return expiry_reason(error)
+    return f"the log begins at offset {begin}"
+
+
 async def further_notes(
     match: Filter, explanation: Explanation, read_page: ReadPage, *, is_empty: bool, offsets: range = range(MAX_INT64)
 ) -> list[str]:

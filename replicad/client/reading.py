@@ -28,6 +28,7 @@ from replicad.client.notes import (
     explanation_of,
     further_notes,
     may_miss_dropped,
+    retention_hint,
     streams_changed_error,
     with_notes,
 )
@@ -298,7 +299,7 @@ async def record_with_id(record_id: str, read_page: ReadPage) -> Record:
     if page.records:
         text = stored_as_text(record_id, [record.id for record in page.records], has_more=page.has_more)
         raise NotFound(text, variant=ErrorVariant.SOURCE_EVENT_ID)
-    kept = f" from offset {page.begin} on, and older ones were dropped" if page.begin else ""
+    kept = f" from offset {page.begin} on ({await retention_hint(page.begin, read_page)})" if page.begin else ""
     raise NotFound(f"the log has no committed record with this id{kept}; a post that is on its way may still add it")
 
 

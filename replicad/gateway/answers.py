@@ -17,6 +17,7 @@ from replicad.client.notes import (
     ReadPage,
     explanation_of,
     further_notes,
+    retention_hint,
     with_notes,
     with_old_words_note,
     with_stale_note,
@@ -83,11 +84,17 @@ async def page_explanation(request: pb.ListRequest, page: pb.ListResponse, read_
     else:
         is_first = request.from_offset <= page.begin
         offsets = range(max(request.from_offset, page.begin), page.next_offset)
+    match = Filter.decode(request.filter)
+    reaches_begin = not request.HasField("from_offset") and not (request.newest_first and page.has_more)
+    # To compare `since` with the oldest record, each poll would have to read it, and the audit would record that.
+    has_arrival_bound = match.since_ms and match.clock == "arrival"
+    if page.begin and reaches_begin and not has_arrival_bound:
+        hint = await retention_hint(page.begin, read_page)
+        explanation = with_notes(explanation, [f"older records were dropped: {hint}"])  # see static/explanation.js
     if not offsets:  # a consumer that waits for records costs no probes
         return explanation
     # If this is not the only page, another one may have matches.
     is_empty = is_first and not page.has_more and not page.records
-    match = Filter.decode(request.filter)
     notes = await further_notes(match, explanation, read_page, is_empty=is_empty, offsets=offsets)
     return with_notes(explanation, notes)
 

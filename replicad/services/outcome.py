@@ -26,6 +26,7 @@ from replicad.log.record import MAX_ID_BYTES, RESERVED_ID_PREFIX, StoredRecord, 
 from replicad.log.source_ids import STORED_AS, has_key, stored_as_text
 from replicad.security.roles import authorize_id
 from replicad.services.context import NodeContext
+from replicad.services.reading.reader import LogReader
 from replicad.services.service import Service
 from replicad.transport.call import Call, Methods
 from replicad.v1 import log_pb2 as pb
@@ -84,7 +85,7 @@ class OutcomeService(Service):
             # Look again: this node may have become the master, with a longer log, since the first look.
             offset = await self._offset_of(message_id, principal)
         if offset is None:
-            raise _not_found(message_id, begin=runtime.store.begin)
+            raise await self._not_found(message_id)
         return offset
 
     async def _offset_of(self, message_id: str, principal: str) -> int | None:
@@ -158,10 +159,10 @@ class OutcomeService(Service):
         text = f"{self._node.config.node} has truncated uncommitted records since, including {message_id!r}"
         return Unavailable(f"{text}; ask the master")
 
-
-def _not_found(message_id: str, *, begin: int) -> NotFound:
-    """Return the error for a missing id. If retention has dropped records, the id may have been among them."""
-    text = f"id {message_id!r} is not in the log"
-    if begin:
-        return NotFound(f"{text} from offset {begin} on; older records were dropped", offset=begin)
-    return NotFound(text)
+    async def _not_found(self, message_id: str) -> NotFound:
+        """Return the error for a missing id. If retention has dropped records, the id may have been among them."""
+        text = f"id {message_id!r} is not in the log"
+        if begin := self._runtime.store.begin:
+            hint = await LogReader(self._node).retention_hint(begin)
+            return NotFound(f"{text} from offset {begin} on; {hint}", offset=begin)
+        return NotFound(text)

@@ -20,6 +20,7 @@ import pytest
 from replicad.client import Client, NewMessage, NotFound, OffsetExpired, StorageFull
 from replicad.dev.layout import CLUSTER
 from replicad.storage.bootstrap import mark_new_cluster
+from replicad.wire.json_text import time_text
 from tests.support.clocks import DAY_S, LIBRARY, QUICK, Clocks, running_with_clocks
 from tests.support.commandline import CommandLine
 from tests.support.gateway import TOKEN, running_gateway
@@ -94,21 +95,24 @@ def test_readers_without_an_offset_begin_at_the_begin_and_others_get_an_error(st
         == begin
     )
     assert [each.text for each in client.list(text="7")] == ["new 7"]
+    oldest = next(client.list(include_system=True))
+    hint = f"records are kept from {time_text(oldest.time_ms)}"
+    hint += "; look for older ones in the archive, if you run replicad-archive"
     for read in (client.list(0), client.tail(begin - 1), client.list(0, text="7"), client.list(0, newest_first=True)):
-        with pytest.raises(OffsetExpired, match=f"the log begins at offset {begin}") as caught:
+        with pytest.raises(OffsetExpired, match=f"the log begins at offset {begin}; {hint}") as caught:
             next(read)
         assert caught.value.offset == begin
-    with pytest.raises(NotFound, match=f"from offset {begin} on"):
+    with pytest.raises(NotFound, match=f"from offset {begin} on; {hint}"):
         client.outcome("old-7")
     ran = cli.run("list", "--text", "old")
     assert (ran.code, ran.out) == (0, "")
     assert ran.err.splitlines() == [
-        f"note: older records were dropped: the log begins at offset {begin}",
+        f"note: older records were dropped: the log begins at offset {begin}; {hint}",
         "note: no record matches: old AND @system:false",
         "note: a word must match as a whole, and punctuation around a text counts; omit it, or try part* or *part*",
     ]
     cli.good("list", "--text", "new", "-n", "3")
-    assert f"are not counted: the log begins at offset {begin}" in cli.run("count").err
+    assert f"are not counted: the log begins at offset {begin}; {hint}" in cli.run("count").err
     assert cli.fails(5, "list", "--from", "0")["offset"] == begin
 
 
@@ -131,6 +135,8 @@ async def test_grpc_and_http_name_the_begin(story: Story, tmp_path: Path) -> Non
             for path in ("/v1/records?format=csv", "/v1/stream", "/v1/stream?text=old&since=30d"):
                 async with http.session.get(path, headers={"Authorization": f"Bearer {TOKEN}"}) as response:
                     assert response.headers["Replicad-Begin"] == str(begin)
+            for path in ("/v1/records?text=old", "/v1/count", "/v1/records/old-7", "/v1/records?from=0"):
+                assert "records are kept from 20" in str((await http.get(path)).json)
             for path in ("/v1/records?from=0", "/v1/stream?from=0"):
                 answer = await http.get(path)
                 assert (answer.status, answer.json["offset"]) == (410, begin)

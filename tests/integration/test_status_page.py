@@ -404,10 +404,11 @@ def test_the_page_says_where_the_log_begins(browser: Browser, tmp_path: Path) ->
             visit(browser, live="true")
             browser.wait_for(row(kept))
             visit(browser, q="order")
-            browser.wait_for("#notes", "older records were dropped, and are not counted")
+            browser.wait_for("#notes", "records are kept from 20")
             browser.wait_for("#rows-state", f"Records below offset {begin} were dropped")
             for dropped in (0, begin - 1):
                 visit(browser, around=dropped)
                 browser.wait_for("#failure", f"record {dropped} has expired")
+                browser.wait_for("#failure", "records are kept from 20")
             assert browser.errors() == []
             browser.driver.get("about:blank")

@@ -1,6 +1,6 @@
 // The records that arrived before and after one record, whatever the query and the time range are.
 
-import { showFailure, showNotes, showScope } from "./explanation.js";
+import { droppedNote, showFailure, showNotes, showScope } from "./explanation.js";
 import { Question } from "./question.js";
 import { minOffsetFor, requireLinkedRecord } from "./record.js";
 import { goTo } from "./state.js";
@@ -51,7 +51,7 @@ async function loadSide(state, question, side, rows) {
     const wait = question.size === null ? minOffsetFor(side.next - 1n) : {};
     const page = await question.page({ ...position, ...wait, limit });
     if (page.begin > BigInt(state.around)) {
-      throw new Error(`record ${state.around} has expired; the log begins at offset ${page.begin}`);
+      throw new Error(`record ${state.around} has expired; ${droppedNote(page) ?? "look for it in the archive"}`);
     }
     const middle = page.records.find((record) => String(record.offset) === state.around);
     if (middle) requireLinkedRecord(middle, state.around_time);
@@ -62,7 +62,7 @@ async function loadSide(state, question, side, rows) {
     side.hasMore = page.has_more;
     limit -= page.records.length;
     if (!side.areNewer && !side.hasMore && page.begin) {
-      setText($("rows-state"), `Records below offset ${page.begin} were dropped.`);
+      setText($("rows-state"), `The log starts here; ${droppedNote(page) ?? "older records were dropped"}.`);
     }
   }
   const isAtEnd = !side.hasMore || isTableFull();

@@ -13,8 +13,14 @@ const OLD_TERM_REMEDY = ". For the record's own author or id, write @author: or 
 const DOUBT = /^the field .*? (?:has no value|is compared as .*?) in the newest /;
 const OTHER_CLOCK = /^there are matches .* use the clock '(event|arrival)'$/;
 
-const subjectOf = (note) => note.match(DOUBT)?.[0] ?? note;
+// The rows and the count each have a note on retention (gateway/answers.py).
+const DROPPED = /^older records were dropped/;
+
+const subjectOf = (note) => (note.match(DOUBT) ?? note.match(DROPPED))?.[0] ?? note;
 const notesBySource = new Map();
+
+/** Return a page's note on the date from which records are kept, if it has one. */
+export const droppedNote = (page) => page.explanation?.notes.find((note) => DROPPED.test(note));
 
 /** Remove the explanation and the fault of the search before. */
 export function clearExplanation() {

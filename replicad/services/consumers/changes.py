@@ -203,7 +203,7 @@ class Changes:
             raise BadRequest(f"offset {place.offset} is beyond the log, which has {size} records; give at most that")
         else:
             offset = place.offset
-        self._reader.check_kept(offset)
+        await self._reader.check_kept(offset)
         return offset
 
     async def _first_offset_since(self, time_ms: int, kept: range, call: Call) -> int:
@@ -216,7 +216,7 @@ class Changes:
         offset = batch.first_offset if batch else kept.stop
         if kept.start > 0 and offset == kept.start:
             text = f"records since that time may have been dropped: the log begins at offset {kept.start}"
-            raise OffsetExpired(text, offset=kept.start)
+            raise OffsetExpired(f"{text}; {await self._reader.retention_hint(kept.start)}", offset=kept.start)
         return offset
 
 

@@ -132,7 +132,7 @@ class ProofService(Service):
         else:
             raise BadRequest("the request names no record; give id or offset")
 
-        self._reader.check_kept(offset)
+        await self._reader.check_kept(offset)
         await self._runtime.wait_for_size("committed", offset + 1, deadline - loop.time())
         if master.log.commit_size <= offset:
             raise Unavailable(f"offset {offset} is not committed yet; try again", retry_after_s=RETRY_S)
@@ -170,7 +170,7 @@ class ProofService(Service):
         )
         response = pb.CheckpointResponse(checkpoint=checkpoint.note)
         if 0 < request.old_size < checkpoint.size:
-            self._reader.check_kept(request.old_size)
+            await self._reader.check_kept(request.old_size)
             prove = partial(_prove_growth, self._runtime.store, request.old_size, checkpoint)
             response.consistency_proof.extend(await self._runtime.read(prove, call.principal.name))
         return response.SerializeToString()

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import TypeVar
 
@@ -30,6 +31,7 @@ from replicad.log.block import EncodedBlock
 from replicad.log.limits import LEVELS
 from replicad.net.quota import Share
 from replicad.services.context import NodeContext
+from replicad.wire.json_text import time_text
 
 T = TypeVar("T")
 
@@ -85,21 +87,30 @@ class LogReader:
         self._runtime.check_readable(level)
         return not self._runtime.is_in_sync
 
-    def check_kept(self, offset: int) -> None:
+    async def check_kept(self, offset: int) -> None:
         """Raise OffsetExpired if retention has dropped the record on this node."""
         try:
             check_kept(offset, self._runtime.store.begin)
         except OffsetExpired as error:
-            raise self._with_consumers(error) from None
+            raise await self._with_hint(error) from None
 
-    def _with_consumers(self, error: OffsetExpired) -> OffsetExpired:
-        """Return the error with the names of the consumers that have the dropped records, such as the archive."""
-        retention = self._node.config.retention
-        text = error.message
-        if retention and retention.consumers:
-            noun = "consumer" if len(retention.consumers) == 1 else "consumers"
-            text += f"; older records may have gone to the {noun} {', '.join(retention.consumers)}"
-        return OffsetExpired(text, offset=error.offset)
+    async def _with_hint(self, error: OffsetExpired) -> OffsetExpired:
+        return OffsetExpired(f"{error.message}; {await self.retention_hint(error.offset or 0)}", offset=error.offset)
+
+    async def retention_hint(self, begin: int) -> str:
+        """Return a text with the date of the oldest kept record, and where to find older ones."""
+        config = self._node.config
+        parts = []
+        with suppress(StorageError, OffsetExpired):  # the hint is still useful without a date
+            if batch := await self._runtime.disk.read(partial(self._runtime.store.find_batch, begin)):
+                parts.append(f"records are kept from {time_text(batch.time_ms)}")
+        consumers = config.retention.consumers if config.retention else ()
+        # A token that is limited to streams must not learn the names of other consumers.
+        if consumers and not any(principal.streams.is_limited for principal in config.principals):
+            noun = "consumer" if len(consumers) == 1 else "consumers"
+            parts.append(f"older records may have gone to the {noun} {', '.join(consumers)}")
+        parts.append("look for older ones in the archive, if you run replicad-archive")
+        return "; ".join(parts)
 
     async def read(self, share: Share, offset: int, read: Callable[..., T], size_of: Callable[[T], int]) -> T:
         """Read about a megabyte from the store, in a thread.
@@ -117,7 +128,7 @@ class LogReader:
         except DamagedError as error:
             raise await self.damage_error(offset, error) from error
         except OffsetExpired as error:
-            raise self._with_consumers(error) from None
+            raise await self._with_hint(error) from None
         share.give(max_bytes - size_of(result))
         return result
 

@@ -92,7 +92,7 @@ class ReadingService(Service):
         request = parse_request(pb.TailRequest, call.request)
         level = self._reader.checked_level(request.level, TAIL_LEVELS)
         offset = request.from_offset
-        self._reader.check_kept(offset)
+        await self._reader.check_kept(offset)
         yield await self._heartbeat(level)  # tells the client that it was accepted
         while True:
             if not await runtime.wait_for_size(level, offset + 1, TAIL_HEARTBEAT_S):

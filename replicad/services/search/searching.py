@@ -140,7 +140,7 @@ class Searching:
         searched = range(offsets.start, search.left.start, offsets.step)
         if searched:
             # The indexes skip records that were dropped meanwhile. The caller must not take that for "no match".
-            self._reader.check_kept(min(searched[0], searched[-1]))
+            await self._reader.check_kept(min(searched[0], searched[-1]))
         return range(search.left.start, stop, offsets.step)
 
     async def _run(self, search: _Search, look_up: LookUp, share: Share) -> None:

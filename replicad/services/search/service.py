@@ -84,7 +84,7 @@ class SearchService(Service):
             raise
         response.begin = self._runtime.store.begin
         start = response.begin if request.from_offset is None else request.from_offset
-        self._reader.check_kept(start)
+        await self._reader.check_kept(start)
         stop = max(start, min(response.size, request.before_offset))
         offsets = range(start, stop)
         call.trace.searches(offsets)

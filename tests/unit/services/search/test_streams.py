@@ -137,7 +137,7 @@ def responses_beside(directory: Path, foreign_bytes: int, *, is_indexed: bool) -
     with closing(SearchedLog(directory, index_limits, SearchLimits(limited_offsets=170, limited_s=60))) as log:
         for number in range(70):
             own = json.dumps({"user": f"{number:03000}", "verb": "paid" if number % 3 else "refund"}).encode()
-            foreign = (b" " * foreign_bytes, {})
+            foreign: tuple[bytes, dict[str, str]] = (b" " * foreign_bytes, {})
             log.add([foreign, (own, {}), foreign], ids=[f"hr:{number}", f"billing:{number}", f"it:{number}"])
         if is_indexed:
             log.build()
