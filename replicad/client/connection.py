@@ -349,6 +349,7 @@ _BY_STATUS: dict[grpc.StatusCode, type[ServiceError]] = {
 
 #: How gRPC reports a call that a proxy has ended, with a status that would mean a bug in the node.
 _FROM_PROXY = re.compile("Internal error from Core|RST_STREAM|Stream removed|header with status: (413|500)", re.I)
+_CONNECTION_LOST = re.compile("Stream removed|Socket closed|recvmsg|sendmsg|Cancelling all calls|ping timeout", re.I)
 
 
 def service_error(exc: grpc.aio.AioRpcError, address: str) -> ServiceError:
@@ -368,4 +369,8 @@ def service_error(exc: grpc.aio.AioRpcError, address: str) -> ServiceError:
         return BadRequest(text, variant=ErrorVariant.OLD_RELEASE)
     if status not in _BY_STATUS and _FROM_PROXY.search(text):
         return Unavailable(f"{text}; if a proxy has ended the call, see its log")
+    if status is grpc.StatusCode.DEADLINE_EXCEEDED:
+        text = f"{address} did not respond in time; it may be overloaded or unreachable"
+    elif _BY_STATUS.get(status) is Unavailable and _CONNECTION_LOST.match(exc.details() or ""):
+        text = f"the connection to {address} was lost; the node may have stopped"
     return _BY_STATUS.get(status, InternalError)(text)

@@ -156,9 +156,22 @@ def test_a_forged_time_is_not_taken_for_sorted_and_can_be_found(page: Browser, s
     visit(page, q=query, clock="event")
     wait_for_total(page, 2)
     assert page.texts("th.clock") == ["Happened (UTC), unsorted"]
-    page.find("#bars").send_keys(Keys.END, Keys.ENTER)
+    page.wait_for("#chart-note", "1 second a bar")
+    activate(page, "Not in the chart: 1 record dated in the future")
     page.wait_for("#rows-state", "Found 1 record")
+    page.wait_for("#rows", "9999-12-31")
     visit(page, q=query, clock="event", until="2024-01-01", live="true")  # it would never show a new record
+    wait_for_total(page, 1)
+
+
+def test_implausible_dates_do_not_flatten_the_chart(page: Browser, site: Site) -> None:
+    days = ["1970-01-02", "2023-05-01", "2023-05-02", "2023-05-03", "2100-01-01", "9999-01-01"]
+    visit(page, q=post_marked(site, [{"time": f"{day}T10:00:00Z"} for day in days]), clock="event")
+    wait_for_total(page, 6)
+    page.wait_for("#chart-note", "Drag to zoom")
+    assert len(page.texts("#bars .has-matches")) == 3
+    page.wait_for("#outliers", "2 records dated in the future")
+    activate(page, "Not in the chart: 1 record dated years earlier")
     wait_for_total(page, 1)
 
 

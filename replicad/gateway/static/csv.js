@@ -47,7 +47,8 @@ async function download(question) {
     save(name, parts);
     setText($("csv-state"), `Saved ${name} with ${countText(count, "record")}${rest}.`);
   } catch (error) {
-    if (!signal.aborted) setText($("csv-state"), `The download failed: ${visible(error.message)}.`);
+    const remedy = error.status >= 500 ? " Check the Cluster tab, then try again or choose a shorter time range." : "";
+    if (!signal.aborted) setText($("csv-state"), `The download failed: ${visible(error.message)}.${remedy}`);
   }
   downloading = null;
   setText($("csv"), "Download CSV");

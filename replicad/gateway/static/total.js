@@ -2,6 +2,7 @@
 
 import { mostBars, setChart } from "./chart.js";
 import { showNotes } from "./explanation.js";
+import { withoutOutliers } from "./outliers.js";
 import { searchFor } from "./state.js";
 import { $, numberText, setText, visible } from "./text.js";
 
@@ -16,6 +17,7 @@ export function showNoTotal(why) {
   setText($("total"), why);
   setText($("outside-count"), "");
   $("outside").hidden = true;
+  $("outliers").replaceChildren();
   setChart(null);
 }
 
@@ -28,7 +30,7 @@ export async function countMatches(question) {
     question.total = answer.total;
     setText($("total"), matchesText(answer.total));
     showNotes("chart", answer.explanation.notes);
-    setChart(answer, question.askedMs);
+    setChart(await withoutOutliers(question, answer), question.askedMs);
     if (question.hasRange) await countOutside(question, answer.total);
   } catch (error) {
     if (question.signal.aborted) return;

@@ -12,7 +12,7 @@ import grpc
 import pytest
 
 from replicad.client import AsyncClient, connection
-from replicad.client.connection import Connections
+from replicad.client.connection import Connections, service_error
 from replicad.errors import Unavailable
 from replicad.v1 import log_pb2 as public
 from replicad.wire.v1 import log_pb2
@@ -120,3 +120,15 @@ async def test_a_connection_attempt_continues_after_its_caller_gives_up(monkeypa
     assert await soon(to_it.ready()) is to_it
     assert len(made) == 1
     await connections.close()
+
+
+@pytest.mark.parametrize(
+    ("status", "details", "expected"),
+    [
+        (grpc.StatusCode.DEADLINE_EXCEEDED, "Stream removed (Deadline Exceeded)", "node:1 did not respond in time"),
+        (grpc.StatusCode.UNAVAILABLE, "Stream removed (Socket closed)", "the connection to node:1 was lost"),
+    ],
+)
+def test_transport_errors_are_reported_in_plain_words(status: grpc.StatusCode, details: str, expected: str) -> None:
+    failure = grpc.aio.AioRpcError(status, grpc.aio.Metadata(), grpc.aio.Metadata(), details, "")
+    assert service_error(failure, "node:1").message.startswith(f"{expected};")
