@@ -17,10 +17,10 @@ from replicad.cli.output import Output
 from replicad.cli.records import field_names
 from replicad.cli.tables import Columns, shortened, value_in_pipe, value_on_terminal
 from replicad.client.counting import COUNT_LEVELS, CountRow, Counts, counts_json
-from replicad.client.periods import Periods
 from replicad.config.units import DAY_S
 from replicad.wire.csv_text import csv_head, csv_line
 from replicad.wire.json_text import time_text
+from replicad.wire.periods import Periods
 
 MAX_EMPTY_ROWS = 6  # a longer run of empty periods takes one line
 MAX_BAR_WIDTH = 40

@@ -32,7 +32,6 @@ from replicad.client.notes import (
     with_notes,
     with_stale_note,
 )
-from replicad.client.periods import WEEK_MS, YEAR_MS, Periods
 from replicad.client.settings import checked_level, checked_number
 from replicad.client.types import OnProgress
 from replicad.config.units import parse_period
@@ -41,6 +40,7 @@ from replicad.log.limits import MAX_UINT32
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
 from replicad.wire.json_text import time_text
+from replicad.wire.periods import WEEK_MS, YEAR_MS, Periods, period_start_ms
 from replicad.wire.public import LEVEL_NUMBERS, PAGE_RECORDS
 
 # Writers choose the values and the names, and all must be in memory until the end.
@@ -289,14 +289,10 @@ class _Sums:
         """Raises BadRequest if there are too many rows."""
         self.total += response.total
         field_count = len(self._request.by)
-        periods = Periods(self._request.every_ms or 1)
-        starts_ms = {
-            time_ms: periods.start_ms(periods.number_at(time_ms)) for time_ms in {row.time_ms for row in response.rows}
-        }
         for row in response.rows:
             value = row.value if row.HasField("value") else None
             second_value = row.second_value if row.HasField("second_value") else None
-            key = (starts_ms[row.time_ms], (value, second_value)[:field_count])
+            key = (period_start_ms(row.time_ms, every_ms=self._request.every_ms), (value, second_value)[:field_count])
             if key not in self._counts:
                 self._value_chars += len(value or "") + len(second_value or "")
             self._counts[key] += row.count

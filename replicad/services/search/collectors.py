@@ -16,6 +16,7 @@ from replicad.log.splice import field_bytes
 from replicad.query.conditions import Condition
 from replicad.query.event import HEADER_PREFIX, MAX_NAME_CHARS, TIME, TIME_FIELDS, Event, is_own_field
 from replicad.v1 import log_pb2 as pb
+from replicad.wire.periods import period_start_ms
 from replicad.wire.public import PAGE_BYTES, Page, set_record
 
 ENOUGH_BYTES = 128 << 10  # a response of this size is sent: the memory quota does not cover it while it is filled
@@ -92,7 +93,7 @@ class Grouping:
 
     def bucket_of(self, time_ms: int) -> int:
         """Return when the bucket with this time begins."""
-        return time_ms - time_ms % self.every_ms if self.every_ms else 0
+        return period_start_ms(time_ms, every_ms=self.every_ms)
 
 
 class TooManyRows(Exception):

@@ -154,7 +154,7 @@ def test_a_usage_error_is_one_json_object_however_json_is_requested(
         (["list", "--frobnicate"], "No such option"),
         (["status", "extra"], "unexpected extra argument"),
         (["list", "--from", "9" * 23], "is not an offset; use a number from 0 to 9223372036854775807"),
-        (["tokens", "create", "x", "--expires", "99999999d"], "use 90d, 12h or 30m, at most 36500d"),
+        (["tokens", "create", "x", "--expires", "99999999d"], "400d or 7y, up to 100y"),
         (["list", "--level", "dirty"], "'dirty' is not one of"),
         (["tail", "--level", "linearizable"], "'linearizable' is not one of"),
         (["tail", "--from", "start"], "'start' is not an offset"),

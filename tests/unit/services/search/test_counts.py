@@ -291,3 +291,12 @@ def test_a_query_for_system_records_includes_them(tmp_path: Path, query: str, of
         log.add([(b"", {"replicad:type": "audit"})], author="node:n1", ids=["replicad:audit:1"])
         add(log, {"@system": True, "@author": "node:n1"})
         assert log.search(Filter(query=query, include_system=False)) == offsets
+
+
+@pytest.mark.parametrize(("days", "first_day"), [(7, 368), (366, 365)], ids=["Monday 4 January", "1 January"])
+def test_weeks_and_years_follow_the_calendar(tmp_path: Path, days: int, first_day: int) -> None:
+    day_ms = 86_400_000
+    with closing(SearchedLog(tmp_path)) as log:
+        for day in (0, 372):  # 8 January 1971
+            log.add([(b"", {})], time_ms=day * day_ms)
+        assert log.count(Filter(), every_ms=days * day_ms) == (2, {(0,): 1, (first_day * day_ms,): 1})

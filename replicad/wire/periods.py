@@ -1,7 +1,6 @@
 """The periods of a count over time.
 
-Nodes only know buckets that start at multiples of their width since 1970. For ISO weeks and calendar years, the client
-asks for days and adds them up. Periods are numbered consecutively, and all times are in ms since 1970 UTC.
+Periods are numbered consecutively, and all times are in ms since 1970 UTC.
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ class Periods:
 
     @property
     def bucket_ms(self) -> int:
-        """The width to request from nodes."""
+        """The width that clients request. They add up days, because 0.5 nodes know neither weeks nor years."""
         return DAY_MS if self._years or self._origin_ms else self.every_ms
 
     @property
@@ -49,8 +48,18 @@ class Periods:
         return (cycles * _CYCLE_YEARS + (_EPOCH + timedelta(days)).year) // self._years
 
     def start_ms(self, number: int) -> int:
-        """Return when a period starts."""
+        """Return when a period starts; 0 if that is before 1970, because times are unsigned on the wire."""
         if not self._years:
-            return self._origin_ms + number * self.every_ms
+            return max(0, self._origin_ms + number * self.every_ms)
         cycles, years = divmod(number * self._years - _EPOCH.year, _CYCLE_YEARS)
-        return (cycles * _CYCLE_DAYS + (date(_EPOCH.year + years, 1, 1) - _EPOCH).days) * DAY_MS
+        return max(0, cycles * _CYCLE_DAYS + (date(_EPOCH.year + years, 1, 1) - _EPOCH).days) * DAY_MS
+
+
+def period_start_ms(time_ms: int, *, every_ms: int) -> int:
+    """Return the start of the period that contains this time; 0 without ``every_ms``."""
+    if not every_ms:
+        return 0
+    if every_ms % DAY_MS or every_ms == DAY_MS:  # a shortcut, because this runs for each record
+        return time_ms - time_ms % every_ms
+    periods = Periods(every_ms)
+    return periods.start_ms(periods.number_at(time_ms))
