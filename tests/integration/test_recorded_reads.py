@@ -22,6 +22,7 @@ from replicad.log.streams import Streams
 from replicad.security import tokens_file
 from replicad.security.roles import hash_of, new_token
 from replicad.services.post.conflicts import BURST_S, CONFLICT_S
+from replicad.services.post.results import STREAM_FRAMES
 from replicad.transport.forwarding import FORWARDED
 from replicad.transport.trace import FROM_METADATA
 from replicad.v1 import log_pb2 as pb
@@ -37,7 +38,7 @@ from tests.support.rawlog import RawLog
 from tests.support.tuned_node import READY_AT_ONCE
 from tests.support.waiting import PATIENCE_S, eventually
 
-TOKENS = {name: new_token() for name in ("anna", "remote", "limited", "guesser", "quiet", "till")}
+TOKENS = {name: new_token() for name in ("anna", "remote", "limited", "guesser", "quiet", "till", "shipper")}
 TUNING = READY_AT_ONCE | {
     "audit_reads_s": 0.1,
     "audit_known_reads_s": 0.3,
@@ -206,6 +207,19 @@ async def test_guesses_through_id_conflicts_are_delayed_and_recorded(audited: De
     sums = {"PostStream calls": 1, "PostStream conflicts": 55, "Post calls": 5, "Post duplicates": 5}
     for entry in await expect(admin, "till", sums):
         assert (entry["ids"], entry["offsets"]) == ([secret.id], [[secret.offset, secret.offset]])
+
+
+async def test_delayed_responses_cause_no_rejection(audited: DevCluster) -> None:
+    frames = STREAM_FRAMES + 200
+    async with connect(audited, audited.node("node-1").address, "shipper") as raw:
+        log = PublicLog(raw)
+        await log.post(id="reused", payload=b"first")
+        posts = log.call("PostStream")
+        for sequence in range(frames):
+            await posts.write(pb.PostStreamRequest(sequence=sequence, messages=[pb.Message(id="reused")]))
+        errors = [result.error.name for _ in range(frames) for result in (await posts.read()).results]
+        posts.cancel()
+    assert errors == ["ID_CONFLICT"] * frames
 
 
 async def test_each_refusal_is_counted_once(audited: DevCluster, admin: AsyncClient) -> None:

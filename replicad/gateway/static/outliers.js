@@ -22,7 +22,7 @@ export async function withoutOutliers(question, whole) {
     const narrower = await question.count({ buckets: mostBars(), ...bounds, ...bound });
     if (!narrower.total) return;
     const text = `Not in the chart: ${countText(answer.total - narrower.total, "record")} dated ${when}`;
-    $("outliers").append(button("link", () => searchFor(omittedRange), text), " ");
+    $("outliers").append(button("link", () => searchFor(omittedRange), text));
     Object.assign(bounds, bound);
     answer = narrower;
   }
