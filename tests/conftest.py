@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+import replicad.client  # noqa: F401 - must precede grpc, whose fork handlers can crash a test that starts a process
+
 HERE = Path(__file__).parent
 
 # Background jobs and `nohup` ignore these signals, and programs inherit that: those that tests start would not react to

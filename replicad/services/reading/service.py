@@ -60,7 +60,9 @@ class ReadingService(Service):
 
         # With a range of times, records are skipped. Without one, the offsets that must be sent are known.
         has_times = request.HasField("since_ms") or request.HasField("until_ms")
-        if not has_times:
+        if has_times:
+            call.trace.searches(range(request.from_offset, stop))
+        else:
             stop = min(stop, request.from_offset + records_left)
         read_from = partial(self._read, call, stop=stop, times=range(since_ms, until_ms))
 
@@ -93,7 +95,7 @@ class ReadingService(Service):
         _reject_old_client(request)
         level = self._reader.checked_level(request.level, TAIL_LEVELS)
         offset = request.from_offset
-        self._reader.check_kept(offset)
+        await self._reader.check_kept(offset)
         yield await self._heartbeat(level)  # tells the client that it was accepted
         while True:
             if not await runtime.wait_for_size(level, offset + 1, TAIL_HEARTBEAT_S):
