@@ -52,6 +52,13 @@ async def client(a: ScriptedServer) -> AsyncIterator[AsyncClient]:
         yield made
 
 
+def client_without_probes(*servers: ScriptedServer) -> AsyncClient:
+    """Return a client that never probes for a newer master. After a stall, a test would take the probe for a retry."""
+    client = AsyncClient([server.address for server in servers], token="")
+    client._start_poster(PostTiming(silence_s=60))
+    return client
+
+
 def posting(
     client: AsyncClient, *ids: str, concern: int | None = None, timeout_s: float | None = None
 ) -> list[asyncio.Task[Posted]]:
@@ -162,7 +169,7 @@ async def test_frames_still_waiting_on_the_old_master_get_their_answers_from_it(
 
 
 async def test_a_node_that_knows_no_master_is_left_for_the_next_address(a: ScriptedServer, b: ScriptedServer) -> None:
-    async with AsyncClient([a.address, b.address], token="") as client:
+    async with client_without_probes(a, b) as client:
         [post] = posting(client, "x")
         worker = await a.call()
         worker.refuse(await worker.frame(), NotMaster("nobody knows"))
@@ -175,7 +182,7 @@ async def test_a_node_that_knows_no_master_is_left_for_the_next_address(a: Scrip
 async def test_posts_on_a_broken_stream_are_resent_with_the_same_ids(
     a: ScriptedServer, b: ScriptedServer, error: ServiceError | None
 ) -> None:
-    async with AsyncClient([a.address, b.address], token="") as client:
+    async with client_without_probes(a, b) as client:
         posts = posting(client, "x", "y")
         broken = await a.call()
         sent = await broken.frame()
@@ -255,7 +262,7 @@ async def test_a_lost_attempt_stays_unknown_after_refusals_by_other_nodes(a: Scr
 
 
 async def test_a_final_refusal_after_a_lost_attempt_is_an_unknown_outcome(a: ScriptedServer, b: ScriptedServer) -> None:
-    async with AsyncClient([a.address, b.address], token="") as client:
+    async with client_without_probes(a, b) as client:
         [post] = posting(client, "x")
         await (await a.call()).frame()
         await a.stop()
@@ -484,7 +491,7 @@ async def test_the_client_moves_on_from_a_node_that_never_answers(
 ) -> None:
     """This also holds if the greeting and the first frame have the same loop time."""
     monkeypatch.setattr(asyncio.get_running_loop(), "time", lambda: time.monotonic() // clock_step_s * clock_step_s)
-    async with AsyncClient([a.address, b.address], token="") as client:
+    async with client_without_probes(a, b) as client:
         await client.status(a.address)  # connect first: otherwise b may be connected sooner
         [post] = posting(client, "x", timeout_s=SHORT_S)
         await (await a.call()).frame()
@@ -510,7 +517,7 @@ async def test_the_client_moves_on_from_a_server_that_only_accepts_connections(b
 
 
 async def test_a_result_that_does_not_match_its_frame_is_rejected(a: ScriptedServer, b: ScriptedServer) -> None:
-    async with AsyncClient([a.address, b.address], token="") as client:
+    async with client_without_probes(a, b) as client:
         posts = posting(client, "x", "y")
         liar = await a.call()
         frame = await liar.frame()
