@@ -2,6 +2,22 @@
 # Restore the log from a backup after all nodes were lost: ansible-playbook replicad.cluster.restore -e backup=FILE, a
 # file on the controller. The hosts must have no log. The playbook deploys the cluster like replicad.cluster.deploy, and
 # every node starts with the restored log. If a run fails, run it again with the same file.
+- name: Confirm the restore, before the preflight check records any new hosts
+  hosts: replicad
+  any_errors_fatal: true
+  gather_facts: false
+  vars_prompt:
+    - name: replicad_restore_confirm
+      prompt: >-
+        This starts a cluster from a backup. Posts that were acknowledged after the backup are lost. Type the
+        cluster's name to confirm
+      private: false
+  tasks:
+    - name: Check the backup's path and the confirmation
+      ansible.builtin.import_role:
+        name: replicad.cluster.replicad
+        tasks_from: restore_confirm
+
 - name: Run the preflight check
   ansible.builtin.import_playbook: parts/preflight.yml
   vars:
@@ -14,12 +30,6 @@
   gather_facts: true
   gather_subset: [network]
   become: true
-  vars_prompt:
-    - name: replicad_restore_confirm
-      prompt: >-
-        This starts a cluster from a backup. Posts that were acknowledged after the backup are lost. Type the
-        cluster's name to confirm
-      private: false
   tasks:
     - name: Check that the log can be restored
       ansible.builtin.import_role:

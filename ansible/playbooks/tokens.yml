@@ -18,6 +18,10 @@
       ignore_errors: true
       ignore_unreachable: true
 
+- name: Report missed nodes
+  hosts: replicad:all # contacts no host, but also fails if --limit selects no node
+  gather_facts: false
+  tasks:
     - name: Check that no node was missed
       ansible.builtin.import_role:
         name: replicad.cluster.replicad

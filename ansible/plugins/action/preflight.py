@@ -41,7 +41,13 @@ class ActionModule(ActionBase):
             return {**result, "failed": True, "msg": f"Nothing was changed. {error}"}
         for warning in outcome.warnings:
             self._display.warning(warning)
-        return {**result, "changed": outcome.changed, "new_log": outcome.new_log, "revoked": outcome.revoked}
+        return {
+            **result,
+            "changed": outcome.changed,
+            "new_log": outcome.new_log,
+            "revoked": outcome.revoked,
+            "unlisted_nodes": site.unlisted_nodes,
+        }
 
     def _settings(self, task_vars):
         """Return the variables as a node sees them, even if --limit selects only hosts outside the replicad group."""

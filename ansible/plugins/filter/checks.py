@@ -184,9 +184,9 @@ def membership_problems(peers, node, *, change, configured, info, anyway):
     return []
 
 
-def token_problems(peers, results):
-    """Return a line for each node that has not got the tokens. ``results`` has the task's result for each host."""
-    missed = []
+def token_problems(peers, results, unlisted=()):
+    """Return a line for each node that missed the tokens, given each host's task result and the unlisted nodes."""
+    missed = [f"{name}: it is a node of the cluster, but missing from this inventory" for name in unlisted]
     for peer in peers:
         result = results.get(peer["host"])
         if not result:

@@ -42,6 +42,7 @@ principals: {description: "The name of each installed token, by fingerprint.", t
 revoked: {description: The fingerprints of revoked tokens and CAs., type: list}
 has_history: {description: Whether the node keeps a credential history yet., type: bool}
 clients: {description: "The fingerprint of the credential of the gateway, archiver and journal uploader.", type: dict}
+client_addresses: {description: The node addresses that the gateway and the archiver use., type: dict}
 data_dir_problem: {description: Why the node cannot use O(data_dir); empty if it can., type: str}
 archive_dir_problem: {description: The same for O(archive_dir); missing without that option., type: str}
 free: {description: The free space of its disk in percent; missing without the directory., type: int}
@@ -67,6 +68,7 @@ def host_info(host, *, data_dir, archive_dir):
         "revoked": sorted(credentials.revoked_credentials(host)),
         "has_history": host.path(credentials.HISTORY).exists(),
         "clients": _clients(host),
+        "client_addresses": _client_addresses(host),
         "data_dir_problem": data_dir_problem(host, data_dir),
     }
     if archive_dir:
@@ -89,6 +91,15 @@ def _clients(host):
     ):
         clients["journals"] = credentials.principal_fingerprint({"token": match[1]})
     return {group: fingerprint for group, fingerprint in clients.items() if fingerprint}
+
+
+def _client_addresses(host):
+    files = {"gateways": "/etc/default/replicad-gateway", "archivers": "/etc/replicad-archive/environment"}
+    addresses = {}
+    for group, file in files.items():
+        if match := re.search(r"Written by Ansible.*\nREPLICAD_ADDRESS=(.+)", host.text(file)):
+            addresses[group] = match[1].split(",")
+    return addresses
 
 
 if __name__ == "__main__":

@@ -41,7 +41,7 @@ options:
     type: list
     elements: str
     default: []
-  needs_master: {description: Whether to fail unless there is a master at the end., type: bool, default: false}
+  had_master: {description: "Whether to wait for a master, as after a drain step.", type: bool, default: false}
   lead: {description: Whether to make this node the master at the end., type: bool, default: false}
   majority_timeout: {description: Seconds to wait for that majority., type: int, default: 60}
   ready_timeout: {description: "Seconds to wait for an answer, or for a master.", type: int, default: 120}
@@ -73,7 +73,7 @@ OPTIONS = {
         "default": "started",
     },
     "majority": {"type": "str", "choices": ["required", "preserved", "preferred", "ignored"], "default": "ignored"},
-    "needs_master": {"type": "bool", "default": False},
+    "had_master": {"type": "bool", "default": False},
     "new_cluster": {"type": "list", "elements": "str", "default": []},
     "lead": {"type": "bool", "default": False},
     "majority_timeout": {"type": "int", "default": 60},
@@ -82,11 +82,10 @@ OPTIONS = {
 }
 
 
-def node(host, *, name, addresses, token, state, majority, needs_master, new_cluster, lead, **timeouts):
+def node(host, *, name, addresses, token, state, majority, had_master, new_cluster, lead, **timeouts):
     if host.check_mode and state not in ("restartable", "drained"):
         return {"changed": state == "restarted" or host.unit()["ActiveState"] not in RUNNING, "master": ""}
     own, status = _Node(host, Cluster(host, addresses, token), name, **timeouts), None
-    had_master = False
     with host.path("/run/replicad-ansible.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)  # the module of an interrupted run may still work
         if state == "restartable":
@@ -96,8 +95,8 @@ def node(host, *, name, addresses, token, state, majority, needs_master, new_clu
         elif state == "drained":
             had_master = own.drain(majority)
         else:
-            had_master = own.apply(majority, restart=state == "restarted")
-            status = own.wait_in_sync(needs_master=needs_master or had_master)
+            had_master = own.apply(majority, restart=state == "restarted") or had_master
+            status = own.wait_in_sync(needs_master=had_master)
             status = own.begin_log(status, new_cluster) if new_cluster else status
             status = own.lead(status) if lead else status
     master = status.master if status else {}

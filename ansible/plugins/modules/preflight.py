@@ -20,5 +20,6 @@ EXAMPLES = r"""
 """
 RETURN = r"""
 new_log: {description: Whether this run may start a new log., type: bool}
+unlisted_nodes: {description: The cluster's nodes that are missing from the inventory., type: list}
 revoked: {description: Fingerprints of the credentials that the cluster no longer uses after this run., type: list}
 """

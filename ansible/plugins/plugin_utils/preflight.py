@@ -28,7 +28,7 @@ from .site import is_generated
 
 _TOKENS = (rules.stale_tokens, rules.revoked_tokens, rules.old_token_groups, rules.old_group_vars)
 _FLEET = (rules.shared_fleet, rules.stale_ca, rules.stale_signing_keys, rules.old_groups)
-_CLIENTS = (*_TOKENS, *_FLEET, rules.foreign_clients)
+_CLIENTS = (*_TOKENS, *_FLEET, rules.foreign_clients, rules.moved_clients)
 _NODES = (*_CLIENTS, rules.changed_id_key, rules.removed_nodes, rules.old_releases, rules.unusable_directories)
 _ROLLING = (*_NODES, rules.unreachable_nodes, rules.wrong_log)
 
@@ -53,10 +53,17 @@ POLICIES = {
     "add_worker": Policy((*_NODES, rules.wrong_log)),
     "remove_worker": Policy((*_NODES, rules.wrong_log)),
     "tokens": Policy(_TOKENS, warns=_FLEET, generates=("operator",)),
-    "journals": Policy(_CLIENTS, generates=("journals",)),
+    "journals": Policy(_CLIENTS, generates=("operator", "journals")),
     "prometheus": Policy((*_FLEET, rules.revoked_tokens, rules.old_group_vars), updates_fleet=False),
     "decommission": Policy(
-        (rules.unreachable_nodes, rules.old_groups, rules.foreign_clients, rules.unusable_directories),
+        (
+            rules.unreachable_nodes,
+            rules.old_groups,
+            rules.foreign_clients,
+            rules.moved_clients,
+            rules.partial_decommission,
+            rules.unusable_directories,
+        ),
     ),
     "backup": Policy(warns=(rules.wrong_log,), updates_fleet=False),
     "status": Policy(warns=(*_TOKENS, *_FLEET, rules.wrong_log), updates_fleet=False),
@@ -110,8 +117,18 @@ def preflight(site, playbook, *, check_mode=False):
     removed = {name for key, name in site.installed_principals.items() if key not in wanted}
     if removed and policy.generates:
         warnings.append(f"This run revokes a token of {listed(removed)}")
-    revoked = (site.revoked | set(site.installed_principals)) - set(wanted) - set(ca_fingerprints(site.wanted_ca))
-    return Outcome([*warnings, *rules.unencrypted_secrets(site)], sorted(revoked), changed, new_log=not log_id)
+    warnings += rules.unencrypted_secrets(site)
+    return Outcome(warnings, _revoked(site, policy), changed, new_log=not log_id)
+
+
+def _revoked(site, policy):
+    """Return the fingerprints of the credentials that are revoked after this run."""
+    revoked = site.revoked | set(site.record.get("revoked", []))
+    if policy.generates:  # the same playbooks install the tokens
+        revoked |= set(site.installed_principals)
+    if rules.revoked_tokens in policy.rejects:
+        revoked -= set(site.wanted_principals())
+    return sorted(revoked - set(ca_fingerprints(site.wanted_ca)))
 
 
 def _apply(site, checks):
@@ -167,12 +184,15 @@ def _record(site, playbook, log_id, inherited, *, check_mode):
     nodes = [node for host, node in site.nodes.items() if node["stage"] != "left" and host != site.worker]
     if playbook == "add_worker" or not nodes:
         nodes = site.nodes.values()
+    addresses = {node["address"] for node in nodes}
     record = {
         "cluster": site.settings.cluster,
         "log_id": log_id,
-        "addresses": sorted(node["address"] for node in nodes),
+        "addresses": sorted(addresses),
+        "former_addresses": sorted(site.known_addresses() - addresses),
         "clients": clients,
         "fingerprints": sorted(fingerprints - {""}),
+        "revoked": [key for key in _revoked(site, POLICIES[playbook]) if key.startswith("token-")],
     }
     changed = fleet.write_cluster(site.directory, record, check_mode=check_mode)
     for name, node_record in recovered.items():

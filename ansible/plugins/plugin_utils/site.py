@@ -27,6 +27,7 @@ class Settings:
     new_hosts: bool = False
     new_log: bool = False
     new_id_key: bool = False
+    roll_anyway: bool = False
     reinstate: list = field(default_factory=list)
     unrelated_groups: list = field(default_factory=list)
 
@@ -111,8 +112,15 @@ class Site:
 
     @cached_property
     def revoked(self):
-        """The fingerprints of the credentials that any node has revoked."""
-        return {fingerprint for survey in self.configured.values() for fingerprint in survey["revoked"]}
+        """The fingerprints of revoked credentials. The fleet directory's list survives the loss of all nodes."""
+        revoked = set(self.record.get("revoked", [])) - set(self.installed_principals)
+        return revoked.union(*(survey["revoked"] for survey in self.configured.values()))
+
+    @property
+    def unlisted_nodes(self):
+        """The names of the cluster's nodes that are missing from the inventory."""
+        names = {node["name"] for host in self.configured for node in self.configs[host]["nodes"]}
+        return sorted(names - {node["name"] for node in self.nodes.values()})
 
     @cached_property
     def token_files(self):
@@ -151,6 +159,12 @@ class Site:
         tokens = {key for key, name in self.wanted_principals().items() if is_generated(name)}
         bundles = {bundle_fingerprint(self.fleet_ca), bundle_fingerprint(self.wanted_ca)} - {""}
         return {*self.record.get("fingerprints", []), *tokens, *bundles}
+
+    def known_addresses(self):
+        """Return every node address that the inventory, the fleet directory or a node's configuration mentions."""
+        nodes = [*self.nodes.values(), *(node for host in self.configured for node in self.configs[host]["nodes"])]
+        recorded = [*self.record.get("addresses", []), *self.record.get("former_addresses", [])]
+        return {*recorded, *(node["address"] for node in nodes if "address" in node)}
 
     def installed_cas(self):
         """Return the fingerprints of the CA certificates that any node trusts."""

@@ -112,13 +112,20 @@ def revoked_tokens(site):
 def missing_tokens(site, generated):
     """A missing file must not revoke a token. ``generated`` names the principals whose files this run creates."""
     in_use = set() if site.settings.new_fleet else set(site.installed_principals.values())
-    for name, path in site.token_files.items():
-        if name in in_use and name not in generated and not path.exists():
-            playbook = "journals" if name.startswith("journal-") else "deploy"
-            yield (
-                f"{path} is missing, so this run would revoke {name}. Restore the file, or generate a new token with"
-                f" replicad.cluster.{playbook}. To revoke it, run replicad.cluster.tokens -e replicad_new_fleet=true"
+    missing = [name for name, path in site.token_files.items() if name in in_use and not path.exists()]
+    if names := set(missing) - generated:
+        playbooks = {"journals" if name.startswith("journal-") else "deploy" for name in missing if name != "operator"}
+        revoke = "run replicad.cluster.tokens -e replicad_new_fleet=true"
+        if len(playbooks) > 1:  # neither playbook can deliver all of the new tokens
+            remedy = f"To replace them, {revoke}, then deploy, then journals"
+        else:
+            remedy = (
+                f"To replace them, run replicad.cluster.{listed(playbooks) or 'tokens'}. To only revoke them, {revoke}"
             )
+        yield (
+            f"This run would revoke {listed(names)}, because token files are missing from {site.directory}. Restore the"
+            f" files if that is a mistake. {remedy}"
+        )
 
 
 def stale_ca(site):
@@ -189,6 +196,15 @@ def foreign_clients(site):
                 )
 
 
+def moved_clients(site):
+    """After a restore to new hosts, an outdated inventory must not point the clients back to a surviving old node."""
+    known = site.known_addresses()
+    for host in site.in_run:
+        for group, addresses in site.reached.get(host, {}).get("client_addresses", {}).items():
+            if host in site.group(group) and known.isdisjoint(addresses) and not site.settings.new_fleet:
+                yield _stale(site, f"the nodes that {host} uses ({listed(addresses)})")
+
+
 def expected_log(site):
     """Return the ID of the log that the nodes should store, "" if none has been started, or UNKNOWN_LOG."""
     return site.record.get("log_id", "" if site.is_new else UNKNOWN_LOG)
@@ -252,6 +268,17 @@ def removed_nodes(site):
         yield (
             f"{listed(hosts)} was removed from the cluster. Take it out of the inventory, or add it again with"
             " replicad.cluster.add_worker"
+        )
+
+
+def partial_decommission(site):
+    """A decommissioned node keeps its vote, so the rest of the cluster could lose its majority."""
+    running = [host for host, survey in site.configured.items() if survey["unit"] == "active"]
+    selected = [host for host in running if host in site.in_run]
+    if selected and selected != running and not site.settings.roll_anyway:
+        yield (
+            f"The rest of the cluster still counts on {listed(selected)}. Run replicad.cluster.remove_worker"
+            f" -e worker={selected[0]} first. If the cluster may lose its majority, add -e replicad_roll_anyway=true"
         )
 
 

@@ -144,7 +144,8 @@ def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Cluster:
 
 def test_every_playbook_starts_with_the_preflight_check() -> None:
     for playbook in ROOT.glob("ansible/playbooks/*.yml"):
-        first = yaml.safe_load(playbook.read_text())[0]
+        plays = yaml.safe_load(playbook.read_text())
+        first = plays[1 if playbook.stem == "restore" else 0]  # restore only asks for confirmation before it
         assert first["ansible.builtin.import_playbook"] == "parts/preflight.yml"
         assert playbook.stem in first["vars"]["replicad_playbook"]
         assert playbook.stem in preflight.POLICIES
@@ -262,6 +263,49 @@ def test_revoked_token_needs_reinstating_under_any_name_or_form(cluster: Cluster
     cluster.down = set()
     cluster.install_tokens(tokens=[SHOP], reinstate=["shop"])
     cluster.check("tokens", tokens=[SHOP])
+
+
+def test_revocation_survives_the_loss_of_all_nodes(cluster: Cluster, tmp_path: Path) -> None:
+    cluster.install_tokens(tokens=[SHOP])
+    cluster.install_tokens()
+    assert not cluster.check("decommission", tokens=[SHOP]).changed
+    Cluster(tmp_path / "new", cluster.fleet).rejects("restore", "token of shop", new_hosts=True, tokens=[SHOP])
+
+
+def test_node_missing_from_the_inventory_counts_as_missed(cluster: Cluster) -> None:
+    cluster.groups["replicad_workers"] = []
+    cluster.check("tokens")
+    [line] = plugin("filter.checks").token_problems([], {}, cluster.site().unlisted_nodes)
+    assert line.startswith("n2: ")
+
+
+def test_all_tokens_can_be_replaced_at_once(cluster: Cluster) -> None:
+    cluster.groups |= {"replicad_archivers": ["web"], "replicad_journals": ["web"]}
+    cluster.install_tokens("deploy")
+    cluster.install_tokens("journals")
+    for file in cluster.site().token_files.values():
+        file.unlink()
+    cluster.rejects("deploy", "tokens -e replicad_new_fleet=true, then deploy, then journals")
+    cluster.install_tokens(new_fleet=True)
+    cluster.install_tokens("deploy")
+    cluster.install_tokens("journals")
+    assert len(cluster.site().installed_principals) == len(cluster.site().revoked) == 3
+
+
+def test_gateway_is_not_pointed_back_to_abandoned_nodes(cluster: Cluster) -> None:
+    cluster.groups["replicad_gateways"] = ["web"]
+    cluster.hosts["web"] = Played(cluster.root / "web")
+    settings = cluster.hosts["web"].path("/etc/default/replicad-gateway")
+    settings.parent.mkdir()
+    settings.write_text("# Written by Ansible.\nREPLICAD_ADDRESS=restored:50052\n")
+    cluster.rejects("deploy", "out of date.*restored:50052")
+
+
+def test_decommission_leaves_no_running_cluster_without_a_voter(cluster: Cluster) -> None:
+    cluster.rejects("decommission", "remove_worker -e worker=n2", limit=["n2"])
+    cluster.check("decommission", limit=["n2"], roll_anyway=True)
+    fleet.record_event(cluster.fleet, "n2", "left", 5)
+    cluster.check("decommission", limit=["n2"])
 
 
 def test_revocation_with_the_cli_is_remembered(cluster: Cluster) -> None:

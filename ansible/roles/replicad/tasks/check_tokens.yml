@@ -13,4 +13,6 @@
   run_once: true
   vars:
     replicad_results: "{{ groups['replicad'] | map('extract', hostvars) | map(attribute='replicad_tokens_result', default={}) }}"
-    replicad_missed: "{{ replicad_peers | replicad.cluster.token_problems(dict(groups['replicad'] | zip(replicad_results))) }}"
+    replicad_missed: >-
+      {{ replicad_peers | replicad.cluster.token_problems(dict(groups['replicad'] | zip(replicad_results)),
+           replicad_preflight.unlisted_nodes | default([])) }}
