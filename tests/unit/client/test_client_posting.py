@@ -491,7 +491,7 @@ async def test_the_client_moves_on_from_a_node_that_never_answers(
 ) -> None:
     """This also holds if the greeting and the first frame have the same loop time."""
     monkeypatch.setattr(asyncio.get_running_loop(), "time", lambda: time.monotonic() // clock_step_s * clock_step_s)
-    async with client_without_probes(a, b) as client:
+    async with AsyncClient([a.address, b.address], token="") as client:
         await client.status(a.address)  # connect first: otherwise b may be connected sooner
         [post] = posting(client, "x", timeout_s=SHORT_S)
         await (await a.call()).frame()
