@@ -44,6 +44,8 @@ _GRPC_CONNECT = re.compile(
     r"failed to connect to all addresses; last error: [A-Z_]+: (?:\S+: )?"
     r"(?:Failed to connect to remote host: )?(?:connect: )?"
 )
+#: gRPC shuts down its own socket if the peer accepts a connection but stays silent, as a frozen process does.
+_GRPC_HANDSHAKE_TIMEOUT = re.compile(r"Handshake read failed \(FD Shutdown.*")
 
 _OPTIONS: tuple[tuple[str, int | str], ...] = (
     ("grpc.enable_http_proxy", 0),  # nodes are always dialled directly
@@ -185,6 +187,7 @@ async def try_connect(targets: Sequence[str], timeout_s: float) -> None:
 
 def plain(details: str) -> str:
     """Return gRPC's text of a failed call, with plain words in place of its long prefix for a failed connection."""
+    details = _GRPC_HANDSHAKE_TIMEOUT.sub("the TLS handshake timed out", details)
     return _GRPC_CONNECT.sub("cannot be reached: ", details)
 
 

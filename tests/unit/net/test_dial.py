@@ -163,6 +163,10 @@ def test_grpc_internals_are_omitted_from_errors(code: str) -> None:
     assert plain(told) == "cannot be reached: Connection refused"
 
 
+def test_handshake_timeout_is_explained() -> None:
+    assert plain("Handshake read failed (FD Shutdown (endpoint shutdown))") == "the TLS handshake timed out"
+
+
 # --- one attempt after the other --------------------------------------------------------------------------------------
 
 
