@@ -25,6 +25,7 @@ from typing import NamedTuple
 
 from replicad.core.backlog import Backlog
 from replicad.core.effects import Answer, Effect, FindIds, ReadContent, SaltedLeaf, Submit
+from replicad.core.guesses import GuessLimit
 from replicad.core.recent_ids import RecentIds
 from replicad.core.settings import NEVER
 from replicad.core.write_concern import Waiting
@@ -47,6 +48,7 @@ EXPIRED_MESSAGES = 2048
 _NO_MESSAGES = Messages([], [], [], 0)
 _OUTCOME_UNKNOWN = "a message with this id is being written; post it again, or ask for the outcome of the id"
 _CONFLICT = "id {id!r} is already used at offset {offset} with another payload or other headers; use a new id"
+_NOT_COMPARED = "id {id!r} is already used at offset {offset}; too many conflicts to compare the content; use a new id"
 
 
 @dataclass(slots=True)
@@ -62,6 +64,7 @@ class Post:
     nodes: int  # the write concern
     deadline: float
     expected_size: int | None  # a conditional post: its message, if it is new, must get this offset
+    arrived_at: float
     queried_ids: Sequence[str] = ()  # ids that are being looked up on disk
     looked_up: set[str] = field(default_factory=set)  # ids for which the disk has answered
     on_disk: dict[str, int] = field(default_factory=dict)  # the offsets of those that it has
@@ -96,6 +99,7 @@ class Posts:
         self._parked: list[_ParkedPost] = []  # they wait for a write to disk
         self._parked_deadline = NEVER  # the earliest of the parked posts
         self._held_bytes = 0  # of the messages of both kinds
+        self._guesses = GuessLimit()
 
         # Step 2: new messages that are in no batch yet.
         self._queue: deque[Part] = deque()
@@ -107,12 +111,14 @@ class Posts:
 
     # --- admission ---------------------------------------------------------------------------------
 
-    def submit(self, submit: Submit, *, stored_size: int) -> list[Effect]:
+    def submit(self, submit: Submit, *, stored_size: int, now: float) -> list[Effect]:
         """Take a new post. Admit it at once if memory shows that all its ids are new; else begin to check them."""
         if len(self._admitted) + len(self._held) + len(self._parked) >= self.waiting_frames:
             text = f"{self.waiting_frames} posts are already waiting for their write concern; try again later"
             return [Answer(submit.ticket, FrameResult(error=RateLimited(text, retry_after_s=0.1)))]
-        post = Post(submit.ticket, submit.messages, submit.author, submit.nodes, submit.deadline, submit.expected_size)
+        post = Post(
+            submit.ticket, submit.messages, submit.author, submit.nodes, submit.deadline, submit.expected_size, now
+        )
         if post.expected_size is None and self.ids.all_new(submit.messages.ids):
             self._admit_all(post)
             return []
@@ -198,28 +204,20 @@ class Posts:
         first_use: dict[str, tuple[int, int]] = {}  # by new id: the index and the offset of its first message
         for index, message_id in enumerate(messages.ids):
             offset = offsets.get(message_id)
-            is_stored = offset is not None
             if offset is not None:
-                same = _same_content(messages, index, post.contents[offset], author=post.author)
+                self._compare_with_record(post, index, offset)
             elif message_id in first_use:  # the post has this new id twice
                 earlier, offset = first_use[message_id]
-                same = _same_message(messages, index, earlier)
+                if _same_message(messages, index, earlier):
+                    # A separate run: it fails if the first message with this id is refused.
+                    post.runs.append(Run(index, 1, offset, duplicate=True))
+                else:
+                    _add_conflict(post, index, offset)
             else:
                 offset = self.next_offset + len(new_indexes)
                 first_use[message_id] = index, offset
                 _add_to_runs(post.runs, index, offset, duplicate=False)
                 new_indexes.append(index)
-                continue
-            is_foreign = is_stored and _author_of(post.contents[offset]) != post.author.encode()
-            if is_foreign or not same:
-                post.comparisons.append(Comparison(message_id, offset, is_conflict=not same, is_foreign=is_foreign))
-            if same and is_stored:
-                _add_to_runs(post.runs, index, offset, duplicate=True)
-            elif same:  # a separate run: it fails if the first message with this id is refused
-                post.runs.append(Run(index, 1, offset, duplicate=True))
-            else:
-                text = _CONFLICT.format(id=message_id, offset=offset)
-                post.errors.append((index, IdConflict(text, offset=offset)))
         # The condition applies only to a new message, so the retry of a conditional post succeeds as a duplicate.
         if new_indexes and post.expected_size is not None and post.expected_size != self.next_offset:
             return [Answer(post.ticket, FrameResult(error=self._size_mismatch(post.expected_size)))]
@@ -229,6 +227,21 @@ class Posts:
             self._await_concern(post)
             return []
         return [Answer(post.ticket, FrameResult(errors=post.errors, comparisons=post.comparisons))]
+
+    def _compare_with_record(self, post: Post, index: int, offset: int) -> None:
+        """Classify a message whose ID is stored at ``offset`` as a duplicate or a conflict."""
+        stored = post.contents[offset]
+        is_foreign = _author_of(stored) != post.author.encode()
+        if is_foreign and not self._guesses.allows(post.author, offset, now=post.arrived_at):
+            _add_conflict(post, index, offset, is_compared=False)
+        elif _same_content(post.messages, index, stored, author=post.author):
+            _add_to_runs(post.runs, index, offset, duplicate=True)
+            if is_foreign:
+                post.comparisons.append(Comparison(post.messages.ids[index], offset, is_conflict=False))
+        else:
+            _add_conflict(post, index, offset)
+            if is_foreign:
+                self._guesses.charge(post.author, offset, now=post.arrived_at)
 
     def _size_mismatch(self, expected_size: int) -> ServiceError:
         """Return the error of a conditional post whose offset is not the next one.
@@ -463,6 +476,15 @@ def _add_to_runs(runs: list[Run], index: int, offset: int, *, duplicate: bool) -
             runs[-1] = Run(last.first_index, last.count + 1, last.first_offset, duplicate)
             return
     runs.append(Run(index, 1, offset, duplicate))
+
+
+def _add_conflict(post: Post, index: int, offset: int, *, is_compared: bool = True) -> None:
+    """Fail a message because the record at ``offset`` has its ID."""
+    message_id = post.messages.ids[index]
+    text = _CONFLICT if is_compared else _NOT_COMPARED
+    error = IdConflict(text.format(id=message_id, offset=offset), offset=offset)
+    post.errors.append((index, error))
+    post.comparisons.append(Comparison(message_id, offset, is_conflict=True))
 
 
 def _timeout_result(post: Post, sizes: Sequence[int]) -> FrameResult:

@@ -302,7 +302,7 @@ class Master:
         if error is not None:
             return [Answer(event.ticket, FrameResult(error=error))]
         self._gather_until = min(self._gather_until, event.more_until)
-        return self.posts.submit(event, stored_size=self.log.stored_size)
+        return self.posts.submit(event, stored_size=self.log.stored_size, now=self._now)
 
     def _ids_found(self, event: IdsFound) -> list[Effect]:
         """Continue a post's duplicate check. A duplicate of an old record may meet its write concern at once."""

@@ -28,7 +28,6 @@ class Comparison(NamedTuple):
     id: str
     offset: int
     is_conflict: bool
-    is_foreign: bool  # the record has another author
 
 
 @dataclass(frozen=True, slots=True)

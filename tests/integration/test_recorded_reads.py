@@ -14,14 +14,15 @@ from typing import Any
 
 import pytest
 
-from replicad.client import AsyncClient, Forbidden
+from replicad.client import AsyncClient, Forbidden, IdConflict, NewMessage, Posted
 from replicad.config.principals import Principal
 from replicad.config.role import Role
+from replicad.core.guesses import CONFLICT_S
 from replicad.dev import DevCluster
 from replicad.log.streams import Streams
 from replicad.security import tokens_file
 from replicad.security.roles import hash_of, new_token
-from replicad.services.post.conflicts import BURST_S, CONFLICT_S
+from replicad.services.post.conflicts import BURST_S
 from replicad.services.post.results import STREAM_FRAMES
 from replicad.transport.forwarding import FORWARDED
 from replicad.transport.trace import FROM_METADATA
@@ -203,7 +204,7 @@ async def test_guesses_through_id_conflicts_are_delayed_and_recorded(audited: De
         assert genuine.HasField("posted")
         right = await asyncio.gather(*(log.post(id=secret.id, payload=b"4711") for _ in range(5)))
         assert all(response.duplicate for response in right)
-        assert time.monotonic() - began > 59 * CONFLICT_S - BURST_S
+        assert time.monotonic() - began > 54 * CONFLICT_S - BURST_S
     sums = {"PostStream calls": 1, "PostStream conflicts": 55, "Post calls": 5, "Post duplicates": 5}
     for entry in await expect(admin, "till", sums):
         assert (entry["ids"], entry["offsets"]) == ([secret.id], [[secret.offset, secret.offset]])
@@ -220,6 +221,15 @@ async def test_delayed_responses_cause_no_rejection(audited: DevCluster) -> None
         errors = [result.error.name for _ in range(frames) for result in (await posts.read()).results]
         posts.cancel()
     assert errors == ["ID_CONFLICT"] * frames
+
+
+async def test_reusing_a_foreign_id_does_not_stall_a_bulk_post(audited: DevCluster, admin: AsyncClient) -> None:
+    async with connect(audited, audited.node("node-1").address, "shipper") as raw:
+        await PublicLog(raw).post(id="taken", payload=b"first")
+    events = [*(NewMessage(str(n), id="taken") for n in range(1000)), NewMessage("last")]
+    *conflicts, last = [result async for results in admin.post_many(events) for result in results]
+    assert [type(result) for result in conflicts] == [IdConflict] * 1000
+    assert isinstance(last, Posted)
 
 
 async def test_each_refusal_is_counted_once(audited: DevCluster, admin: AsyncClient) -> None:

@@ -19,6 +19,7 @@ class PostStage:
         self.log = log or LogBuilder()
         self.stored = self.log.size
         ids = [message_id for append in self.log.appends for message_id in append.ids]
+        self.now = 0.0
         self.posts = Posts(
             next_offset=self.log.size,
             recent_ids=recent_ids,
@@ -38,12 +39,13 @@ class PostStage:
         payloads: Sequence[bytes] | None = None,
         headers: Sequence[Mapping[str, str]] = (),
         expected_size: int | None = None,
+        author: str = "",
     ) -> list[str]:
         self.tickets += 1
         batch = messages(*ids, payloads=payloads, headers=headers)
-        author = f"frame {self.tickets}"  # so that a record tells which frame it came with
+        author = author or f"frame {self.tickets}"  # so that a record tells which frame it came with
         submit = Submit(self.tickets, batch, author, w, deadline, expected_size)
-        return self.out(self.posts.submit(submit, stored_size=self.stored))
+        return self.out(self.posts.submit(submit, stored_size=self.stored, now=self.now))
 
     def out(self, effects: Sequence[Effect]) -> list[str]:
         for effect in effects:

@@ -21,6 +21,7 @@ from typing import Any
 
 from replicad.config.live import LiveConfig
 from replicad.core.backlog import PACE_S
+from replicad.core.guesses import CONFLICT_S
 from replicad.core.shares import Shares
 from replicad.core.write_concern import resolve
 from replicad.errors import (
@@ -33,7 +34,7 @@ from replicad.log.results import FrameResult
 from replicad.node.rate_limit import Rate, Rates, stored_bytes
 from replicad.security.roles import ANONYMOUS
 from replicad.services.context import NodeContext
-from replicad.services.post.conflicts import CONFLICT_S, ConflictThrottle
+from replicad.services.post.conflicts import ConflictThrottle
 from replicad.services.post.counts import PostCounts
 from replicad.services.post.refusals import refusal_of
 from replicad.services.post.results import STREAM_FRAMES, PostResults

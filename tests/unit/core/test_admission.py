@@ -178,7 +178,7 @@ def test_an_id_that_the_disk_does_not_know_is_new() -> None:
 def test_a_frame_of_which_the_disk_has_no_id_is_admitted_as_a_whole() -> None:
     stage = with_a_log("m")
     posted = messages("b", "z", "a")
-    stage.out(stage.posts.submit(Submit(1, posted, "author", 1, 1e9), stored_size=stage.stored))
+    stage.out(stage.posts.submit(Submit(1, posted, "author", 1, 1e9), stored_size=stage.stored, now=0))
     assert stage.disk() == []
     [part] = stage.posts.take(max_bytes=1 << 20, max_records=10, tip=1)
     assert part.messages is posted
