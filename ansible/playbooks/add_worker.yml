@@ -67,6 +67,8 @@
   any_errors_fatal: true
   gather_facts: false
   become: true
+  vars:
+    replicad_has_passed_preflight: true
   roles:
     - role: replicad.cluster.replicad_worker
   tasks:

@@ -38,6 +38,8 @@
   serial: 1
   gather_facts: false
   become: true
+  vars:
+    replicad_has_passed_preflight: true
   roles:
     - role: replicad.cluster.replicad_worker
 
@@ -46,6 +48,8 @@
   any_errors_fatal: true
   gather_facts: false
   become: true
+  vars:
+    replicad_has_passed_preflight: true
   roles:
     - role: replicad.cluster.replicad_master
 

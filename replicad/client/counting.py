@@ -170,6 +170,8 @@ def _bucket_ms(every: timedelta | str) -> int:
         raise BadRequest(f"every is {every!r}; {exc}") from exc
     if (text.endswith("w") and every_ms % WEEK_MS) or (text.endswith("y") and every_ms % YEAR_MS):
         raise BadRequest(f"every is {every!r}, which is not a calendar period; give whole weeks or years, or use days")
+    if text.endswith("w") and not every_ms % YEAR_MS:
+        raise BadRequest(f"every is {every!r}, which cannot be told from calendar years; use years or fewer weeks")
     return every_ms
 
 

@@ -300,6 +300,19 @@
           replicad_tokens: ["{{ shop }}"]
         rejection: replicad_reinstate=shop
 
+    - name: Pass it to the role in a custom playbook
+      ansible.builtin.include_tasks: tasks/run.yml
+      vars:
+        playbook: "{{ playbook_dir }}/own_playbook.yml"
+        rejection: replicad_reinstate=shop
+
+    - name: Select no node for a revocation
+      ansible.builtin.include_tasks: tasks/run.yml
+      vars:
+        playbook: tokens
+        options: [--limit=test-1]
+        rejection: "log-1: it was not part of this run"
+
     - name: Check that it is still revoked
       replicad.cluster.cli:
         arguments: [list]

@@ -7,6 +7,8 @@
   serial: 1
   gather_facts: false
   become: true
+  vars:
+    replicad_has_passed_preflight: true
   roles:
     - role: replicad.cluster.replicad_gateway
 
@@ -14,5 +16,7 @@
   hosts: "{{ 'replicad_archivers' if 'replicad_archivers' in groups else '!all' }}"
   gather_facts: false
   become: true
+  vars:
+    replicad_has_passed_preflight: true
   roles:
     - role: replicad.cluster.replicad_archive

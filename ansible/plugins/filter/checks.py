@@ -180,7 +180,10 @@ def membership_problems(peers, node, *, change, configured, info, anyway):
         ]
     # The node's vote counts until the new list of voters is in force. After an earlier run, it may be gone.
     if change == "remove" and status.of(node) and not status.of(node).get("can_remove"):
-        return [f"A majority of the voters must be in sync both with and without {node}. {status}. Repair that first"]
+        return [
+            f"A majority of the voters must be in sync both with and without {node}. {status}. Start the missing nodes."
+            " If they are lost for good, see docs/operate/failover.md"
+        ]
     return []
 
 

@@ -131,8 +131,8 @@ class _Node:
         status = self._cluster.wait(lambda status: can_restart(status) or is_at_its_best(status), timeout_s)
         if majority in ("required", "preserved") and not can_restart(status):
             raise ModuleError(
-                f"{self._name} cannot be restarted now, because no majority would remain. {status}. Repair that first."
-                " If posts may wait, add -e replicad_roll_anyway=true"
+                f"{self._name} cannot be restarted now, because no majority would remain. {status}. Bring the other"
+                " voters back first. To accept an outage, add -e replicad_roll_anyway=true"
             )
         return status
 

@@ -36,7 +36,10 @@ def _read_record(path, required):
     except yaml.YAMLError:
         record = None
     if not isinstance(record, dict) or not all(key in record for key in required):
-        raise ValueError(f"{path} is malformed. Resolve any merge conflict in it, or restore it from a backup")
+        raise ValueError(
+            f"{path} is malformed. Resolve any merge conflict in it, or restore it from a backup. To rebuild it from"
+            " the nodes, delete it and add -e replicad_new_fleet=true"
+        )
     return record
 
 
@@ -162,7 +165,7 @@ def _key(known, public_key):
         raise ValueError(
             "the signing key on this host is not the one that the cluster knows. Restore /etc/replicad/node.key from a"
             " backup of the host. If it is lost, run replicad.cluster.remove_worker, then replicad.cluster.add_worker,"
-            " both with -e worker= and this host"
+            " both with -e worker=HOST"
         )
     return known
 

@@ -111,12 +111,12 @@ def preflight(site, playbook, *, check_mode=False):
     log_id = _log_id(site, may_change=site.settings.new_log and rules.wrong_log in policy.rejects)
     # A 0.5 directory is adopted only after it has been compared with a node, and never while it is shared.
     if site.members and not any(rules.shared_fleet(site)):
-        changed |= _record(site, playbook, log_id, inherited, check_mode=check_mode)
+        changed |= _record(site, policy, log_id, inherited, check_mode=check_mode)
 
     wanted = site.wanted_principals()
     removed = {name for key, name in site.installed_principals.items() if key not in wanted}
     if removed and policy.generates:
-        warnings.append(f"This run revokes a token of {listed(removed)}")
+        warnings.append(f"Tokens revoked by this run: {listed(removed)}")
     warnings += rules.unencrypted_secrets(site)
     return Outcome(warnings, _revoked(site, policy), changed, new_log=not log_id)
 
@@ -176,23 +176,22 @@ def _inherited_secrets(site):
     return tokens
 
 
-def _record(site, playbook, log_id, inherited, *, check_mode):
+def _record(site, policy, log_id, inherited, *, check_mode):
     """Write cluster.yml, recover public keys from the nodes if requested, and return whether anything changed."""
     fingerprints = site.known_secrets() | inherited
     recovered = rules.newer_node_records(site) if site.settings.new_fleet else {}
     clients = {group: sorted({*site.group(group), *rules.left_behind(site, group)}) for group in rules.CLIENT_GROUPS}
-    nodes = [node for host, node in site.nodes.items() if node["stage"] != "left" and host != site.worker]
-    if playbook == "add_worker" or not nodes:
-        nodes = site.nodes.values()
-    addresses = {node["address"] for node in nodes}
+    addresses = {node["name"]: node["address"] for node in site.nodes.values()}
+    if site.node_records and not site.settings.new_hosts:
+        addresses = site.record.get("addresses", {}) | addresses
     record = {
         "cluster": site.settings.cluster,
         "log_id": log_id,
-        "addresses": sorted(addresses),
-        "former_addresses": sorted(site.known_addresses() - addresses),
+        "addresses": addresses,
+        "former_addresses": sorted(site.known_addresses() - set(addresses.values())),
         "clients": clients,
         "fingerprints": sorted(fingerprints - {""}),
-        "revoked": [key for key in _revoked(site, POLICIES[playbook]) if key.startswith("token-")],
+        "revoked": [key for key in _revoked(site, policy) if key.startswith("token-")],
     }
     changed = fleet.write_cluster(site.directory, record, check_mode=check_mode)
     for name, node_record in recovered.items():

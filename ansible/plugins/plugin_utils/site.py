@@ -163,7 +163,7 @@ class Site:
     def known_addresses(self):
         """Return every node address that the inventory, the fleet directory or a node's configuration mentions."""
         nodes = [*self.nodes.values(), *(node for host in self.configured for node in self.configs[host]["nodes"])]
-        recorded = [*self.record.get("addresses", []), *self.record.get("former_addresses", [])]
+        recorded = [*self.record.get("addresses", {}).values(), *self.record.get("former_addresses", [])]
         return {*recorded, *(node["address"] for node in nodes if "address" in node)}
 
     def installed_cas(self):

@@ -16,7 +16,7 @@ from .site import is_generated
 
 CLIENT_GROUPS = ("gateways", "archivers", "journals", "scrapers")
 GUIDE = "docs/operate/fleet.md"
-SEPARATE = "Each cluster needs its own: move this inventory to a separate directory, or set replicad_fleet_dir"
+SEPARATE = "Each cluster needs its own, not a copy: set replicad_fleet_dir to this cluster's, or to a new directory"
 
 
 def wrong_cluster(site):
@@ -33,20 +33,37 @@ def wrong_cluster(site):
             " reuse a host, first decommission and purge it with its own inventory"
         )
     elif site.node_records and not site.settings.new_hosts:
-        # A 0.5 directory records no addresses, but two clusters could only share one if their node names differed.
-        key = "address" if site.record else "name"
-        known = site.record.get("addresses") or list(site.node_records)
-        if not any(node[key] in known for node in site.nodes.values()):
-            yield (
-                f"The fleet directory {site.directory} belongs to the cluster on {listed(known)}. {SEPARATE}. If that"
-                " same cluster has moved to this inventory's addresses, add -e replicad_new_hosts=true"
-            )
+        yield from _other_hosts(site)
     elif site.configured and not site.node_records and not site.settings.new_fleet:
         yield (
             f"The cluster is already deployed, but {site.directory} is not its fleet directory. Restore the directory,"
             " or set replicad_fleet_dir. If it is lost, add -e replicad_new_fleet=true to generate a new CA and new"
             f" tokens; see {GUIDE}"
         )
+
+
+def _other_hosts(site):
+    """Empty hosts have no keys to compare, and cloned ones have the same keys, so the addresses must match too."""
+    override = "add -e replicad_new_hosts=true"
+    if site.record:
+        known = {
+            address
+            for name, address in site.record["addresses"].items()
+            if site.node_records.get(name, {}).get("stage") != "left"
+        }
+        if not any(node["address"] in known for node in site.nodes.values()):
+            yield (
+                f"The fleet directory {site.directory} belongs to the cluster on {listed(known)}. {SEPARATE}. If that"
+                f" same cluster has moved to this inventory's addresses, {override}"
+            )
+    else:
+        # Release 0.5 recorded only the addresses from which nodes call each other.
+        matches = any(node["address"].rpartition(":")[0] in node["source_addresses"] for node in site.nodes.values())
+        if not site.configured and not matches:
+            yield (
+                f"The fleet directory {site.directory} belongs to an existing cluster, but no reachable host is one of"
+                f" its nodes. {SEPARATE}. If you are rebuilding that same cluster, {override}"
+            )
 
 
 def mixed_fleet_directories(site):
@@ -132,7 +149,7 @@ def stale_ca(site):
     """The fleet directory must have seen the latest stage of every CA rotation."""
     if site.revoked & set(ca_fingerprints(site.wanted_ca)) and "ca.crt" not in site.settings.reinstate:
         yield (
-            f"This run would reinstate a CA that was removed. Update {site.directory} (with your own PKI,"
+            f"Deploying would reinstate a CA that was removed. Update {site.directory} (with your own PKI,"
             " replicad_pki_ca_certificate). If the current CA is lost, delete the ca* files and add"
             " -e replicad_new_fleet=true. To trust the old CA again, also add -e replicad_reinstate=ca.crt"
         )
@@ -219,7 +236,7 @@ def wrong_log(site):
         yield (
             f"The cluster's log is not on any reachable node ({listed(site.members)}). Check that the data disks are"
             " mounted and that replicad_data_dir is correct. If the log is lost, run replicad.cluster.restore. To start"
-            " a new, empty log, add -e replicad_new_log=true"
+            " over with an empty log and the same secrets, add -e replicad_new_log=true"
         )
     elif expected != UNKNOWN_LOG and not site.log_ids & {expected, UNKNOWN_LOG}:
         yield (

@@ -256,7 +256,7 @@ def test_revoked_token_needs_reinstating_under_any_name_or_form(cluster: Cluster
     cluster.down = {"n2"}
     cluster.install_tokens(tokens=[SHOP])
     cluster.down = set()
-    assert cluster.install_tokens().warnings == ["This run revokes a token of shop"]
+    assert cluster.install_tokens().warnings == ["Tokens revoked by this run: shop"]
     cluster.down = {"n1"}  # n2 never accepted the token, but has learned of the revocation
     cluster.rejects("tokens", "replicad_reinstate=shop", tokens=[SHOP], reinstate=["other"])
     cluster.rejects("tokens", "token of store", tokens=[{"name": "store", "hash": token_hash(SHOP["token"])}])
@@ -376,6 +376,13 @@ def test_0_5_fleet_is_adopted_only_if_it_matches_the_nodes(cluster: Cluster) -> 
     (stale / "operator.token").unlink()
     cluster.check("tokens")
     cluster.check("tokens")  # as after an interruption
+
+
+def test_0_5_fleet_is_not_adopted_by_empty_hosts_with_the_same_names(cluster: Cluster, tmp_path: Path) -> None:
+    cluster.forget_history()
+    staging = Cluster(tmp_path / "staging", cluster.fleet)
+    staging.rejects("deploy", "belongs to an existing cluster", cluster="staging", new_log=True)
+    staging.check("restore", new_hosts=True)
 
 
 def test_shared_0_5_fleet_allows_revocations_but_is_not_adopted(cluster: Cluster) -> None:

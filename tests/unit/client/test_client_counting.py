@@ -150,7 +150,7 @@ async def test_too_many_values_fail_also_with_a_top(count: int, width: int, limi
 @pytest.mark.parametrize(
     ("options", "cut"),
     [
-        *(({"every": every}, {}) for every in (60, "0.5y", "1.5w", "0s", timedelta(0), timedelta(hours=-1))),
+        *(({"every": every}, {}) for every in (60, "0.5y", "1.5w", "366w", "0s", timedelta(0), timedelta(hours=-1))),
         ({"by": [1]}, {}),
         ({"level": "local"}, {}),
         *(({"by": "user"}, {name: number}) for name in ("top", "rarest") for number in (0, -1)),
@@ -192,7 +192,10 @@ async def test_years_and_weeks_follow_the_calendar(every: str, expected: dict[st
 
     async def count(request: pb.CountRequest) -> pb.CountResponse:
         times_ms = [1000 * int(datetime.fromisoformat(time).timestamp()) for time in times]
-        return pb.CountResponse(rows=[pb.CountRow(time_ms=ms - ms % request.every_ms, count=1) for ms in times_ms])
+        return pb.CountResponse(
+            explanation=pb.Explanation(),
+            rows=[pb.CountRow(time_ms=ms - ms % request.every_ms, count=1) for ms in times_ms],
+        )
 
     counts = await count_all(count_request(Filter(), every=every), count)
     assert {time_text(row.time_ms or 0).removesuffix("T00:00:00.000Z"): row.count for row in counts.rows} == expected

@@ -12,7 +12,7 @@
            playbook_killed_time | default(1) | string] if playbook_killed_at is defined else [])
          + [ansible_playbook_python | dirname ~ '/ansible-playbook']
          + (playbook_inventories | default(ansible_inventory_sources) | map('regex_replace', '^', '--inventory='))
-         + playbook_arguments | default([]) + ['replicad.cluster.' ~ playbook] }}
+         + playbook_arguments | default([]) + [playbook if playbook is abs else 'replicad.cluster.' ~ playbook] }}
     chdir: "{{ playbook_directory | default(omit) }}"
   environment: # no colour codes in the text that is checked
     ANSIBLE_FORCE_COLOR: "false"

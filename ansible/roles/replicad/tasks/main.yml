@@ -1,8 +1,9 @@
 ---
-# The collection's playbooks run the first two steps on all hosts before they start any node.
+# The collection's playbooks run the first two steps on all hosts before they start any node. In other playbooks, an
+# earlier check does not count, because it may have seen different variables.
 - name: Run the preflight check
   ansible.builtin.include_tasks: preflight.yml
-  when: replicad_preflight is not defined
+  when: replicad_has_passed_preflight is not defined
 
 - name: Prepare the host
   ansible.builtin.include_tasks: prepare.yml

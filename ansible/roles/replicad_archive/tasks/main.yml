@@ -10,7 +10,7 @@
   ansible.builtin.include_role:
     name: replicad.cluster.replicad
     tasks_from: preflight
-  when: replicad_preflight is not defined
+  when: replicad_has_passed_preflight is not defined
 
 - name: Read the state of the host, and load the variables of the role replicad
   ansible.builtin.include_role:
