@@ -91,7 +91,7 @@ def emptying(data_dir: Path, *, cluster: str, node: str) -> Iterator[OldLog]:
 def _locked(data_dir: Path) -> Iterator[None]:
     """Lock the data directory to replace its log. That may create the lock's file, which stays even if the block fails.
 
-    Raises DirectoryInUseError, also if another program has the log open: :func:`_swap` would refuse after all the work.
+    Raises DirectoryInUseError if any other program has the log open, so that :func:`_swap` does not fail at the end.
     """
     with closing(DirectoryLock(data_dir)):
         with translated(f"write to {data_dir}"):

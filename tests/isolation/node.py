@@ -2,7 +2,7 @@
 
 It differs from an installed node in three ways:
 
-1. A search ends after a few blocks, and its processor time does not count as work. So a small log has many pages.
+1. A search ends after a few blocks, and its CPU time does not count as work. So a small log has many pages.
    Leaks through time are not tested.
 2. Its index has small groups, so that a small log has columns.
 3. Its metrics port asks for a token, as it does if it is not on loopback.

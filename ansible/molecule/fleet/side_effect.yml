@@ -126,7 +126,7 @@
         set -e
         useradd --create-home --groups sudo ops
         usermod --password "$(openssl passwd -6 only-for-this-test)" ops
-        cp -r /root/.ssh /home/ops
+        cp -r ~/.ssh /home/ops
         chown -R ops /home/ops
         echo 'Defaults umask=0077' >/etc/sudoers.d/umask
         mount -o remount,noexec /tmp
