@@ -183,7 +183,7 @@ def test_nodes_that_lack_dropped_records_join_lead_and_are_backed_up(story: Stor
     [made] = story.cli.objects("backup", "--config", str(replaced.config_file), "--out", "log.backup")
     [report] = story.cli.objects("verify", "log.backup", "--policy", "policy", "--checkpoint", "state")
     assert (made["begin"], report["begin"], report["proved"]) == (begin, begin, True)
-    assert story.cli.run("verify", "log.backup", "--policy", "policy", "--checkpoint", "too-old").code == 10
+    assert story.cli.run("verify", "log.backup", "--policy", "policy", "--checkpoint", "too-old").code == 15
 
     cluster.kill()
     log_id: list[str] = []
