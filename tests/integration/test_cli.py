@@ -147,9 +147,17 @@ def test_uncommitted_records_are_listed_and_marked_only_at_level_local(cli: Comm
         cluster.send_signal(name, signal.SIGSTOP)
     [posted] = cli.objects("post", "-w", "1", "alone")
     master = ("--address", cluster.master.address)
-    assert cli.objects("list", "--include-system", *master)[-1]["offset"] < posted["offset"]
-    assert [each["committed"] for each in cli.objects("list", *master, "--level", "local", "-n", "1")] == [False]
-    assert "\tuncommitted\t" in cli.good("list", *master, "--level", "local").out.splitlines()[-1]
+
+    def last_line(*options: str) -> str:
+        listed = cli.run("list", *master, *options)
+        assert listed.code == 0, listed
+        # The master adds this note once it notices that it has lost its majority, which can happen at any time.
+        assert all("not in sync" in line for line in listed.err.splitlines()), listed
+        return listed.out.splitlines()[-1]
+
+    assert json.loads(last_line("--include-system", "--output", "json"))["offset"] < posted["offset"]
+    assert json.loads(last_line("--level", "local", "-n", "1", "--output", "json"))["committed"] is False
+    assert "\tuncommitted\t" in last_line("--level", "local")
     [outcome] = cli.objects("outcome", posted["id"], *master)
     assert (outcome["committed"], outcome["nodes"]) == (False, 1)
 
