@@ -1,6 +1,6 @@
 """Time the playbooks against those of the previous release, by turns: ``python -m benchmarks.deploy``. Needs root.
 
-Run ``make molecule`` and ``packaging/build-deb.sh --previous`` first. Each release gets four hosts with Debian 12, its
+Run ``make molecule`` and ``packaging/build-previous.sh`` first. Each release gets four hosts with Debian 12, its
 own packages, and pipelining. A round deploys three nodes, deploys again without a change, and adds the fourth.
 """
 

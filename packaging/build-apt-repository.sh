@@ -20,15 +20,19 @@ compgen -G "$debs/*.deb" >/dev/null || { echo "build-apt-repository: $debs has n
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-index=$work/dists/stable/main/binary-all
-mkdir -p "$work/pool" "$index"
+mkdir "$work/pool"
 cp "$debs"/*.deb "$work/pool"
 cd "$work"
-apt-ftparchive packages pool >"$index/Packages"
-xz --keep "$index/Packages"
+architectures=(amd64 arm64)
+for architecture in "${architectures[@]}"; do
+    index=dists/stable/main/binary-$architecture
+    mkdir -p "$index"
+    apt-ftparchive --arch "$architecture" packages pool >"$index/Packages"
+    xz --keep "$index/Packages"
+done
 field=APT::FTPArchive::Release
 apt-ftparchive -o $field::Origin=replicad -o $field::Label=replicad -o $field::Suite=stable -o $field::Codename=stable \
-    -o $field::Architectures=all -o $field::Components=main \
+    -o $field::Architectures="${architectures[*]}" -o $field::Components=main \
     -o $field::Date="$(LC_ALL=C date --utc --rfc-email --date="@${SOURCE_DATE_EPOCH:-$(date +%s)}")" \
     release dists/stable >Release
 mv Release dists/stable/Release

@@ -1,58 +1,67 @@
 #!/usr/bin/env bash
-# Build the Debian packages of the last commit in a clean root, and check them with lintian:
+# Build the Debian packages of the working tree in build/deb: build-deb.sh [amd64] [arm64]
 #
-#   packaging/build-deb.sh [--previous]
-#
-# The packages in build/deb work on Debian 12 and 13. They are built only if the commit has changed. With --previous, build the
-# last commit of the previous release in build/deb-previous, for tests of upgrades.
-#
-# RELEASE is the Debian release of the root: bookworm (default) or trixie. Set DEB_BUILD_OPTIONS="" to run the tests of
-# debian/rules. Root is not required.
+# The default is this machine's architecture. The build needs Debian or Ubuntu and access to PyPI and conda-forge, but not
+# root. Packages are rebuilt only if their sources have changed.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-. packaging/debian-roots.sh
-
-release=${RELEASE:-bookworm}
+umask 022
 out=$PWD/build/deb
-commit=$(git rev-parse HEAD)
-check="cd .. && lintian --fail-on error,warning ./*.changes"
-if [ "${1-}" = --previous ]; then
-    out=$PWD/build/deb-previous
-    commit=$(packaging/previous-release.sh)
-    check=true
-fi
+export XDG_CACHE_HOME=${XDG_CACHE_HOME:-$PWD/build/cache}
+# As in .dockerignore.
+sources=(CHANGELOG.md LICENSE README.md SECURITY.md docs packaging proto pyproject.toml replicad requirements scripts)
 
-# As in build-release.sh, which reuses these packages.
-SOURCE_DATE_EPOCH=$(git log -1 --format=%ct "$commit")
-export SOURCE_DATE_EPOCH
-
-# stage DIRECTORY: create a source tree of the commit for dpkg-buildpackage.
-stage() {
-    mkdir -p "$1"
-    git archive "$commit" | tar --extract --directory "$1"
-    mv "$1/packaging/debian" "$1/debian"
+fail() {
+    echo "build-deb: $*" >&2
+    exit 1
 }
 
-work=$(mktemp -d)
+in_container="docker build --file packaging/container/Dockerfile --target packages --output build/deb ."
+[ -e /etc/debian_version ] || fail "this is not Debian or Ubuntu; build the packages in a container: $in_container"
+[ $# -gt 0 ] || set -- "$(dpkg --print-architecture)"
+for architecture; do
+    [[ $architecture =~ ^(amd64|arm64)$ ]] || fail "architecture $architecture is not supported; use amd64 or arm64"
+done
+scripts/apt_install.sh ca-certificates debhelper python3-venv
+/usr/bin/python3 -c 'import sys; sys.exit(sys.version_info < (3, 10))' ||
+    fail "the build needs Debian 12, Ubuntu 22.04 or later; build the packages in a container: $in_container"
+
+# Not in /tmp, which may be small or mounted noexec.
+mkdir -p "$out"
+work=$(mktemp -d "$PWD/build/deb-work.XXXXXX")
 trap 'rm -rf "$work"' EXIT
-chmod 755 "$work" # for mmdebstrap's user namespace
-stage "$work/replicad"
-kind=build
-[ "$(source_paragraph <"$work/replicad/debian/control")" = "$(git show HEAD:packaging/debian/control | source_paragraph)" ] ||
-    kind=build-previous
-root=$(build_root "$release" "$work/replicad/debian" "$kind")
-if [ "$(cat "$out/made-of" 2>/dev/null)" != "$commit $root" ]; then
-    command="cd /build/replicad && DEB_BUILD_OPTIONS='${DEB_BUILD_OPTIONS-nocheck}' dpkg-buildpackage --no-sign --build=full && $check"
-    rm -rf "$out"
-    mkdir -p "$out"
-    in_root "$release" "$root" \
-        --customize-hook="mkdir \"\$1/build\"" \
-        --customize-hook="copy-in '$work/replicad' /build" \
-        --customize-hook="chroot \"\$1\" chown -R builder: /build" \
-        --customize-hook="chroot \"\$1\" runuser -u builder -- sh -c \"$command\"" \
-        --customize-hook="rm -r \"\$1/build/replicad\"" \
-        --customize-hook="sync-out /build '$out'"
-    echo "$commit $root" >"$out/made-of"
+
+# The changelog's date, unlike the commit's, is also available in a container or a downloaded source tree.
+SOURCE_DATE_EPOCH=$(dpkg-parsechangelog --file packaging/debian/changelog --show-field Timestamp)
+export SOURCE_DATE_EPOCH
+tar --create --file "$work/source.tar" --exclude='.*' --exclude='*~' --exclude=__pycache__ --sort=name \
+    --owner=0 --group=0 --numeric-owner --mode=u=rwX,go=rX,a-s --mtime="@$SOURCE_DATE_EPOCH" "${sources[@]}"
+checksum=$(sha256sum <"$work/source.tar")
+if [ "$(cat "$out/made-of" 2>/dev/null)" != "$checksum" ]; then
+    rm -f "$out"/*.{deb,buildinfo,changes}
+    echo "$checksum" >"$out/made-of"
 fi
-echo "built: ${out#"$PWD"/}"
-(cd "$out" && ls -l --human-readable ./*.deb | awk '{ print "  " $5, $9 }')
+
+# is_built ARCHITECTURE: whether all files of an earlier build are intact.
+is_built() (
+    cd "$out"
+    awk 'NF == 3 && length($1) == 64 { print $1, $3 }' ./*_"$1".changes | sha256sum --check --status
+) 2>/dev/null
+
+for architecture; do
+    ! is_built "$architecture" || continue
+    echo "building the packages for $architecture; the log is build/deb.log"
+    mkdir "$work/replicad"
+    tar --extract --file "$work/source.tar" --directory "$work/replicad"
+    mv "$work/replicad/packaging/debian" "$work/replicad/debian"
+    # Nothing is compiled, so build-essential is not needed.
+    if ! env --chdir="$work/replicad" --unset=MAKEFLAGS dpkg-buildpackage --no-sign --build=binary \
+        --ignore-builtin-builddeps --host-arch "$architecture" >build/deb.log 2>&1; then
+        tail -n 30 build/deb.log >&2
+        fail "the build failed; see build/deb.log"
+    fi
+    mv "$work"/*.{deb,buildinfo,changes} "$out"
+    rm -r "$work/replicad"
+done
+echo "built: build/deb"
+(cd "$out" && du --apparent-size --si -- *.deb)

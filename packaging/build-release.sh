@@ -24,10 +24,16 @@ mkdir "$work/source" "$dist"
 git archive HEAD | tar --extract --directory "$work/source"
 
 (cd "$work/source" && hatchling build --directory "$dist")
-packaging/build-deb.sh
+# build-deb.sh builds its own source tree, which must not have uncommitted changes. It reuses packages that are up to date.
+mkdir -p build/deb
+ln -s "$PWD/build" "$work/source/build"
+"$work/source/packaging/build-deb.sh" amd64 arm64
 packaging/build-apt-repository.sh "$dist/apt" build/deb ${KEY:+--key "$KEY"}
+for deb in build/deb/replicad-{runtime,archive}_*.deb; do
+    dpkg-deb --fsys-tarfile "$deb" | tar --extract --to-stdout --wildcards './usr/share/*/sbom.cdx.json' >"$dist/${deb##*/}.cdx.json"
+done
 packaging/build-collection.sh "$dist"
-packaging/container/build.sh "$dist/$image" "$dist/replicad-archive-$version-image.tar.gz"
+packaging/container/build.sh build/deb "$dist/$image" "$dist/replicad-archive-$version-image.tar.gz"
 
 # The components of the wheel are its dependencies with those of the gateway, in the versions that the tests use.
 python3 -m venv --without-pip "$work/venv"
@@ -39,7 +45,7 @@ cyclonedx-py environment --output-reproducible --pyproject "$work/source/pyproje
 # From the installed wheel: -I keeps Python from importing the working directory.
 "$work/venv/bin/python" -I -m replicad.gateway.verifier >"$dist/verify.html"
 
-# The components of the image are its Debian packages.
+# The components of the image are its Debian packages. replicad-runtime, which is one of them, has its own SBOM above.
 mkdir "$work/image"
 tar --extract --file "$dist/$image" --directory "$work/image"
 debsbom generate --sbom-type cdx --root "$work"/image/*.tar --distro-name replicad --distro-version "$version" \

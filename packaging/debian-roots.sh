@@ -45,45 +45,12 @@ keep_root() {
     echo "$root"
 }
 
-# Print the paragraph of debian/control that has the build dependencies.
-source_paragraph() {
-    sed -n '1,/^$/p'
-}
-
-# build_root RELEASE DEBIAN NAME: a root with lintian and the build dependencies of DEBIAN/control.
-build_root() {
-    keep_root tar "$1" "$3" "$(source_paragraph <"$2/control")" --variant=buildd --include=lintian \
-        --customize-hook='mkdir -p "$1/tmp/replicad/debian"' \
-        --customize-hook="sync-in $2 /tmp/replicad/debian" \
-        --customize-hook='chroot "$1" apt-get build-dep --yes --quiet --no-install-recommends /tmp/replicad' \
-        --customize-hook='rm -r "$1/tmp/replicad"' \
-        --customize-hook='chroot "$1" useradd builder'
-}
-
-# in_root RELEASE TAR MMDEBSTRAP-HOOKS...: run the hooks in a temporary copy of a root, with /proc and /sys.
-in_root() {
-    local release=$1 tar=$2 without=""
-    shift 2
-    [ "$(id -u)" -eq 0 ] || without="--exclude='./dev/*'" # only root may create device nodes; mmdebstrap provides them
-    mmdebstrap --quiet --variant=custom --format=null \
-        --skip=update,setup,cleanup,output/mknod \
-        --setup-hook="tar --extract --numeric-owner $without --file='$tar' --directory=\"\$1\"" "$@" "$release"
-}
-
-# host_root RELEASE: the root of a test host, like a new server with SSH and Python. To save time, the dependencies of the
-# packages in build/deb are installed; `apt-get autoremove` removes them, and apt's cache has the files to install them again.
+# host_root RELEASE: a bare server with SSH and Python. It deliberately has no Python libraries, not even python3-apt, so
+# that tests notice when a package or a role starts to need one.
 host_root() {
-    local debs=("$PWD"/build/deb/*.deb) depends deb
-    [ -e "${debs[0]}" ] || { echo "build/deb has no packages: run make deb" >&2; return 1; }
-    depends=$(for deb in "${debs[@]}"; do dpkg-deb --field "$deb" Depends Recommends | sed 's/ ([^)]*)//g'; done)
-    keep_root directory "$1" host "$depends $(declare -f host_root)" --variant=minbase \
+    keep_root directory "$1" host "$(declare -f host_root)" --variant=minbase \
         --include=systemd,systemd-sysv,dbus,libpam-systemd,iproute2,procps,ca-certificates,openssh-server \
-        --include=python3,python3-apt,sudo,nftables,wget,curl --skip=cleanup/apt --aptopt='Acquire::Languages "none"' \
-        --customize-hook='rm -rf "$1"/var/cache/apt/archives/*.deb && mkdir "$1/tmp/debs"' \
-        --customize-hook="copy-in ${debs[*]} /tmp/debs" \
-        --customize-hook='chroot "$1" sh -ec "apt-get install --yes --quiet /tmp/debs/*.deb
-            dpkg --purge replicad replicad-cli replicad-gateway python3-replicad
-            userdel replicad; userdel replicad-gateway; rm -r /tmp/debs"' \
+        --include=python3,sudo,wget,curl --aptopt='Acquire::Languages "none"' \
         --customize-hook='rm -f "$1"/etc/ssh/ssh_host_* "$1/etc/hostname" "$1/etc/resolv.conf"; : >"$1/etc/machine-id"' \
         --customize-hook='mkdir -p "$1/etc/systemd/system/ssh.service.d" && printf "%s\n" "[Service]" "ExecStartPre=" \
             "ExecStartPre=/usr/bin/ssh-keygen -A" "ExecStartPre=/usr/sbin/sshd -t" \

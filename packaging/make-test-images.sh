@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Create the images of the test hosts if they are missing or outdated: make-test-images.sh RELEASE...
 #
-# Prints the directory of each image. Needs the packages in build/deb.
+# Prints the directory of each image.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . packaging/debian-roots.sh

@@ -1,20 +1,21 @@
 #!/usr/bin/env bash
-# Print the last commit of the previous release: the parent of the commit that added the newest entry of Debian's changelog.
+# Print the last commit of the previous release: the parent of the commit that added the current version to Debian's changelog.
+# Package revisions do not count as releases.
 #
 # In a shallow clone, fetch the missing history first.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 log=packaging/debian/changelog
 
-# Print the first entry of a commit's changelog: "replicad (1.2.3)".
+# Print the newest version in a commit's changelog, without the revision.
 newest_in() {
-    git show "$1:$log" | sed -n '1s/).*/)/p'
+    git show "$1:$log" | sed -n '1s/^replicad (\([^-)]*\).*/\1/p'
 }
 
 # -S finds the commits that added or removed the entry; the oldest one added it.
 previous() {
     local brought before
-    brought=$(git log --format=%H -S"$newest" -- "$log" | tail -n 1)
+    brought=$(git log --format=%H --pickaxe-regex -S"^replicad \(${newest}[-)]" -- "$log" | tail -n 1)
     before=$(git rev-parse --quiet --verify "$brought^1^{commit}") || return 1
     [ "$(newest_in "$before")" != "$newest" ] && echo "$before"
 }

@@ -259,7 +259,13 @@ def credential_file(env: Mapping[str, str] = os.environ, name: str = CREDENTIAL)
     """Return the path of a systemd credential (``LoadCredential=node.key:...``), or "" if there is none."""
     directory = env.get("CREDENTIALS_DIRECTORY", "")
     path = Path(directory) / name
-    return str(path) if directory and exists(path) else ""
+    if not directory or not exists(path):
+        return ""
+    # Before systemd 251, a missing key arrives as a one-byte placeholder; see packaging/systemd/replicad-generator.
+    with contextlib.suppress(OSError):
+        if path.stat().st_size == 1:
+            return ""
+    return str(path)
 
 
 def fill_standard_streams() -> None:

@@ -35,4 +35,8 @@ with open(sys.argv[1]) as file:
         for fault in package.get("vulns", []):
             print(f"{package['name']} {package['version']}: {fault['id']}, fixed in {fault['fix_versions'] or 'no release'}")
 PYTHON
+
+# No vulnerability database covers conda packages, so any newer build of the bundled Python or its C libraries is reported.
+"$work/venv/bin/python" -m pip install --quiet --requirement requirements/runtime/bootstrap.txt
+"$work/venv/bin/python" packaging/runtime/conda.py --check || status=1
 exit $status

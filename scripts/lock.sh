@@ -37,8 +37,8 @@ sed -i "s/^grpcio==.*/&; python_version < '3.15'\ngrpcio==1.86.1; python_version
 lock ansible "Ansible and its test tools." --group ansible
 lock release "Tools that build a release." --group release
 
-# The archiver's libraries for hosts and for its image, in the tested versions, with the hashes of all platforms.
-"$work/release/bin/pip" install --quiet uv
-printf '%s\n' pyarrow boto3 | "$work/release/bin/uv" pip compile - --quiet --native-tls --generate-hashes --no-annotate \
-    --constraint requirements/dev.txt --custom-compile-command "make lock" \
-    --output-file ansible/roles/replicad_archive/files/requirements.txt
+# apt and the upgrade playbook compare versions, so hosts would ignore rebuilt packages that kept theirs.
+bundled() { cat requirements/runtime/{conda.json,main.txt,archive.txt}; }
+before=$(bundled)
+packaging/runtime/lock.sh
+[ "$(bundled)" = "$before" ] || packaging/new-revision.sh "Update the bundled dependencies."

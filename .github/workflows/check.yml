@@ -1,4 +1,4 @@
-# The quick checks. They need neither root nor the history of the repository. .ci/run runs more.
+# The quick checks. They do not need the history of the repository. .ci/run runs more.
 name: Check
 
 on:
@@ -32,6 +32,24 @@ jobs:
         with:
           python-version: ${{ matrix.python }}
       - run: make --keep-going check
+
+  packages:
+    name: Install the packages on ${{ matrix.runner }}
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 20
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [ubuntu-22.04, ubuntu-24.04, ubuntu-24.04-arm]
+    steps:
+      - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
+        with:
+          persist-credentials: false
+      - run: sudo scripts/apt_install.sh debhelper python3-venv
+      - run: make deb
+      - run: sudo apt-get install --yes ./build/deb/*.deb
+      - name: Run a three-node cluster under systemd
+        run: sudo env AUTOPKGTEST_TMP="$RUNNER_TEMP" packaging/debian/tests/cluster
 
   docs:
     name: make docs

@@ -5,6 +5,7 @@
   ansible.builtin.import_playbook: parts/preflight.yml
   vars:
     replicad_playbook: upgrade
+    replicad_package_state: latest
     replicad_playbook_groups: [replicad_gateways, replicad_archivers]
 
 - name: Check all nodes before any change
@@ -13,21 +14,21 @@
   gather_facts: true
   gather_subset: [network]
   become: true
-  vars: &packages
-    # All packages of a host must have the same version.
-    replicad_more_packages: "{{ ['replicad-gateway'] if 'replicad_gateways' in group_names else [] }}"
+  vars:
+    replicad_package_state: latest
   tasks:
-    - name: Update the package lists
-      ansible.builtin.apt:
-        update_cache: true
-        lock_timeout: 60
+    - name: Update the package lists # noqa: command-instead-of-module (the apt module needs python3-apt)
+      ansible.builtin.command: apt-get update --quiet --error-on=any
+      register: replicad_apt_update
+      until: replicad_apt_update is succeeded
+      retries: 5
       changed_when: false
       when: replicad_deb_dir | length == 0 and not ansible_check_mode
 
     - name: Compare the installed, the wanted and the running version
       replicad.cluster.installed:
-        packages: "{{ replicad_packages }}"
-        wanted: "{{ replicad_debs.version if replicad_deb_dir else replicad_package_version }}"
+        packages: "{{ replicad_plan.packages }}"
+        wanted: "{{ replicad_plan.version }}"
         downgrade: "{{ replicad_downgrade }}"
       register: replicad_upgrade_before
 
@@ -47,10 +48,9 @@
   gather_facts: false
   become: true
   vars:
-    <<: *packages
+    replicad_package_state: latest
     replicad_is_rolling: true
-    replicad_remedy: >-
-      To return to the old version, if CHANGELOG.md allows it, set the old packages and -e replicad_downgrade=true.
+    replicad_remedy: To return to the old version, see "Go back" in docs/operate/upgrade.md.
   tasks:
     - name: Install the packages, and explain a failure
       block:
@@ -76,7 +76,7 @@
       vars:
         replicad_restarts: "{{ replicad_upgrade_after.stale }}"
 
-- name: Upgrade the gateways on other hosts
+- name: Upgrade the gateways and the archivers
   ansible.builtin.import_playbook: parts/clients.yml
   vars:
     replicad_package_state: latest

@@ -1,34 +1,55 @@
-# A node, the gateway or replicad-cli, with Debian's own Python libraries: docs/operate/containers.md
-FROM debian:13-slim AS root
+# The default target is the image of a node, the gateway and replicad-cli. --target archive adds the archiver, and
+# --target packages --output build/deb exports the Debian packages. See docs/operate/containers.md and packages.md.
 
-# The user's number is fixed for the owners of mounted files. With SOURCE_DATE_EPOCH, Python compares the contents of its
-# compiled files, not their times, which a reproducible build changes. gconv has character sets other than UTF-8.
-RUN export DEBIAN_FRONTEND=noninteractive SOURCE_DATE_EPOCH=0 \
+# Releases are built on Debian 12. Other versions of debhelper produce packages with different checksums.
+FROM debian:12-slim AS source
+RUN apt-get update \
+    && DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends ca-certificates debhelper python3-venv
+RUN --mount=type=secret,id=ca if [ -s /run/secrets/ca ]; then cat /run/secrets/ca >>/etc/ssl/certs/ca-certificates.crt; fi
+ENV PIP_CERT=/etc/ssl/certs/ca-certificates.crt SSL_CERT_FILE=/etc/ssl/certs/ca-certificates.crt
+WORKDIR /source
+COPY . .
+
+# Both architectures by default, because a laptop's often differs from the servers'.
+FROM source AS cross-build
+ARG ARCHS="amd64 arm64"
+RUN packaging/build-deb.sh $ARCHS && rm -r build/cache
+
+FROM scratch AS packages
+COPY --from=cross-build /source/build/deb/*.deb /
+
+FROM source AS build
+RUN packaging/build-deb.sh && rm -r build/cache \
+    && dpkg-deb --extract build/deb/replicad-archive_*.deb /archive
+
+# The user's ID is fixed for the owners of mounted files. gconv contains character sets other than UTF-8.
+FROM debian:13-slim AS root
+COPY --from=build /source/build/deb/replicad-runtime_*.deb /tmp/
+RUN export DEBIAN_FRONTEND=noninteractive \
     && apt-get update \
-    && apt-get install --yes --no-install-recommends \
-        python3-aiohttp python3-click python3-cryptography python3-grpcio python3-lark python3-prometheus-client python3-protobuf \
-        python3-rich python3-sdnotify python3-uvloop python3-yaml python3-zstandard \
+    && apt-get install --yes --no-install-recommends ca-certificates /tmp/*.deb \
+    && for name in python3 replicad replicad-cli replicad-gateway; do ln -s /usr/lib/replicad/bin/$name /usr/bin; done \
     && echo 'replicad:x:900:900::/var/lib/replicad:/usr/sbin/nologin' >>/etc/passwd \
     && echo 'replicad:x:900:' >>/etc/group \
     && install -d -o replicad -g replicad -m 700 /var/lib/replicad \
     && install -d /etc/replicad \
     && apt-get purge --yes --auto-remove --allow-remove-essential apt perl-base \
-    && rm -rf /var/cache/* /var/lib/apt /var/log/* /etc/apt /usr/lib/*/gconv /usr/share/info
-
-COPY replicad /usr/lib/python3/dist-packages/replicad
+    && rm -rf /tmp/* /var/cache/* /var/lib/apt /var/log/* /etc/apt /usr/lib/*/gconv /usr/share/info
 COPY packaging/container/create-cluster packaging/container/healthcheck.py /usr/lib/replicad/
-RUN python3 -m compileall -q --invalidation-mode unchecked-hash /usr/lib/python3/dist-packages/replicad \
-    && start='#!/usr/bin/python3 -I\nfrom %s import main\nraise SystemExit(main())\n' \
-    && printf "$start" replicad.__main__ >/usr/bin/replicad \
-    && printf "$start" replicad.cli.main >/usr/bin/replicad-cli \
-    && printf "$start" replicad.gateway.command >/usr/bin/replicad-gateway \
-    && chmod 755 /usr/bin/replicad /usr/bin/replicad-cli /usr/bin/replicad-gateway
 
 # One layer, without the files that were removed above.
-FROM scratch
+FROM scratch AS runtime
 COPY --from=root / /
-LABEL org.opencontainers.image.title="replicad" org.opencontainers.image.licenses="Apache-2.0"
 ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 USER replicad
+
+FROM runtime AS archive
+COPY --from=build /archive/usr /usr
+LABEL org.opencontainers.image.title="replicad-archive" org.opencontainers.image.licenses="Apache-2.0"
+ENTRYPOINT ["replicad-archive"]
+CMD ["--help"]
+
+FROM runtime AS replicad
+LABEL org.opencontainers.image.title="replicad" org.opencontainers.image.licenses="Apache-2.0"
 HEALTHCHECK --start-period=60s --timeout=10s CMD ["/usr/lib/replicad/healthcheck.py"]
 CMD ["replicad"]

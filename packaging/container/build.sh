@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Build the images of the last commit for a release: build.sh OUT.tar.gz ARCHIVE-OUT.tar.gz
+# Build the images of the last commit for a release: build.sh DEBS OUT.tar.gz ARCHIVE-OUT.tar.gz
 #
 # `docker load` and `podman load` read the files and name the images replicad and replicad-archive. No registry is needed: the
 # base is made from Debian's packages. Two builds of a commit are equal unless Debian has updated a package. Needs root.
 set -euo pipefail
-out=$(realpath "$1") archive_out=$(realpath "$2")
+debs=$(realpath "$1") out=$(realpath "$2") archive_out=$(realpath "$3")
 cd "$(dirname "$0")/../.."
 scripts/apt_install.sh buildah jq >&2
 base=$(packaging/container/root.sh base)
@@ -21,11 +21,16 @@ git -c tar.umask=0022 archive HEAD | tar --extract --directory "$work/source"
 date=$(git log -1 --format=%ct)
 version=$(sed -n 's/^__version__ = "\(.*\)"/\1/p' replicad/__init__.py)
 
-build() { # build NAME DOCKERFILE OUT
+# The finished packages in DEBS replace the stage that would build them again.
+architecture=$(dpkg --print-architecture)
+install -D --target-directory "$work/build/source/build/deb" "$debs"/replicad-runtime_*_"$architecture".deb
+dpkg-deb --extract "$debs"/replicad-archive_*_"$architecture".deb "$work/build/archive"
+
+build() { # build NAME TARGET OUT
     buildah build --pull-never --isolation chroot --network host --format docker \
         --timestamp "$date" --label "org.opencontainers.image.version=$version" \
-        --secret "id=ca,src=${PIP_CERT:-/etc/ssl/certs/ca-certificates.crt}" \
-        --tag "$1" --file "$work/source/packaging/container/$2" "$work/source" >&2
+        --build-context "build=$work/build" --target "$2" \
+        --tag "$1" --file "$work/source/packaging/container/Dockerfile" "$work/source" >&2
     buildah push --quiet "$1" "docker-archive:$work/$1.tar:docker.io/library/$1:latest" >&2
 
     # Write the archive again without the random names of the build's containers.
@@ -40,5 +45,5 @@ build() { # build NAME DOCKERFILE OUT
     tar --create --owner 0 --group 0 --numeric-owner --mode 644 --mtime "@$date" manifest.json config.json "${layers[@]}" |
         gzip --no-name >"$3"
 }
-build replicad Dockerfile "$out"
-build replicad-archive archive.Dockerfile "$archive_out"
+build replicad replicad "$out"
+build replicad-archive archive "$archive_out"

@@ -22,6 +22,7 @@ ADDRESSES = {name: f"127.0.0.1:{50052 + number}" for number, name in enumerate(N
 
 
 README = Path(__file__).parents[2] / "packaging/debian/replicad.README.Debian"
+PYTHON = "/usr/lib/replicad/bin/python3"
 CREDSTORE = "/etc/credstore"
 WITH_CREDENTIAL = WORKERS[0]  # of three hosts: its TLS key is a systemd credential; that of the others a file
 HOST_ADDRESSES = {name: f"{name}.example.org:50052" for name in NAMES}

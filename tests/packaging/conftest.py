@@ -16,7 +16,7 @@ import pytest
 from tests.packaging.cluster import Instances, ThreeHosts
 from tests.packaging.lab import NETWORKS, Host, ReleaseLab, running_lab
 from tests.packaging.repository import Repository, serve
-from tests.packaging.user import readme_command
+from tests.packaging.user import native_debs, readme_command
 
 BUILD = Path(__file__).parents[2] / "build"
 
@@ -45,8 +45,9 @@ def repository(lab: ReleaseLab, tmp_path_factory: pytest.TempPathFactory) -> Ite
 def fresh(lab: ReleaseLab) -> Host:
     """A host after the installation of the packages with the documented command."""
     host = lab.boot("fresh")
-    host.ssh("apt-get autoremove --purge --yes")  # nothing that the packages depend on is there
-    shutil.copytree(BUILD / "deb", host.root / "root/build/deb")
+    (host.root / "root/build/deb").mkdir(parents=True)
+    for deb in native_debs():
+        shutil.copy(deb, host.root / "root/build/deb")
     install = readme_command("apt install", page="docs/operate/packages.md")
     said = host.output(f"DEBIAN_FRONTEND=noninteractive {install} --yes")
     (host.directory / "install.log").write_text(said)

@@ -77,7 +77,7 @@ class Machine:
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
-            timeout=2 * RUN_S,
+            timeout=10 * RUN_S,  # a build of the packages for two architectures takes longest
             check=False,
         )
         assert not check or done.returncode == 0, f"{command}: exit code {done.returncode}\n{done.stdout}{done.stderr}"
@@ -96,6 +96,7 @@ def machine_with_docker(directory: Path) -> Iterator[Machine]:
         is_up = "docker info >&2 && echo yes"  # it prints the client's part even without an engine
         eventually_true(lambda: made.sh(is_up, check=False), what=f"Docker to start, see {directory}/dockerd.log")
         made.sh(f"docker import - debian:13-slim <{_root('base')}")
+        made.sh(f"docker import - debian:12-slim <{_root('build')}")
         yield made
 
 
@@ -110,6 +111,7 @@ def machine_with_podman(directory: Path) -> Iterator[Machine]:
         made.sh(f"{inside} sh -ec 'umount --lazy /sys/fs/cgroup; mount -t cgroup2 none /sys/fs/cgroup'")
         made.sh(f"{inside} sh -ec 'mount -t tmpfs tmpfs /var/lib; mount -t tmpfs tmpfs /dev/shm'")
         made.sh(f"podman import - docker.io/library/debian:13-slim <{_root('base')}")
+        made.sh(f"podman import - docker.io/library/debian:12-slim <{_root('build')}")
         yield made
 
 

@@ -27,7 +27,7 @@ RUN_S = 180.0  # for a command; the longest is an apt-get install, which downloa
 MACHINE_NAME_LENGTH = 12
 
 #: The labs of the tests of the packages, by Debian's release.
-NETWORKS = {"bookworm": 12, "trixie": 13}
+NETWORKS = {"bullseye": 11, "bookworm": 12, "trixie": 13}
 
 
 def run(*command: str, check: bool = True) -> subprocess.CompletedProcess[str]:

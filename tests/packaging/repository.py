@@ -6,6 +6,7 @@ import os
 import re
 import shutil
 import subprocess
+import sys
 import tempfile
 import threading
 from collections.abc import Iterator
@@ -16,7 +17,7 @@ from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 from tests.packaging.lab import Host, run
-from tests.packaging.user import DIST, ROOT, readme_block
+from tests.packaging.user import DIST, ROOT, native_debs, readme_block
 
 EXAMPLE_URL = "https://deb.example.org"
 
@@ -89,16 +90,23 @@ def signing_key() -> Iterator[str]:
 def repack(debs: Path, into: Path, *, suffix: str) -> Path:
     """Copy the packages with ``suffix`` added to their version."""
     into.mkdir()
-    for deb in debs.glob("*.deb"):
-        with tempfile.TemporaryDirectory() as unpacked:
-            run("dpkg-deb", "--raw-extract", str(deb), unpacked)
-            control = Path(unpacked) / "DEBIAN/control"
-            text = re.sub(r"^(Version: .*)$", rf"\1{suffix}", control.read_text(), flags=re.MULTILINE)
-            control.write_text(re.sub(r"\(= ([^)]*)\)", rf"(= \1{suffix})", text))
-            subprocess.run(["dpkg-deb", "-Znone", "--build", unpacked, str(into)], check=True, capture_output=True)
+    for deb in native_debs(debs):
+        name, version, architecture = deb.name.split("_")
+        copy = shutil.copyfile(deb, into / f"{name}_{version}{suffix}_{architecture}")
+        # Replacing only the control archive is much faster than unpacking the files.
+        with tempfile.TemporaryDirectory() as work:
+            run("dpkg-deb", "--control", str(deb), f"{work}/DEBIAN")
+            control = Path(work, "DEBIAN/control")
+            control.write_text(control.read_text().replace(version, version + suffix))
+            run("tar", "--create", "--xz", f"--file={work}/control.tar.xz", f"--directory={control.parent}", ".")
+            run("ar", "r", str(copy), f"{work}/control.tar.xz")
     return into
 
 
 class _Quiet(SimpleHTTPRequestHandler):
     def log_message(self, *_: object) -> None:
         pass
+
+
+if __name__ == "__main__":  # for Molecule: DEBS INTO SUFFIX
+    repack(Path(sys.argv[1]), Path(sys.argv[2]), suffix=sys.argv[3])

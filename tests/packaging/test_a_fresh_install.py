@@ -2,33 +2,31 @@
 
 from __future__ import annotations
 
+import json
 import re
 from pathlib import Path
 
 import pytest
 
+from tests.packaging.cluster import PYTHON
+from tests.packaging.user import native_debs
 from tests.packaging.lab import Host, properties
 
 pytestmark = [pytest.mark.packaging, pytest.mark.timeout(300)]
 
 ROOT = Path(__file__).parents[2]
-#: These need the extra `archive`, which the archiver's role and image add.
-WITH_EXTRA = [
-    f"replicad.archive.{name}"
-    for name in ("archiver", "inventory", "parquet", "reading", "receipt", "restore", "s3", "service", "writing")
-]
 IMPORT_ALL = (
     "import importlib, pkgutil, replicad;"
     "names = [found.name for found in pkgutil.walk_packages(replicad.__path__, 'replicad.')];"
     "names = [name for name in names if not name.endswith('__main__')];"
-    f"[importlib.import_module(name) for name in names if name not in {WITH_EXTRA}];"
+    "[importlib.import_module(name) for name in names];"
     "print(*names)"
 )
 
 
 def test_the_installation_starts_nothing_and_prints_the_next_step(fresh: Host) -> None:
     said = (fresh.directory / "install.log").read_text()
-    for name in ("replicad", "replicad-gateway"):
+    for name in ("replicad", "replicad-gateway", "replicad-archive"):
         unit = properties(fresh, name)
         assert (unit["ActiveState"], unit["UnitFileState"], unit["Result"]) == ("inactive", "disabled", "success")
         assert f"{name} is not started" in said
@@ -36,18 +34,32 @@ def test_the_installation_starts_nothing_and_prints_the_next_step(fresh: Host) -
     assert fresh.output("systemctl is-system-running; true") == "running"
 
 
-def test_every_module_is_installed_and_imports_with_debians_libraries(fresh: Host) -> None:
+def test_every_module_is_installed_and_imports_on_a_bare_host(fresh: Host) -> None:
     files = [file.relative_to(ROOT).with_suffix("") for file in (ROOT / "replicad").rglob("*.py")]
     modules = {".".join(file.parts).removesuffix(".__init__") for file in files if file.name != "__main__"}
-    assert set(fresh.output(f'cd / && python3 -c "{IMPORT_ALL}"').split()) == modules - {"replicad"}
-    dependencies = fresh.output("dpkg-query --show --showformat='${Depends}' python3-replicad")
-    assert "python3-cryptography" in dependencies
-    assert "python3-zstandard" in dependencies
-    assert "python3-lark" in dependencies
+    assert set(fresh.output(f'cd / && {PYTHON} -c "{IMPORT_ALL}"').split()) == modules - {"replicad"}
 
 
-def test_the_commands_use_debians_modules_whatever_a_user_has_installed(fresh: Host) -> None:
-    site = fresh.output("python3 -m site --user-site; true")
+def test_node_packages_total_at_most_80_mb() -> None:
+    assert sum(deb.stat().st_size for deb in native_debs() if "archive" not in deb.name) <= 80_000_000
+
+
+def test_sbom_and_licenses_cover_the_bundled_components(fresh: Host) -> None:
+    versions = {}
+    for package in ("replicad-runtime", "replicad-archive"):
+        directory = fresh.root / "usr/share" / package
+        components = json.loads((directory / "sbom.cdx.json").read_text())["components"]
+        versions |= {component["name"]: component["version"] for component in components}
+        licensed = {path.name for path in (directory / "licenses").iterdir()}
+        assert licensed == {component["name"] for component in components} - {"libsqlite"}
+    locks = "".join((ROOT / f"requirements/runtime/{name}.txt").read_text() for name in ("main", "archive"))
+    assert set(re.findall(r"(?m)^(\S+)==(\S+)", locks)) < set(versions.items())
+    code = "import sqlite3, ssl, sys; print(sys.version.split()[0], ssl.OPENSSL_VERSION.split()[1], sqlite3.sqlite_version)"
+    assert fresh.output(f"{PYTHON} -c '{code}'").split() == [versions[name] for name in ("python", "openssl", "libsqlite")]
+
+
+def test_commands_ignore_user_installed_modules(fresh: Host) -> None:
+    site = fresh.output(f"{PYTHON} -m site --user-site; true")
     fresh.ssh(f"mkdir -p {site} && echo 'raise ImportError' | tee {site}/click.py {site}/yaml.py")
     try:
         for program in ("replicad", "replicad-cli"):
@@ -98,11 +110,14 @@ def test_a_start_adds_the_ports_of_the_node_to_the_reserved_ones(fresh: Host) ->
 
 def test_the_units_are_valid_and_their_exposure_is_low(fresh: Host) -> None:
     units = ("replicad.service", "replicad@x.service", "replicad-gateway.service")
-    verified = fresh.ssh(f"systemd-analyze verify {' '.join(units)}", check=False)
+    verified = fresh.ssh(f"systemd-analyze verify {' '.join(units)} /lib/systemd/system/replicad-archive*", check=False)
     # There is no `man` on the host to show the pages that the units name.
     assert [line for line in verified.stderr.splitlines() if "Command 'man " not in line] == []
     for unit in units:
-        fresh.ssh(f"systemd-analyze security --threshold=15 {unit}")
+        # --threshold would need systemd 250.
+        exposure = re.search(r"exposure level for \S+ ([0-9.]+)", fresh.output(f"systemd-analyze security {unit}"))
+        assert exposure is not None
+        assert float(exposure[1]) <= 1.5
 
 
 def test_the_daemon_has_its_own_unprivileged_user(fresh: Host) -> None:

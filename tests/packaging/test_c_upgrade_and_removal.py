@@ -13,8 +13,8 @@ from tests.packaging.repository import Repository, repack
 
 pytestmark = [pytest.mark.packaging, pytest.mark.timeout(300)]
 
-PACKAGES = "replicad replicad-cli python3-replicad"
-NEXT = "+next"  # the suffix of the version that the tests upgrade to
+PACKAGES = "replicad replicad-cli"
+NEXT = ".1"  # the suffix of the version that the tests upgrade to
 APT = "DEBIAN_FRONTEND=noninteractive apt-get --yes"
 MARK = "# changed by the operator\n"
 GATEWAY = "replicad-gateway"
@@ -27,6 +27,23 @@ def pids(single: Instances) -> dict[str, int]:
 def everything(single: Instances, name: str) -> list[str]:
     single.wait_for_master()
     return listed(single.host, name)
+
+
+def test_nodes_keep_working_while_their_python_is_replaced(single: Instances) -> None:
+    """An upgrade to another minor Python deletes the old library directory before it restarts the nodes."""
+    units = " ".join(map(single.unit, NAMES))
+    single.host.ssh(f"systemctl restart {units}")
+    single.wait_for_master()
+    before = pids(single)
+    for pid in before.values():
+        single.host.ssh(f"nsenter --target {pid} --mount mount -t tmpfs tmpfs /usr/lib/replicad")
+    post(single.host, "without a library", w=3)
+    address = ADDRESSES[single.wait_for_master()]
+    assert "without a library" in single.host.output(f"replicad-cli list --address {address} 'libr* AND without'")
+    assert pids(single) == before
+    single.host.ssh(f"systemctl stop {units}")
+    assert {properties(single.host, single.unit(name))["ExecMainStatus"] for name in NAMES} == {"0"}
+    single.start()
 
 
 def test_an_upgrade_restarts_only_running_services(single: Instances, repository: Repository, tmp_path: Path) -> None:
@@ -104,10 +121,11 @@ def test_the_gateway_runs_without_the_daemons_package_until_it_is_removed(single
 
 
 def test_a_purge_of_an_unused_installation_leaves_nothing_behind(single: Instances) -> None:
+    single.host.ssh(f"{APT} purge replicad-archive")
     single.host.ssh("rm -r /etc/replicad /var/lib/replicad@*")
     single.host.ssh(f"{APT} install {PACKAGES}")
     assert "kept" not in single.host.output(f"{APT} purge replicad")
     left = "ls -d /etc/replicad* /var/lib/replicad* /lib/systemd/system/replicad* 2>/dev/null; true"
     assert all("replicad-checkpoint" in path for path in single.host.output(left).split()), "files of replicad-cli"
-    single.host.ssh(f"{APT} purge replicad-cli")
+    single.host.ssh(f"{APT} purge replicad-cli replicad-runtime && test ! -e /usr/lib/replicad")
     assert single.host.output(left) == ""

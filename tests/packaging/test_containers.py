@@ -14,9 +14,10 @@ import pytest
 
 from replicad import __version__
 from tests.packaging.container_engines import Machine, machine_with_docker, machine_with_podman
+from tests.packaging.user import readme_command
 from tests.support.waiting import eventually_true
 
-pytestmark = [pytest.mark.packaging, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.packaging, pytest.mark.timeout(2400)]
 
 ROOT = Path(__file__).parents[2]
 NODES = ("master", "worker1", "worker2")
@@ -233,3 +234,13 @@ def test_the_cluster_runs_with_the_podman_of_debian_12(tmp_path: Path) -> None:
         assert all(text in listed for text in ("hello, Podman", "on all nodes", "hello over HTTP"))
         # This podman-compose turns a variable without a value into the word None.
         assert "TOKEN=None" not in sh("podman exec replicad_master_1 sh -c 'cat /proc/[0-9]*/environ'")
+
+
+def test_container_build_produces_the_same_packages(tmp_path: Path) -> None:
+    command = readme_command("docker build", page="docs/operate/packages.md")
+    with machine_with_podman(tmp_path) as machine:
+        machine.sh(f"git clone --quiet {ROOT} clone")
+        machine.sh(command.replace("docker", "podman", 1), cwd=tmp_path / "clone")
+        # Other releases of debhelper write different maintainer scripts.
+        listing = "sha256sum *.deb" if Path("/etc/debian_version").read_text().startswith("12") else "ls *.deb"
+        assert machine.sh(listing, cwd=tmp_path / "clone/build/deb") == machine.sh(listing, cwd=ROOT / "dist/apt/pool")

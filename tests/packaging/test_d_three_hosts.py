@@ -16,6 +16,7 @@ import pytest
 
 from replicad.errors import ExitCode
 from tests.packaging.cluster import HOST_ADDRESSES, MASTER, NAMES, WITH_CREDENTIAL, WORKERS, ThreeHosts, documented
+from tests.packaging.cluster import PYTHON
 from tests.packaging.lab import Failed, Host, control_groups, own_control_groups, properties
 from tests.packaging.user import readme_block
 from tests.support.programs import ROOT
@@ -388,7 +389,7 @@ def test_a_master_that_is_killed_for_a_huge_request_restarts_and_posts_go_on(thr
 
     def arrives_in_time() -> bool:
         """Send the request. On a busy machine, the node may end it before it has filled the memory."""
-        done = three.desk.ssh(f"python3 - {HOST_ADDRESSES[name]}", stdin=HUGE_REQUEST, check=False)
+        done = three.desk.ssh(f"{PYTHON} - {HOST_ADDRESSES[name]}", stdin=HUGE_REQUEST, check=False)
         return "no request arrived within" not in done.stderr
 
     with little_memory(host), posts_going_on(three, w="majority", prefix="huge-") as go_on:

@@ -2,22 +2,27 @@
 
 from __future__ import annotations
 
+import shutil
+
 import pytest
 
 from tests.packaging.cluster import start_one_node
 from tests.packaging.conftest import BUILD
 from tests.packaging.lab import ReleaseLab, properties
 from tests.packaging.repository import Repository
+from tests.packaging.user import readme_command
 
 pytestmark = [pytest.mark.packaging, pytest.mark.timeout(300)]
 
 
 def test_an_upgrade_from_the_previous_release_keeps_the_log_and_the_configuration(
-    lab: ReleaseLab, repository: Repository
+    lab: ReleaseLab, repository: Repository, release: str
 ) -> None:
+    if release == "bullseye":
+        pytest.skip("release 0.5 does not support Debian 11")
     previous = BUILD / "deb-previous"
     if not previous.exists():
-        pytest.skip("build/deb-previous does not exist; run: packaging/build-deb.sh --previous")
+        pytest.skip("build/deb-previous does not exist; run: packaging/build-previous.sh")
     repository.publish(previous, is_older=True)
     host = lab.boot("old")
     repository.add_to(host)
@@ -34,5 +39,14 @@ def test_an_upgrade_from_the_previous_release_keeps_the_log_and_the_configuratio
     assert host.output("replicad --version") != before[1]
     assert host.output("replicad-cli list").startswith(before[0])
     assert host.ssh("cat /etc/replicad.yaml").stdout == text
-    host.ssh("replicad-cli post 'after the upgrade' && systemctl stop replicad")
+    host.ssh("replicad-cli post 'after the upgrade'")
+    host.ssh("apt-get autoremove --yes && python3 -c 'import replicad.client'")  # users' programs keep their library
+
+    shutil.copytree(previous, host.root / "root/old")
+    go_back = readme_command("apt install --allow-downgrades", page="docs/operate/upgrade.md")
+    host.ssh(f"cd old && {go_back} --yes")
+    assert host.output("replicad --version") == before[1]
+    assert host.output(f"readlink /proc/{properties(host, 'replicad')['MainPID']}/exe").startswith("/usr/bin/python3")
+    assert "after the upgrade" in host.output("replicad-cli list")
+    host.ssh("replicad-cli post 'after going back' && systemctl stop replicad")
     host.ssh("replicad-cli verify --config /etc/replicad.yaml")

@@ -21,9 +21,7 @@ pytestmark = [pytest.mark.packaging, pytest.mark.timeout(1800)]  # a build besid
 def test_a_second_build_is_equal_and_signed(tmp_path: Path) -> None:
     clone = clone_in(tmp_path)
     (clone / "build").mkdir()
-    (clone / "build/roots").symlink_to(
-        ROOT / "build/roots"
-    )  # saves a minute: a clean Debian with the build dependencies
+    (clone / "build/roots").symlink_to(ROOT / "build/roots")  # the base of the images
     with signing_key() as key:
         env = os.environ | {"PATH": f"{ROOT}/.venv-release/bin:{os.environ['PATH']}", "KEY": key}
         subprocess.run([clone / "packaging/build-release.sh"], env=env, check=True, capture_output=True)
@@ -37,10 +35,22 @@ def test_a_second_build_is_equal_and_signed(tmp_path: Path) -> None:
 
 def test_checksums_and_bills_of_materials_describe_the_files() -> None:
     subprocess.run(["sha256sum", "--check", "--quiet", "SHA256SUMS"], cwd=ROOT / "dist", check=True)
-    for pattern, prefix in (("*.whl.cdx.json", ""), ("*-image.tar.gz.cdx.json", "python3-")):
-        [bill] = (ROOT / "dist").glob(pattern)
-        names = {each["name"] for each in json.loads(bill.read_text())["components"]}
-        assert {f"{prefix}grpcio", f"{prefix}aiohttp"} <= names
+    expected = {
+        "*.whl": {"grpcio", "aiohttp"},
+        "*-image.tar.gz": {"replicad-runtime", "libc6"},
+        "replicad-runtime_*_amd64.deb": {"grpcio", "python", "openssl"},
+        "replicad-archive_*_arm64.deb": {"pyarrow", "boto3"},
+    }
+    for pattern, names in expected.items():
+        [sbom] = (ROOT / "dist").glob(f"{pattern}.cdx.json")
+        assert names <= {component["name"] for component in json.loads(sbom.read_text())["components"]}
+
+
+@pytest.mark.parametrize("architecture", ["amd64", "arm64"])
+def test_lintian_reports_nothing(architecture: str) -> None:
+    run(str(ROOT / "scripts/apt_install.sh"), "lintian")
+    [changes] = (ROOT / "build/deb").glob(f"*_{architecture}.changes")
+    subprocess.run(["lintian", "--allow-root", "--fail-on", "error,warning", changes], check=True)
 
 
 def test_the_checksums_cover_the_verifier_that_the_gateway_serves() -> None:

@@ -52,3 +52,9 @@ def run(command: str, directory: Path) -> str:
     said, _ = started.communicate()
     assert started.returncode == 0, said
     return said
+
+
+def native_debs(directory: Path = ROOT / "build/deb") -> list[Path]:
+    """Return the packages for this machine's architecture."""
+    architecture = subprocess.check_output(["dpkg", "--print-architecture"], text=True).strip()
+    return [*directory.glob("*_all.deb"), *directory.glob(f"*_{architecture}.deb")]

@@ -82,6 +82,8 @@
     - name: Check that the gateway's certificate is not for clients or nodes
       community.crypto.x509_certificate_info:
         path: /etc/replicad-gateway/tls.crt
+      vars:
+        ansible_python_interpreter: /usr/lib/replicad/bin/python3
       register: verify_certificate
       failed_when: >-
         verify_certificate.extended_key_usage != ['TLS Web Server Authentication']

@@ -1,13 +1,4 @@
 ---
-- name: Start from hosts without packages
-  hosts: all
-  gather_facts: false
-  tasks:
-    - name: Remove the dependencies that the image contains
-      ansible.builtin.apt:
-        autoremove: true
-        purge: true
-
 - name: Run check mode on hosts without packages
   hosts: localhost
   gather_facts: false

@@ -1,6 +1,6 @@
 ---
 - name: Prepare the archivers
-  ansible.builtin.import_playbook: ../shared/trust_controller.yml
+  ansible.builtin.import_playbook: trust_controller.yml
 
 - name: Deploy the previous release with its own collection
   hosts: replicad_master

@@ -5,7 +5,7 @@
   tasks:
     - name: Build the packages if they are outdated
       ansible.builtin.command:
-        argv: [flock, build/deb-previous.lock, packaging/build-deb.sh, --previous] # scenarios run in parallel
+        argv: [packaging/build-previous.sh]
         chdir: "{{ lab_project }}"
       changed_when: false
 

@@ -8,6 +8,27 @@
       vars:
         versions_expected: {log-1: old, log-2: old, log-3: old}
 
+- name: Manage the old archivers with the new collection
+  hosts: replicad_archivers
+  gather_facts: false
+  any_errors_fatal: true
+  tasks:
+    - name: Deploy, which must not upgrade anything
+      ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
+      vars:
+        playbook: deploy
+        expected_texts: [this archiver still runs release 0.5]
+
+    - name: Record the verifier's state and the archived files
+      ansible.builtin.shell: |
+        set -e
+        test ! -e /usr/lib/replicad
+        systemctl start replicad-archive-verify
+        cd /var/lib/replicad-archive-verify
+        cp *.policy earlier.policy
+        sha256sum "$PWD"/*.policy {{ replicad_archive_target | default('/var/lib/replicad-archive') }}/log=*/*/*.parquet >/root/before
+      changed_when: true
+
 - name: Start a client
   hosts: replicad_master
   gather_facts: false
@@ -122,9 +143,9 @@
         src: "{{ item }}"
         dest: /root/
         mode: "0644"
-      with_fileglob: "{{ replicad_deb_dir }}/*.deb"
+      with_fileglob: "{{ replicad_deb_dir }}/replicad_*.deb"
 
-    - name: Unpack them
+    - name: Unpack one package without its dependency
       ansible.builtin.shell: dpkg --unpack /root/*.deb
       changed_when: true
 
@@ -154,6 +175,57 @@
       vars:
         versions_expected: {log-1: new, log-2: new, log-3: new}
 
+- name: Check that the packaged archivers have replaced the old ones
+  hosts: replicad_archivers
+  gather_facts: false
+  tasks:
+    - name: Check the files, the units and the old library
+      ansible.builtin.shell: |
+        set -ex
+        test ! -e /opt/replicad-archive
+        test "$(command -v replicad-archive)" = /usr/bin/replicad-archive
+        test -z "$(find /etc/systemd/system -maxdepth 1 -type f -name 'replicad-archive*')"
+        test -e /etc/systemd/system/multi-user.target.wants/replicad-archive.service
+        test -e /etc/systemd/system/timers.target.wants/replicad-archive-verify.timer
+        test "/proc/$(systemctl show --value --property=MainPID replicad-archive)/exe" -ef /usr/lib/replicad/bin/python3
+        systemctl is-active replicad-archive-verify.timer
+        sha256sum --check /root/before
+        systemctl start replicad-archive-verify
+        python3 -c 'import replicad.client'
+      changed_when: false
+
+- name: Update to a new package revision
+  hosts: all
+  gather_facts: false
+  any_errors_fatal: true
+  vars:
+    services: >-
+      {{ {'replicad': 'replicad', 'replicad_gateways': 'replicad-gateway', 'replicad_archivers': 'replicad-archive'}
+         | dict2items | selectattr('key', 'in', group_names) | map(attribute='value') }}
+  tasks:
+    - name: Repack the packages
+      ansible.builtin.command:
+        argv: ["{{ lab_python }}", -m, tests.packaging.repository, "{{ replicad_deb_dir }}", "{{ lab_dir }}/revision", ".1"]
+        chdir: "{{ lab_project }}"
+      delegate_to: localhost
+      run_once: true
+      changed_when: true
+
+    - name: Upgrade
+      ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
+      vars:
+        playbook: upgrade
+        playbook_arguments: ["--extra-vars={{ {'replicad_deb_dir': lab_dir ~ '/revision'} | to_json }}"]
+
+    # A process that was not restarted would still run the file that dpkg has replaced.
+    - name: Check that every service runs the new interpreter
+      ansible.builtin.shell: |
+        set -ex
+        test "$(dpkg-query --show --showformat='${Version}' replicad-runtime)" = {{ versions.new }}.1
+        test "/proc/$(systemctl show --value --property=MainPID {{ item }})/exe" -ef /usr/lib/replicad/bin/python3
+      loop: "{{ services }}"
+      changed_when: false
+
 - name: Upgrade again, then downgrade
   hosts: replicad_master
   gather_facts: false
@@ -162,6 +234,7 @@
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
       vars:
         playbook: upgrade
+        playbook_arguments: ["--extra-vars={{ {'replicad_deb_dir': lab_dir ~ '/revision'} | to_json }}"]
 
     - name: Check that nothing was changed
       ansible.builtin.assert:
@@ -169,19 +242,24 @@
         fail_msg: "{{ played.text }}"
         quiet: true
 
-    - name: Downgrade
+    - name: Check that release 0.5 is rejected even on request
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
       vars:
         playbook: upgrade
         playbook_arguments:
           - "--extra-vars={{ {'replicad_deb_dir': lab_project ~ '/build/deb-previous'} | to_json }}"
+          - --extra-vars=replicad_downgrade=true
         playbook_fails: true
+        unchanged: true
+        expected_texts: [this collection installs only 0.6 or later]
 
-    - name: Check that the older version is refused
-      ansible.builtin.assert:
-        that: "'is older. An older version may be unable to read the data' in played.words"
-        fail_msg: "{{ played.text }}"
-        quiet: true
+    - name: Check that an older revision is rejected by default
+      ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
+      vars:
+        playbook: upgrade
+        playbook_fails: true
+        unchanged: true
+        expected_texts: [is older. An older version may be unable to read the data]
 
     - name: Check that posts continue
       ansible.builtin.include_tasks: ../shared/tasks/load_continues.yml

@@ -30,7 +30,7 @@
       ansible.builtin.command: dpkg-query --show --showformat=${Version} replicad-gateway
       register: verify_gateway
       changed_when: false
-      failed_when: verify_gateway.stdout != versions.new
+      failed_when: verify_gateway.stdout != versions.new ~ '.1'
 
     - name: Read the status through the gateway
       ansible.builtin.uri:

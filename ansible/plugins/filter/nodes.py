@@ -142,20 +142,6 @@ def config_entries(peers_list):
     return made
 
 
-def debs(packages, directory):
-    """Return the ``files`` of the packages in a local directory, and their ``version``. Raises ValueError."""
-    found = [sorted(Path(directory).expanduser().absolute().glob(f"{package}_*.deb")) for package in packages]
-    files = [file for each in found for file in each]
-    versions = {file.name.split("_")[1] for file in files}
-    if any(len(each) != 1 for each in found) or len(versions) != 1:
-        raise ValueError(
-            f"replicad_deb_dir, {directory} on the controller, must contain one .deb file for each of"
-            f" {', '.join(packages)}, all of one version. It contains"
-            f" {', '.join(file.name for file in files) or 'none'}"
-        )
-    return {"files": list(map(str, files)), "version": versions.pop()}
-
-
 def bracketed(host):
     """Return the host for HOST:PORT, an IPv6 address in brackets."""
     return f"[{host}]" if ":" in host and not host.startswith("[") else host
@@ -221,7 +207,6 @@ class FilterModule:
             "removed_nodes": removed_nodes,
             "bracketed": bracketed,
             "on_network": on_network,
-            "debs": debs,
             "firewall_hint": firewall_hint,
             "alternative_names": alternative_names,
         }

@@ -2,16 +2,22 @@
 
 from __future__ import annotations
 
+import calendar
 import os
 import re
 import subprocess
+import time
 from pathlib import Path
 
 CONFIG = "/etc/replicad.yaml"
 TOKENS = "/etc/replicad/tokens.yaml"
 CA = "/etc/replicad/ca.crt"
 UNIT = "replicad.service"
-PACKAGES = ("python3-replicad", "replicad", "replicad-cli", "replicad-gateway")
+RUNTIME = "replicad-runtime"
+OLD_LIBRARY = "python3-replicad"  # of release 0.5; it stays installed for users' programs
+PACKAGES = (RUNTIME, OLD_LIBRARY, "replicad", "replicad-cli", "replicad-gateway", "replicad-archive")
+BUNDLED_PYTHON = "/usr/lib/replicad/bin/python3"
+USAGES = {"serverAuth": "1.3.6.1.5.5.7.3.1", "clientAuth": "1.3.6.1.5.5.7.3.2"}  # RFC 5280, section 4.2.1.12
 OLDEST_RELEASE = "0.5"  # that this release can upgrade from, and run next to
 RUNNING = ("active", "reloading")
 _PROPERTIES = "LoadState,ActiveState,UnitFileState,NeedDaemonReload,StatusText,ExecMainStartTimestamp"
@@ -51,9 +57,9 @@ class Host:
                 argv, 127, "", f"{argv[0]} is not installed; run replicad.cluster.deploy"
             )
 
-    def output(self, *argv):
+    def output(self, *argv, env=None):
         """Return what the command prints. Raises ModuleError if it fails."""
-        done = self.run(*argv)
+        done = self.run(*argv, env=env)
         if done.returncode:
             raise ModuleError(done.stderr.strip() or f"{argv[0]} ended with exit code {done.returncode}")
         return done.stdout
@@ -63,29 +69,50 @@ class Host:
         """Whether the node's package is installed."""
         return self.path("/usr/bin/replicad").exists()
 
-    def packages(self):
-        """Return the status and the version of each of replicad's packages that has a version in dpkg."""
-        shown = self.run("dpkg-query", "--show", "--showformat=${Package} ${db:Status-Status} ${Version}\n", *PACKAGES)
+    @property
+    def has_systemd(self):
+        """Whether the host was booted with systemd, as in sd_booted(3)."""
+        return self.path("/run/systemd/system").exists()
+
+    @property
+    def is_dpkg_interrupted(self):
+        """Whether dpkg has left entries in its journal."""
+        return any(self.path("/var/lib/dpkg/updates").glob("*"))
+
+    def packages(self, names=PACKAGES):
+        """Return the status and the version of each of the packages that has a version in dpkg."""
+        shown = self.run("dpkg-query", "--show", "--showformat=${Package} ${db:Status-Status} ${Version}\n", *names)
         return {row[0]: (row[1], row[2]) for row in map(str.split, shown.stdout.splitlines()) if len(row) == 3}
 
     def unit(self):
         """Return properties of the node's unit, and as ``started_s`` when its process began; 0 if it never did."""
-        lines = self.output("systemctl", "show", "--timestamp=unix", f"--property={_PROPERTIES}", UNIT).splitlines()
+        # --timestamp=unix would need systemd 251.
+        lines = self.output("systemctl", "show", f"--property={_PROPERTIES}", UNIT, env={"TZ": "UTC"}).splitlines()
         shown = dict(line.split("=", 1) for line in lines if "=" in line)
-        started = shown["ExecMainStartTimestamp"].lstrip("@")
-        return {**shown, "started_s": int(started) if started.isdigit() else 0}
+        started = re.search(r"[-0-9]{10} [:0-9]{8}", shown.get("ExecMainStartTimestamp", ""))
+        return {**shown, "started_s": calendar.timegm(time.strptime(started[0], "%Y-%m-%d %H:%M:%S")) if started else 0}
+
+
+def version_numbers(version):
+    """Return the numbers in a version string, for comparisons."""
+    return [int(number) for number in re.findall("[0-9]+", version)]
 
 
 def is_supported(version):
     """Return whether a package version is OLDEST_RELEASE or later."""
-    return [int(number) for number in re.findall("[0-9]+", version)] >= list(map(int, OLDEST_RELEASE.split(".")))
+    return version_numbers(version) >= version_numbers(OLDEST_RELEASE)
 
 
-def run_module(options, work):
+def run_module(options, work, *, needs_cryptography=False):
     """Run an Ansible module with these options. ``work(host, **params)`` returns its result, or raises ModuleError."""
     from ansible.module_utils.basic import AnsibleModule  # noqa: PLC0415 - the unit tests run without Ansible
+    from ansible.module_utils.common.respawn import has_respawned, respawn_module  # noqa: PLC0415
 
     module = AnsibleModule(options, supports_check_mode=True)
+    # Setting ansible_python_interpreter for the task would lose against --extra-vars. Hosts with release 0.5 have no
+    # bundled Python, but its packages install python3-cryptography.
+    if needs_cryptography and Path(BUNDLED_PYTHON).exists() and not has_respawned():
+        respawn_module(BUNDLED_PYTHON)
     os.umask(0o022)  # with a hardened umask, the service could not enter the directories that we create
     try:
         result = work(Host(check_mode=module.check_mode), **module.params)

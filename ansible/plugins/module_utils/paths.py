@@ -18,10 +18,10 @@ def directory_problem(host, directory, *, variable, user):
         return f"{variable} is {directory!r}. Use an absolute path without spaces, quotes or any of % \\ : #"
     path = host.path(directory).resolve()
     for hidden in HIDDEN:
-        if path.is_relative_to(host.path(hidden)):
+        if host.path(hidden) in (path, *path.parents):
             return f"{variable} is under {hidden}, which the systemd sandbox hides. Use a directory under /srv or /var"
     for parent in path.parents:
-        if parent.is_relative_to(host.path("/")) and parent.exists() and not _can_enter(host, parent, user):
+        if parent not in host.path("/").parents and parent.exists() and not _can_enter(host, parent, user):
             return f"the {user} user cannot reach {directory}. Run chmod o+x {parent}, or change {variable}"
     return ""
 

@@ -7,12 +7,12 @@ import datetime
 import pwd
 import stat
 
-from ..module_utils.host import run_module
+from ..module_utils.host import USAGES, run_module
 
 DOCUMENTATION = r"""
 module: certificate_info
 short_description: Report whether a TLS key and its certificate can stay
-description: Changes nothing. Needs python3-cryptography, which replicad's packages install.
+description: Changes nothing. Runs on replicad's bundled Python.
 options:
   key: {description: The key file., type: str, required: true}
   certificate: {description: The certificate file., type: str, required: true}
@@ -42,7 +42,6 @@ OPTIONS = {
     **{name: {"type": "list", "elements": "str", "required": True} for name in ("names", "usages")},
     "renew_days": {"type": "int", "required": True},
 }
-USAGES = {"serverAuth": "1.3.6.1.5.5.7.3.1", "clientAuth": "1.3.6.1.5.5.7.3.2"}  # RFC 5280, section 4.2.1.12
 
 
 def certificate_info(host, *, key, certificate, owner, **wanted):
@@ -88,4 +87,4 @@ def _problem(key_text, certificate_text, *, ca, names, usages, renew_days):
 
 
 if __name__ == "__main__":
-    run_module(OPTIONS, certificate_info)
+    run_module(OPTIONS, certificate_info, needs_cryptography=True)

@@ -11,6 +11,7 @@ from ..module_utils.data_dir import data_dir_of, log_id_of
 from ..module_utils.host import CA, CONFIG, TOKENS, run_module
 from ..module_utils.id_key import GATEWAY_ID_KEY, id_key_fingerprint
 from ..module_utils.paths import data_dir_problem, directory_problem
+from ..module_utils.system import system_problem
 
 DOCUMENTATION = r"""
 module: host_info
@@ -29,6 +30,10 @@ EXAMPLES = r"""
 """
 RETURN = r"""
 versions: {description: The version of each installed package of replicad., type: dict}
+unpacked: {description: "The packages that have files on the host, even if incompletely installed.", type: list}
+architecture: {description: "The Debian architecture, such as amd64.", type: str}
+system_problem: {description: Why the operating system is not supported; empty if it is., type: str}
+has_pip_archiver: {description: Whether the archiver's virtual environment from release 0.5 exists., type: bool}
 config: {description: The text of the node's configuration; empty without one., type: str}
 ca: {description: The text of the node's CA bundle; empty without one., type: str}
 gateway_id_key: {description: The fingerprint of the gateway's id key; empty without one., type: str}
@@ -48,13 +53,21 @@ archive_dir_problem: {description: The same for O(archive_dir); missing without 
 free: {description: The free space of its disk in percent; missing without the directory., type: int}
 """
 OPTIONS = {"data_dir": {"type": "str", "required": True}, "archive_dir": {"type": "str", "default": ""}}
+NO_UNIT = {"ActiveState": "inactive", "LoadState": "not-found", "StatusText": ""}
 
 
 def host_info(host, *, data_dir, archive_dir):
-    unit, directory = host.unit(), host.path(data_dir)
+    unit = host.unit() if host.has_systemd else NO_UNIT
+    packages = host.packages()
+    architecture = host.run("dpkg", "--print-architecture").stdout.strip()
+    directory = host.path(data_dir)
     configured_dir = host.path(data_dir_of(host.text(CONFIG)) or data_dir)
     info = {
-        "versions": {name: version for name, (status, version) in host.packages().items() if status == "installed"},
+        "versions": {name: version for name, (status, version) in packages.items() if status == "installed"},
+        "unpacked": [name for name, (status, _) in packages.items() if status != "config-files"],
+        "architecture": architecture,
+        "system_problem": system_problem(host, architecture),
+        "has_pip_archiver": host.path("/opt/replicad-archive/pyvenv.cfg").exists(),
         "config": host.text(CONFIG),
         "ca": host.text(CA),
         "gateway_id_key": id_key_fingerprint(host.text(GATEWAY_ID_KEY)),

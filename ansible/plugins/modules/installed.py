@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from ..module_utils.host import OLDEST_RELEASE, RUNNING, ModuleError, is_supported, run_module
+from ..module_utils.host import OLDEST_RELEASE, RUNNING, RUNTIME, ModuleError, is_supported, run_module
 
 DOCUMENTATION = r"""
 module: installed
@@ -20,14 +20,13 @@ author: replicad maintainers
 EXAMPLES = r"""
 - name: Read the state of the packages
   replicad.cluster.installed:
-    packages: [python3-replicad, replicad, replicad-cli]
-    wanted: 0.5.0
+    packages: [replicad, replicad-cli]
+    wanted: 0.6.0-1
   register: here
 """
 RETURN = r"""
 version: {description: The installed version; several if the packages differ., type: str}
 wanted: {description: The wanted version., type: str}
-complete: {description: Whether all packages are completely installed in one version., type: bool}
 stale: {description: Whether the node's process is older than the installed files., type: bool}
 up_to_date: {description: Whether nothing needs to be changed., type: bool}
 """
@@ -37,11 +36,10 @@ OPTIONS = {
     "downgrade": {"type": "bool", "default": False},
 }
 LISTS = "/var/lib/dpkg/info"  # dpkg writes a package's file list after unpacking it
-JOURNAL = "/var/lib/dpkg/updates"  # not empty after an interrupted dpkg run
 
 
 def installed(host, *, packages, wanted, downgrade):
-    found = {name: state for name, state in host.packages().items() if name in packages}
+    found = {name: state for name, state in host.packages().items() if name in packages and state[0] != "config-files"}
     versions, wanted = sorted({version for _, version in found.values()}), wanted or _candidate(host)
     if not versions:
         raise ModuleError("replicad is not installed on this host. Run replicad.cluster.deploy first")
@@ -55,15 +53,15 @@ def installed(host, *, packages, wanted, downgrade):
         if not is_supported(version):
             raise ModuleError(f"replicad {version} is not supported. Use the {OLDEST_RELEASE} collection for it")
     whole = [name for name, (status, _) in found.items() if status == "installed"]
-    complete = len(versions) == 1 and len(whole) == len(packages) and not any(host.path(JOURNAL).iterdir())
-    unit, lists = host.unit(), [host.path(f"{LISTS}/{name}.list") for name in whole]
+    complete = len(versions) == 1 and len(whole) == len(packages) and not host.is_dpkg_interrupted
+    unit = host.unit()
+    lists = [host.path(f"{LISTS}/{name}.list") for name in ("replicad", RUNTIME)]
     runs = unit["ActiveState"] in RUNNING
     stale = runs and any(unit["started_s"] < int(path.stat().st_mtime) for path in lists if path.exists())
     up_to_date = complete and runs and not stale and versions == [wanted]
     return {
         "version": " ".join(versions),
         "wanted": wanted,
-        "complete": complete,
         "stale": stale,
         "up_to_date": up_to_date,
     }

@@ -208,13 +208,3 @@ def test_the_leading_host_is_the_first_other_one_that_may_be_elected() -> None:
 def test_a_rolling_change_ends_with_the_group_master() -> None:
     assert filters.rolling_order(GROUPS, "log-2") == ["log-3", "log-1"]
     assert filters.rolling_order({"replicad_master": ["log-1"]}, "log-1") == ["!all"]
-
-
-def test_the_package_files_must_be_complete_and_of_one_version(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.chdir(tmp_path)
-    for name in ("a_0.4.0_all.deb", "b_0.3.0_all.deb"):
-        (tmp_path / name).touch()
-    assert filters.debs(["a"], ".") == {"files": [str(tmp_path / "a_0.4.0_all.deb")], "version": "0.4.0"}
-    for packages in (["a", "b"], ["a", "c"]):
-        with pytest.raises(ValueError, match=r"all of one version\. It contains a_0\.4\.0_all\.deb"):
-            filters.debs(packages, ".")

@@ -36,7 +36,7 @@ class Played(hosts.Host):  # type: ignore[name-defined, misc]
         super().__init__(root=root)
         self.statuses, self.state, self.fails, self.changes = list(statuses), state, fails, list[str]()
         self.events = [*events, {"EVENT": "reloaded"}]
-        for directory in ("run", "usr/bin/replicad", "etc/systemd/system"):
+        for directory in ("run/systemd/system", "usr/bin/replicad", "etc/systemd/system"):
             (root / directory).mkdir(parents=True, exist_ok=True)
 
     def run(self, *argv: str, env: Any = None) -> CompletedProcess[str]:
@@ -49,7 +49,7 @@ class Played(hosts.Host):  # type: ignore[name-defined, misc]
             lines = list(map(json.dumps, self.statuses.pop(0) if self.statuses[1:] else self.statuses[0]))
         elif argv[1] == "show":
             lines = [f"ActiveState={self.state}", "UnitFileState=enabled", "NeedDaemonReload=no", "StatusText="]
-            lines.append("ExecMainStartTimestamp=@5")
+            lines.append("ExecMainStartTimestamp=Thu 1970-01-01 00:00:05 UTC")
             lines.append("LoadState=loaded")
         elif "--boot" in argv:
             lines = list(map(json.dumps, self.events))

@@ -13,7 +13,7 @@ from tests.support.git import git
 SCRIPT = Path(__file__).parents[3] / "packaging/check-release.sh"
 
 
-def commit_release(repository: Path, *, python: str = "1.2.0", debian: str = "1.2.0", changelog: str = "") -> None:
+def commit_release(repository: Path, *, python: str = "1.2.0", debian: str = "1.2.0-1", changelog: str = "") -> None:
     """Commit and tag v1.2.0, with these versions in the files."""
     files = {
         "replicad/__init__.py": f'"""Text."""\n\n__version__ = "{python}"\n',
@@ -53,7 +53,7 @@ def test_all_errors_are_reported_at_once(repository: Path) -> None:
     done = check(repository)
     assert done.returncode == 1
     version, heading, changes, tag = done.stderr.splitlines()
-    assert "packaging/debian/changelog begins with version 1.2.0, but replicad/__init__.py has 1.2.1" in version
+    assert "packaging/debian/changelog begins with version 1.2.0-1, but replicad/__init__.py has 1.2.1" in version
     assert 'CHANGELOG.md begins with "## [1.2.0] - Unreleased"' in heading
     assert "uncommitted changes" in changes
     assert "no tag v1.2.1" in tag
@@ -63,3 +63,10 @@ def test_a_later_commit_is_not_the_release(repository: Path) -> None:
     commit_release(repository)
     git(repository, "commit", "--quiet", "--allow-empty", "--message", "More")
     assert "the last commit has no tag v1.2.0" in check(repository).stderr
+
+
+def test_a_later_package_revision_needs_its_own_tag(repository: Path) -> None:
+    commit_release(repository, debian="1.2.0-2")
+    assert "no tag v1.2.0-2" in check(repository).stderr
+    git(repository, "tag", "v1.2.0-2")
+    assert check(repository).stdout == "1.2.0-2\n"

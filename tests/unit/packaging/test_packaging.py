@@ -2,6 +2,7 @@
 
 import os
 import re
+import shutil
 import subprocess
 import sys
 import tomllib
@@ -9,6 +10,8 @@ from pathlib import Path
 
 import pytest
 import yaml
+from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
 
 from replicad import __version__
 from replicad.errors import ExitCode
@@ -66,7 +69,7 @@ def test_the_no_mounts_drop_in_resets_every_setting_that_needs_mounts() -> None:
 
 
 def test_the_package_has_the_project_version() -> None:
-    newest = re.match(r"replicad \((.+?)\) ", (PACKAGING / "debian/changelog").read_text())
+    newest = re.match(r"replicad \((.+?)-[0-9]+\) ", (PACKAGING / "debian/changelog").read_text())
     assert newest is not None
     assert newest[1] == __version__
 
@@ -76,35 +79,33 @@ def test_the_ansible_collection_has_the_project_version() -> None:
     assert galaxy["version"] == __version__
 
 
-@pytest.mark.parametrize("module", ["replicad", "replicad.cli"])
-def test_packaged_commands_import_no_modules_from_the_user_environment(module: str, tmp_path: Path) -> None:
-    (tmp_path / "click.py").write_text("raise ImportError('an old click')")
-    (tmp_path / "yaml.py").write_text("raise ImportError('an old yaml')")
-    shebang = re.search(r"--shebang='/usr/bin/python3 (.+)'", (PACKAGING / "debian/rules").read_text())
-    options = shebang[1].split() if shebang else []
-    code = (
-        f"import sys, runpy; sys.path.append({str(PACKAGING.parent)!r}); runpy.run_module({module!r}, None, '__main__')"
-    )
-    ran = subprocess.run(
-        [sys.executable, *options, "-c", code, "--version"],
-        env=os.environ | {"PYTHONPATH": str(tmp_path)},
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    assert (ran.returncode, ran.stderr) == (0, "")
-    assert __version__ in ran.stdout
+def pins(name: str) -> set[tuple[str, str]]:
+    lines = re.findall(r"(?m)^(\S+)==([^\s;]+)", (PACKAGING.parent / f"requirements/{name}.txt").read_text())
+    return {(canonicalize_name(package), version) for package, version in lines}
 
 
-def test_tests_in_the_package_build_need_only_build_dependencies() -> None:
-    """A failed import fails the build, and hypothesis is not a build dependency."""
-    rules = (PACKAGING / "debian/rules").read_text()
-    places = [PACKAGING.parent / place for place in re.findall(r"\{dir\}/(\S+)", rules)]
-    modules = [module for place in places for module in ([place] if place.is_file() else place.rglob("*.py"))]
-    assert len(modules) > 20
-    assert [
-        module.name for module in modules if re.search(r"^(from|import) hypothesis", module.read_text(), re.M)
-    ] == []
+def test_packages_bundle_every_dependency_in_the_tested_version() -> None:
+    project = tomllib.loads((PACKAGING.parent / "pyproject.toml").read_text())["project"]
+    extras = project["optional-dependencies"]
+    for lock, lines in (("main", project["dependencies"] + extras["gateway"]), ("archive", extras["archive"])):
+        bundled = pins(f"runtime/{lock}")
+        assert bundled <= pins("dev"), "run packaging/runtime/lock.sh"
+        assert {canonicalize_name(Requirement(line).name) for line in lines} <= set(dict(bundled))
+
+
+def test_container_build_sees_the_same_sources() -> None:
+    [sources] = re.findall(r"sources=\((.*)\)", (PACKAGING / "build-deb.sh").read_text())
+    assert re.findall("!/(.*)", (PACKAGING.parent / ".dockerignore").read_text()) == sources.split()
+
+
+def test_new_revision_prepends_a_changelog_entry(tmp_path: Path) -> None:
+    shutil.copytree(PACKAGING / "debian", tmp_path / "debian")
+    changelog = tmp_path / "debian/changelog"
+    previous = "replicad (1.2.0-9) unstable; urgency=medium\n"
+    changelog.write_text(previous)
+    subprocess.run([shutil.copy(PACKAGING / "new-revision.sh", tmp_path), "Update OpenSSL."], check=True)
+    assert changelog.read_text().startswith("replicad (1.2.0-10) unstable; urgency=medium\n\n  * Update OpenSSL.\n")
+    assert changelog.read_text().endswith(f" +0000\n\n{previous}")
 
 
 @pytest.mark.parametrize("unit", ["replicad", "replicad@", "replicad-gateway"])

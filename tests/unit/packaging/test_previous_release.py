@@ -89,4 +89,11 @@ def test_a_history_with_one_release_has_no_previous_one(history: Path) -> None:
     commit(history, program="newer")
     refused = previous(history)
     assert (refused.returncode, refused.stdout) == (1, "")
-    assert "no release before replicad (0.1.0)" in refused.stderr
+    assert "no release before 0.1.0" in refused.stderr
+
+
+def test_package_revisions_are_not_releases(history: Path) -> None:
+    last = commit(history, changelog=entries("0.1.0-2", "0.1.0"))
+    commit(history, changelog=entries("0.2.0-1", "0.1.0-2", "0.1.0"))
+    commit(history, changelog=entries("0.2.0-2", "0.2.0-1", "0.1.0-2", "0.1.0"))
+    assert previous(history).stdout == f"{last}\n"

@@ -3,7 +3,6 @@ all:
   vars:
     lab_number: 32
     replicad_archive_every: 1s
-    replicad_archive_pip_args: --cert /etc/ssl/controller.crt
   children:
     replicad:
       children:

@@ -13,5 +13,5 @@ all:
             log-1: {ansible_host: 198.18.80.11, lab_release: trixie}
         replicad_workers:
           hosts:
-            log-2: {ansible_host: 198.18.80.12, lab_release: bookworm}
+            log-2: {ansible_host: 198.18.80.12, lab_release: bullseye}
             log-3: {ansible_host: 198.18.80.13, lab_release: trixie}

@@ -12,4 +12,4 @@ all:
         replicad_workers:
           hosts:
             log-2: {ansible_host: 198.18.30.12, lab_release: trixie}
-            log-3: {ansible_host: 198.18.30.13, lab_release: bookworm, replicad_priority: 2}
+            log-3: {ansible_host: 198.18.30.13, lab_release: bullseye, replicad_priority: 2}

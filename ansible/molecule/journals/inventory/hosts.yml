@@ -17,7 +17,7 @@ all:
         replicad_journal_stream: "journal.{{ inventory_hostname }}"
       hosts:
         log-1:
-        web-1: {ansible_host: 198.18.31.12, lab_release: bookworm}
+        web-1: {ansible_host: 198.18.31.12, lab_release: bullseye}
         web-2:
           ansible_host: 198.18.31.13
           lab_release: "{{ lookup('ansible.builtin.env', 'RELEASES') | default('trixie', true) | split | last }}"

@@ -9,5 +9,5 @@ all:
       hosts:
         log-1: {ansible_host: 198.18.70.11, lab_release: bookworm}
         log-2: {ansible_host: 198.18.70.12, lab_release: trixie}
-        log-3: {ansible_host: 198.18.70.13, lab_release: bookworm}
+        log-3: {ansible_host: 198.18.70.13, lab_release: bullseye}
         log-4: {ansible_host: 198.18.70.14, lab_release: trixie}

@@ -11,4 +11,4 @@ all:
         replicad_workers:
           hosts:
             log-2: {ansible_host: 198.18.60.12, lab_release: trixie}
-            log-3: {ansible_host: 198.18.60.13, lab_release: bookworm}
+            log-3: {ansible_host: 198.18.60.13, lab_release: bullseye}

@@ -3,7 +3,7 @@
 # and the old one ran last.
 - name: Read the installed versions
   ansible.builtin.command:
-    argv: [dpkg-query, --show, '--showformat=${Version}\n', python3-replicad, replicad, replicad-cli]
+    argv: [dpkg-query, --show, '--showformat=${Version}\n', replicad, replicad-cli]
   changed_when: false
   register: versions_installed
 
@@ -17,7 +17,7 @@
   ansible.builtin.assert:
     that:
       - versions_installed.stdout_lines | unique == [versions[versions_expected_here[0]]]
-      - versions_started.stdout_lines[0] == versions[versions_expected_here[1]]
+      - versions_started.stdout_lines[0] == versions[versions_expected_here[1]] | split('-') | first
     quiet: true
   vars:
     versions_expected_here: >-
@@ -25,6 +25,6 @@
 
 - name: Check that the node was restarted once for the new release
   ansible.builtin.assert:
-    that: versions_started.stdout_lines | select('eq', versions.new) | length == 1
+    that: versions_started.stdout_lines | select('eq', versions.new | split('-') | first) | length == 1
     quiet: true
   when: versions_expected[inventory_hostname] == 'new'

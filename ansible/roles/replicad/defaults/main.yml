@@ -69,6 +69,7 @@ replicad_roll_anyway: false
 replicad_majority_timeout: 60
 
 # Overrides of the preflight check.
+replicad_any_system: false
 replicad_new_fleet: false
 replicad_new_hosts: false
 replicad_new_id_key: false

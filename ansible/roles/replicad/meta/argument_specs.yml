@@ -96,8 +96,8 @@ argument_specs:
         default: 0.0.0.0
       replicad_deb_dir:
         description: >-
-          Directory on the controller with the .deb files of python3-replicad, replicad and replicad-cli. The path may
-          contain ansible_facts.distribution_release.
+          Directory on the controller with the .deb files of one version, as `make deb` builds them. Each host gets the
+          files for its architecture, and downloads nothing.
         type: str
         default: ""
       replicad_apt_uri:
@@ -122,7 +122,7 @@ argument_specs:
         type: str
         default: ""
       replicad_package_version:
-        description: Version to install from apt, for example 0.5.0. Default is the newest version.
+        description: Version to install from apt, including the revision, for example 0.6.0-1. Default is the newest version.
         type: str
         default: ""
       replicad_package_state:
@@ -320,6 +320,10 @@ argument_specs:
         description: >-
           Make an empty or outdated fleet directory authoritative, because the current one is lost. Public keys are
           recovered from the nodes, and the directory's CA and tokens replace theirs. Revoked credentials stay revoked.
+        type: bool
+        default: false
+      replicad_any_system:
+        description: Install the packages on an unsupported system, such as a derivative of Debian or Ubuntu.
         type: bool
         default: false
       replicad_new_hosts:

@@ -11,7 +11,7 @@
         nodes: "{{ replicad_peers | selectattr('host', 'in', ansible_play_hosts) | items2dict('name', 'address') }}"
       vars:
         replicad_deployed: >-
-          deployed by Ansible: cluster {{ replicad_cluster }}, replicad {{ replicad_installed_version }},
+          deployed by Ansible: cluster {{ replicad_cluster }}, replicad {{ replicad_host.versions.replicad | default('') }},
           nodes {{ replicad_peers | map(attribute='name') | join(', ') }}
       register: replicad_replicated
 

@@ -20,11 +20,9 @@
   when: replicad_host.has_firewall
 
 - name: Remove the packages
-  ansible.builtin.apt:
-    name: "{{ replicad_packages }}"
-    state: absent
-    purge: "{{ replicad_decommission_purge | length > 0 }}"
-    lock_timeout: 60
+  replicad.cluster.packages:
+    names: [replicad, replicad-cli, replicad-gateway]
+    state: "{{ 'purged' if replicad_decommission_purge else 'absent' }}"
 
 - name: Remove the package source and the drop-in
   ansible.builtin.file:

@@ -12,6 +12,12 @@
     archive_dir: "{{ replicad_archive_target if replicad_archive_target | default('') is match('/') else '' }}"
   register: replicad_host
 
+- name: Check that the packages can be installed
+  ansible.builtin.import_tasks: check_packages.yml
+  when:
+    - replicad_playbook | default('deploy') in ['deploy', 'upgrade', 'restore', 'add_worker']
+    - "'error' not in replicad_host"
+
 # They may hold the only copy of the log, or the only evidence of a revocation.
 - name: Inspect the nodes outside this run
   replicad.cluster.survey:

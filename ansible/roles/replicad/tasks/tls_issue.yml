@@ -1,32 +1,18 @@
 ---
 # Create a key and a certificate beside the current ones, and replace both together, so that a restarting node always
 # finds a matching pair.
-- name: Create the new TLS key
-  community.crypto.openssl_privatekey:
-    path: "{{ replicad_tls_key_file }}.new"
-    type: ECC
-    curve: secp256r1
-    format: pkcs8
+- name: Create the new TLS key and a certificate request
+  replicad.cluster.certificate_request:
+    key: "{{ replicad_tls_key_file }}.new"
     owner: "{{ replicad_tls_owner }}"
-    group: "{{ replicad_tls_owner }}"
-    mode: "0600"
-    force: true
+    common_name: "{{ replicad_tls_common_name }}"
+    names: "{{ replicad_tls_hosts | replicad.cluster.alternative_names }}"
+    usages: "{{ replicad_tls_usages }}"
+  register: replicad_tls_request
 
 - name: Issue and install the certificate
   when: not ansible_check_mode
   block:
-    - name: Create the certificate request
-      community.crypto.openssl_csr_pipe:
-        privatekey_path: "{{ replicad_tls_key_file }}.new"
-        common_name: "{{ replicad_tls_common_name }}"
-        subject_alt_name: "{{ replicad_tls_hosts | replicad.cluster.alternative_names }}"
-        basic_constraints: ["CA:FALSE"]
-        basic_constraints_critical: true
-        key_usage: [digitalSignature]
-        key_usage_critical: true
-        extended_key_usage: "{{ replicad_tls_usages }}"
-      register: replicad_tls_request
-
     - name: Sign the request on the controller
       community.crypto.x509_certificate_pipe:
         csr_content: "{{ replicad_tls_request.csr }}"

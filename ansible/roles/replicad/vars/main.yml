@@ -1,7 +1,5 @@
 ---
 # Internal variables. Do not set them.
-replicad_packages: "{{ ['python3-replicad', 'replicad', 'replicad-cli'] + replicad_more_packages | default([]) }}"
-
 replicad_config_file: /etc/replicad.yaml
 replicad_key_file: /etc/replicad/node.key
 replicad_tls_key_file: /etc/replicad/tls.key
@@ -42,11 +40,12 @@ replicad_checked:
   ignored: "{{ lookup('ansible.builtin.config', 'INVENTORY_IGNORE_PATTERNS') }}"
 
 # From replicad_host, the result of tasks/inspect.yml.
-replicad_missing_packages: "{{ replicad_packages | reject('in', replicad_host.versions) }}"
-replicad_installed_version: >-
-  {{ replicad_packages | select('in', replicad_host.versions) | map('extract', replicad_host.versions) | unique | join(' ') }}
+replicad_plan: >-
+  {{ replicad_host | replicad.cluster.package_plan(
+       group_names + replicad_implied_groups | default([]), deb_dir=replicad_deb_dir, version=replicad_package_version,
+       state=replicad_package_state, any_system=replicad_any_system | bool) }}
 # Whether check mode runs on a host without packages. Steps that need the packages are skipped there.
-replicad_lacks_packages: "{{ ansible_check_mode and replicad_missing_packages != [] }}"
+replicad_lacks_packages: "{{ ansible_check_mode and replicad_plan.missing != [] }}"
 
 # For add_worker.yml and remove_worker.yml: the node that they change, another host, and the nodes in its configuration.
 replicad_change_node: "{{ hostvars[worker].replicad_node | default(worker) }}"
@@ -54,8 +53,6 @@ replicad_leading_host: "{{ groups | replicad.cluster.leading_host(hostvars, work
 replicad_running_nodes: "{{ hostvars[replicad_leading_host].replicad_host.config | replicad.cluster.node_names }}"
 replicad_majority: "{{ 'preferred' if replicad_roll_anyway | bool else 'required' }}"
 replicad_deploy_majority: "{{ 'ignored' if replicad_roll_anyway | bool else 'preserved' }}"
-
-replicad_debs: "{{ replicad_packages | replicad.cluster.debs(replicad_deb_dir) }}"
 
 replicad_metrics_listen: "{{ replicad_metrics_listen_address | replicad.cluster.bracketed }}:{{ replicad_metrics_port }}"
 replicad_metrics_on_network: "{{ replicad_metrics_listen_address | replicad.cluster.on_network }}"

@@ -7,7 +7,6 @@ replicad_archive_lock: ""
 replicad_archive_verify_on: weekly
 replicad_archive_verify_from: 0
 replicad_archive_environment: {}
-replicad_archive_pip_args: ""
 
 # Saves two of three SSH calls of each task. The playbooks do not depend on an ansible.cfg for this.
 ansible_pipelining: true # noqa: var-naming[no-role-prefix]

@@ -2,8 +2,7 @@
 argument_specs:
   main:
     short_description: Archive the log as Parquet files with replicad-archive
-    description: >-
-      The host gets the package python3-replicad as the nodes do, and pyarrow and boto3 from PyPI, checked by their hashes.
+    description: Installs the replicad-archive package from the same source as the nodes.
     options:
       replicad_archive_target:
         description: An absolute directory, or s3://BUCKET/PREFIX.
@@ -33,7 +32,3 @@ argument_specs:
         description: Variables for S3, such as AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_ENDPOINT_URL.
         type: dict
         default: {}
-      replicad_archive_pip_args:
-        description: More options for pip, such as --index-url for a mirror.
-        type: str
-        default: ""

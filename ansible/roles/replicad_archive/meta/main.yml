@@ -7,6 +7,11 @@ galaxy_info:
   platforms:
     - name: Debian
       versions:
+        - bullseye
         - bookworm
         - trixie
+    - name: Ubuntu
+      versions:
+        - jammy
+        - noble
 dependencies: []

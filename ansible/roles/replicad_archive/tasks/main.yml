@@ -18,20 +18,18 @@
     tasks_from: inspect
     public: true
 
-# The package of a node or a gateway requires this one in its own version.
 - name: Install the package
   ansible.builtin.include_role:
     name: replicad.cluster.replicad
     tasks_from: install
   vars:
-    replicad_packages: [python3-replicad]
-  when: not replicad_archive_is_node and 'replicad_gateways' not in group_names
+    replicad_implied_groups: [replicad_archivers]
 
 - name: Report the service in check mode
   ansible.builtin.debug:
-    msg: would check the libraries, the consumer and replicad-archive.service
+    msg: would check the settings, the consumer and replicad-archive.service
   when: ansible_check_mode
 
-- name: Install and start the archiver
+- name: Configure and start the archiver
   ansible.builtin.include_tasks: service.yml
   when: not ansible_check_mode

@@ -1,19 +1,4 @@
 ---
-- name: Install what a virtual environment needs
-  ansible.builtin.include_role:
-    name: replicad.cluster.replicad
-    tasks_from: install_system
-  vars:
-    replicad_system_packages: [python3-venv, python3-packaging, ca-certificates]
-
-- name: Create the user
-  ansible.builtin.user:
-    name: replicad-archive
-    system: true
-    home: /nonexistent
-    create_home: false
-    shell: /usr/sbin/nologin
-
 - name: Create the directory of the settings
   ansible.builtin.file:
     path: "{{ replicad_archive_dir }}"
@@ -29,31 +14,11 @@
     mode: "0750"
   when: not replicad_archive_is_bucket
 
-- name: Copy the list of libraries, and the CA's certificate
+- name: Copy the CA's certificate
   ansible.builtin.copy:
-    src: "{{ replicad_archive_file }}"
+    src: "{{ replicad_fleet_dir }}/ca.crt"
     dest: "{{ replicad_archive_dir }}/"
     mode: "0644"
-  loop: [requirements.txt, "{{ replicad_fleet_dir }}/ca.crt"]
-  loop_control:
-    loop_var: replicad_archive_file
-
-- name: Install the libraries
-  ansible.builtin.pip:
-    requirements: "{{ replicad_archive_dir }}/requirements.txt"
-    virtualenv: "{{ replicad_archive_venv }}"
-    virtualenv_command: /usr/bin/python3 -m venv --system-site-packages
-    extra_args: "--require-hashes --only-binary :all: {{ replicad_archive_pip_args }}"
-    umask: "0022"
-  register: replicad_archive_libraries
-
-- name: Install the command
-  ansible.builtin.copy:
-    content: |
-      #!/bin/sh
-      exec {{ replicad_archive_venv }}/bin/python -I -m replicad.archive "$@"
-    dest: /usr/local/bin/replicad-archive
-    mode: "0755"
 
 - name: Write the settings
   ansible.builtin.template:
@@ -63,24 +28,34 @@
   diff: false
   register: replicad_archive_settings
 
-- name: Write the unit
-  ansible.builtin.template:
-    src: replicad-archive.service.j2
-    dest: /etc/systemd/system/replicad-archive.service
-    mode: "0644"
-  register: replicad_archive_unit
+- name: Configure the packaged units
+  when: replicad_archive_is_packaged
+  block:
+    - name: Create the drop-in directories
+      ansible.builtin.file:
+        path: "{{ replicad_archive_file | dirname }}"
+        state: directory
+        mode: "0755"
+      loop: "{{ replicad_archive_drop_ins | list }}"
+      loop_control:
+        loop_var: replicad_archive_file
 
-- name: Write the timer that verifies the archive
-  ansible.builtin.template:
-    src: "{{ replicad_archive_file | basename }}.j2"
-    dest: "{{ replicad_archive_file }}"
-    mode: "0644"
-  loop:
-    - "{{ replicad_archive_dir }}/verify.sh"
-    - /etc/systemd/system/replicad-archive-verify.service
-    - /etc/systemd/system/replicad-archive-verify.timer
-  loop_control:
-    loop_var: replicad_archive_file
+    - name: Write the drop-ins
+      ansible.builtin.copy:
+        content: "# Written by Ansible. Changes are overwritten by the next run.\n{{ replicad_archive_drop_ins[replicad_archive_file] }}"
+        dest: "{{ replicad_archive_file }}"
+        mode: "0644"
+      loop: "{{ replicad_archive_drop_ins | list }}"
+      loop_control:
+        loop_var: replicad_archive_file
+      register: replicad_archive_units
+
+- name: Report that the archiver has not been upgraded
+  ansible.builtin.debug:
+    msg: >-
+      WARNING: this archiver still runs release 0.5. Changes to its target, consumer, lock or schedule take effect only
+      after replicad.cluster.upgrade
+  when: not replicad_archive_is_packaged
 
 # Exit code 6: it exists, and has moved.
 - name: Add the consumer
@@ -90,7 +65,12 @@
     token: "{{ replicad_operator_token }}"
     success_codes: [0, 6]
   delegate_to: "{{ inventory_hostname if replicad_archive_is_node else replicad_peers[0].host }}"
-  changed_when: replicad_archive_unit is changed
+  changed_when: replicad_archive_settings is changed
+  when: replicad_archive_is_packaged
+
+- name: Remove the archiver of release 0.5
+  ansible.builtin.include_tasks: remove_pip_archiver.yml
+  when: replicad_archive_is_packaged and replicad_host.has_pip_archiver
 
 # The service is ready when the cluster and the target have accepted it.
 - name: Start or restart the archiver
@@ -98,9 +78,7 @@
     name: replicad-archive.service
     daemon_reload: true
     enabled: true
-    state: >-
-      {{ 'restarted' if [replicad_archive_libraries, replicad_archive_settings, replicad_archive_unit] | select('changed')
-         else 'started' }}
+    state: "{{ 'restarted' if replicad_archive_settings is changed or replicad_archive_units is changed else 'started' }}"
 
 - name: Start the timer
   ansible.builtin.systemd_service:

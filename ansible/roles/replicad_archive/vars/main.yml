@@ -1,9 +1,18 @@
 ---
 # Internal variables. Do not set them.
 replicad_archive_dir: /etc/replicad-archive
-replicad_archive_venv: /opt/replicad-archive
 replicad_archive_is_node: "{{ 'replicad' in group_names }}"
 replicad_archive_is_bucket: "{{ replicad_archive_target is match('s3://') }}"
-replicad_archive_run_arguments: >-
-  --consumer {{ replicad_archive_consumer }}{{ ' --lock ' ~ replicad_archive_lock if replicad_archive_lock else '' }}
-  {{ replicad_archive_target | quote }}
+# Until the upgrade, an archiver of release 0.5 keeps its units, and only receives new addresses and credentials.
+replicad_archive_is_packaged: "{{ 'replicad-archive' in replicad_host.versions }}"
+replicad_archive_writable: |
+  [Service]
+  ReadWritePaths=
+  {{ '' if replicad_archive_is_bucket else 'ReadWritePaths=' ~ replicad_archive_target }}
+replicad_archive_drop_ins:
+  /etc/systemd/system/replicad-archive.service.d/00-ansible.conf: "{{ replicad_archive_writable }}"
+  /etc/systemd/system/replicad-archive-verify.service.d/00-ansible.conf: "{{ replicad_archive_writable }}"
+  /etc/systemd/system/replicad-archive-verify.timer.d/00-ansible.conf: |
+    [Timer]
+    OnCalendar=
+    OnCalendar={{ replicad_archive_verify_on }}

@@ -5,11 +5,9 @@
     replicad_gateway_purges: "{{ replicad_decommission_purge | default('') == replicad_cluster | default('replicad') }}"
   block:
     - name: Remove the packages
-      ansible.builtin.apt:
-        name: [replicad-gateway, python3-replicad]
-        state: absent
-        purge: "{{ replicad_gateway_purges }}"
-        lock_timeout: 60
+      replicad.cluster.packages:
+        names: [replicad-gateway]
+        state: "{{ 'purged' if replicad_gateway_purges else 'absent' }}"
 
     - name: Remove the package source, and with a purge the key
       ansible.builtin.file:

@@ -23,18 +23,12 @@
     tasks_from: inspect
     public: true
 
-# Another version would upgrade the node too, without the checks of upgrade.yml.
-- name: Choose the version of the node on this host
-  ansible.builtin.set_fact:
-    replicad_gateway_version: "{{ replicad_installed_version if replicad_gateway_is_node else replicad_package_version }}"
-
 - name: Install the package
   ansible.builtin.include_role:
     name: replicad.cluster.replicad
     tasks_from: install
   vars:
-    replicad_packages: "{{ ['replicad-gateway'] + ([] if replicad_gateway_is_node else ['python3-replicad']) }}"
-    replicad_package_version: "{{ replicad_gateway_version }}"
+    replicad_implied_groups: [replicad_gateways]
 
 - name: Report the service in check mode
   ansible.builtin.debug:

@@ -1,5 +1,4 @@
 ---
 # Internal variables. Do not set them.
 replicad_gateway_dir: /etc/replicad-gateway
-replicad_gateway_is_node: "{{ 'replicad' in group_names }}"
 replicad_gateway_has_own_certificate: "{{ replicad_gateway_tls_certificate | length > 0 }}"

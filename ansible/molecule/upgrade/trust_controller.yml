@@ -1,5 +1,5 @@
 ---
-- name: Let pip trust what the controller trusts, such as the CA of a proxy
+- name: Let the pip tasks of release 0.5 trust what the controller trusts, such as the CA of a proxy
   hosts: replicad_archivers
   gather_facts: false
   tasks:

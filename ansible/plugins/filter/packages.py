@@ -1,0 +1,139 @@
+"""Decide which packages a host needs, and check that they can be installed.
+
+All of a host's packages depend on the exact version of replicad-runtime, so they are always installed together. Adding
+one in a newer version would upgrade and restart the node without the checks of the upgrade playbook.
+
+Hosts that still run release 0.5 can be managed and upgraded, but 0.5 packages are never installed.
+"""
+
+from __future__ import annotations
+
+from dataclasses import asdict, dataclass, field
+from pathlib import Path
+
+from ..module_utils.host import RUNTIME, version_numbers
+from .checks import listed
+
+GROUP_PACKAGES = {
+    "replicad": ("replicad", "replicad-cli"),
+    "replicad_gateways": ("replicad-gateway",),
+    "replicad_archivers": ("replicad-archive",),
+}
+FIRST_WITH_RUNTIME = [0, 6]
+
+
+@dataclass
+class Plan:
+    """What tasks/install.yml does on one host."""
+
+    packages: list  # that the host needs or already has, except for the runtime
+    missing: list  # those that are not completely installed
+    installed: str  # the version of the others; several if they differ
+    version: str = ""  # to install; empty for the newest in apt
+    files: list = field(default_factory=list)  # to copy from the controller and install
+    names: list = field(default_factory=list)  # to install from a repository, as NAME or NAME=VERSION
+    problem: str = ""  # why nothing can be installed, with the remedy
+
+
+def package_plan(host, groups, *, deb_dir, version, state, any_system):
+    """Return a host's Plan as a dict.
+
+    Args:
+        host: The result of the host_info module.
+        groups: The host's inventory groups.
+        deb_dir: replicad_deb_dir.
+        version: replicad_package_version.
+        state: replicad_package_state.
+        any_system: replicad_any_system.
+    """
+    is_upgrade = state == "latest"
+    needed = {name for group in groups for name in GROUP_PACKAGES.get(group, ())}
+    if host["has_pip_archiver"] and not is_upgrade:
+        needed.discard("replicad-archive")
+    packages = [name for names in GROUP_PACKAGES.values() for name in names if name in {*needed, *host["unpacked"]}]
+    plan = Plan(
+        packages,
+        missing=[name for name in packages if name not in host["versions"]],
+        installed=" ".join(sorted({host["versions"][name] for name in packages if name in host["versions"]})),
+    )
+    if not needed:
+        return asdict(plan)
+    try:
+        if plan.missing or is_upgrade:
+            if host["system_problem"] and not any_system:
+                raise ValueError(f"{host['system_problem']}. To try anyway, set replicad_any_system=true")
+            _choose_sources(plan, host, deb_dir=deb_dir, version=str(version), is_upgrade=is_upgrade)
+        elif deb_dir:
+            plan.version = listed(_version(file) for file in _debs(deb_dir, packages[0], host["architecture"]))
+    except ValueError as error:
+        plan.problem = str(error)
+    return asdict(plan)
+
+
+def _choose_sources(plan, host, *, deb_dir, version, is_upgrade):
+    """Set the plan's version, and its files or names. Raises ValueError."""
+    kept_version = "" if is_upgrade else plan.installed
+    names = [RUNTIME, *plan.packages]
+    upgrade_first = f"Run replicad.cluster.upgrade, which also installs {listed(plan.missing)}"
+    if " " in kept_version or _predates_runtime(kept_version):
+        raise ValueError(f"replicad {kept_version} is installed. {upgrade_first}")
+    if deb_dir:
+        files = _local_files(deb_dir, names, host["architecture"])
+        plan.version = _version(files[RUNTIME])
+        if kept_version not in ("", plan.version):
+            raise ValueError(f"replicad {kept_version} is installed, but {deb_dir} has {plan.version}. {upgrade_first}")
+        plan.files = [str(file) for name, file in files.items() if host["versions"].get(name) != plan.version]
+    elif kept_version or version:
+        plan.version = kept_version or version
+        _reject_old_release(plan.version, "replicad_package_version")
+        if "-" not in plan.version:
+            raise ValueError(f"replicad_package_version must include the package revision, as in {plan.version}-1")
+        plan.names = [f"{name}={plan.version}" for name in names]
+    else:
+        plan.names = plan.packages
+
+
+def _local_files(directory, names, architecture):
+    """Return the file of each package. Raises ValueError unless they all exist, in a single version."""
+    files = {name: _debs(directory, name, architecture) for name in names}
+    versions = {_version(file) for candidates in files.values() for file in candidates}
+    source = f"replicad_deb_dir ({directory} on the controller)"
+    if len(versions) > 1:
+        raise ValueError(f"{source} contains versions {listed(versions)}. Keep only the one to install")
+    for version in versions:
+        _reject_old_release(version, source)
+    if missing := [name for name in names if not files[name]]:
+        raise ValueError(
+            f"{source} does not contain {listed(missing)} for {architecture}. To build the packages in build/deb, run"
+            f" `make deb ARCHS={architecture}` in replicad's source tree. On systems other than Debian and Ubuntu, run"
+            " `docker build --file packaging/container/Dockerfile --target packages --output build/deb .`"
+        )
+    return {name: candidates[0] for name, candidates in files.items()}
+
+
+def _reject_old_release(version, source):
+    if _predates_runtime(version):
+        raise ValueError(
+            f"{source} selects replicad {version}, but this collection installs only 0.6 or later. To return to 0.5,"
+            ' see "Go back" in docs/operate/upgrade.md'
+        )
+
+
+def _predates_runtime(version):
+    return bool(version) and version_numbers(version) < FIRST_WITH_RUNTIME
+
+
+def _debs(directory, name, architecture):
+    path = Path(directory).expanduser().absolute()
+    return [*path.glob(f"{name}_*_all.deb"), *path.glob(f"{name}_*_{architecture}.deb")]
+
+
+def _version(file):
+    return file.name.split("_")[1]
+
+
+class FilterModule:
+    """Loaded by Ansible."""
+
+    def filters(self):
+        return {"package_plan": package_plan}
