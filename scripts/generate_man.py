@@ -115,7 +115,7 @@ def daemon_page() -> str:
     )
     page.prose(
         "The watchdog restarts a node whose event loop or disk hangs. After a failed start, `systemctl status` shows"
-        " the reason. With python3-systemd, log messages have additional fields in the journal:"
+        " the reason. Log messages have additional fields in the journal:"
     )
     page.literal("journalctl -u replicad PEER=node-2\njournalctl -u replicad EVENT=refused -o verbose")
     page.section("ENVIRONMENT")

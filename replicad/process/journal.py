@@ -1,18 +1,22 @@
 """Log records with fields in the systemd journal, as in ``journalctl -u replicad PEER=node-2``.
 
-python3-systemd sends them. See systemd.journal-fields(7) for the standard fields.
+Each entry is one datagram in journald's native protocol (https://systemd.io/JOURNAL_NATIVE_PROTOCOL/). See
+systemd.journal-fields(7) for the standard fields.
 """
 
 from __future__ import annotations
 
 import logging
 import os
-from collections.abc import Callable, Mapping
+import socket
+from collections.abc import Iterable, Mapping
+from functools import cache
 from typing import TextIO
 
 from replicad.process.events import EVENTS
 
-Send = Callable[..., object]  # sendv("NAME=value", ...)
+SOCKET_PATH = "/run/systemd/journal/socket"
+SEND_BUFFER_BYTES = 8 << 20  # as in libsystemd; the kernel caps it, by default at about 400 KiB
 
 _PRIORITIES = {"DEBUG": 7, "INFO": 6, "WARNING": 4, "ERROR": 3}  # of syslog(3)
 _CRITICAL = 2
@@ -30,14 +34,26 @@ def is_journal(stream: TextIO, env: Mapping[str, str] = os.environ) -> bool:
     return env.get("JOURNAL_STREAM", "") == f"{status.st_dev}:{status.st_ino}"
 
 
-def native_send() -> Send | None:
-    """Return the function that sends fields to the journal, or None if python3-systemd is not installed."""
+@cache
+def _socket() -> socket.socket:
+    """Return the process's socket. It stays open so that logging still works when file descriptors run out."""
+    sender = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+    sender.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, SEND_BUFFER_BYTES)
+    return sender
+
+
+def send_entry(fields: Iterable[str]) -> bool:
+    """Send NAME=value fields as one entry. Return False if journald is unreachable or the entry exceeds a datagram."""
+    entry = bytearray()
+    for field in fields:
+        name, _, value = field.encode(errors="backslashreplace").partition(b"=")
+        # The length-prefixed form keeps a newline in a value from starting another field.
+        entry += name + b"\n" + len(value).to_bytes(8, "little") + value + b"\n"
     try:
-        from systemd import journal  # noqa: PLC0415 - optional
-    except ImportError:
-        return None
-    send: Send = journal.sendv
-    return send
+        _socket().sendto(entry, SOCKET_PATH)  # unconnected, so it survives a restart of journald
+    except OSError:
+        return False
+    return True
 
 
 def journal_fields(

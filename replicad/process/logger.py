@@ -27,7 +27,7 @@ from enum import Enum
 from typing import TextIO
 
 from replicad.process.events import EVENTS
-from replicad.process.journal import Send, is_journal, journal_fields, native_send
+from replicad.process.journal import is_journal, journal_fields, send_entry
 
 Value = str | int | float | bool | bytes | None
 
@@ -94,9 +94,7 @@ def set_up_logging(
     ``burst`` is the number of lines with one cause that are logged before :class:`RepeatLimit` drops any.
     """
     stream = stream if stream is not None else sys.stderr
-    send = native_send() if is_journal(stream) else None
-    handler = _LineHandler(stream, send, program)
-    handler.setFormatter(_Formatter(_FORMATS[format], for_journal=send is not None))
+    handler = _LineHandler(stream, format=format, program=program)
     _REPEATS.burst = burst
     handler.addFilter(_REPEATS)
     root = logging.getLogger()
@@ -159,14 +157,16 @@ _REPEATS = RepeatLimit()  # one for the process: a reload sets up the log again
 
 
 class _LineHandler(logging.StreamHandler[TextIO]):
-    """Writes to the stream or, with ``send``, to the journal.
+    """Writes lines to the stream. If the stream is the journal, it sends entries with fields whenever possible.
 
     If the reader of a pipe or socket stops, lines are dropped and counted: a write would stop the event loop.
     """
 
-    def __init__(self, stream: TextIO, send: Send | None, program: str) -> None:
+    def __init__(self, stream: TextIO, *, format: str, program: str) -> None:
         super().__init__(stream)
-        self._send = send
+        self.setFormatter(_Formatter(_FORMATS[format], for_journal=False))
+        self._journal_formatter = _Formatter(_FORMATS[format], for_journal=True)
+        self._is_journal = is_journal(stream)
         self._program = program
         self._dropped = 0  # lines since the last one that was written completely
         self._is_mid_line = False  # only the beginning of a line was written
@@ -174,9 +174,10 @@ class _LineHandler(logging.StreamHandler[TextIO]):
     def emit(self, record: logging.LogRecord) -> None:
         """Write one line. The first line after dropped ones reports their number, and ends a half-written line."""
         try:
-            if self._send is not None:
-                self._send(*journal_fields(record, self.format(record), _plain_fields(record), self._program))
-                return
+            if self._is_journal:
+                message = self._journal_formatter.format(record)
+                if send_entry(journal_fields(record, message, _plain_fields(record), self._program)):
+                    return
             if self._dropped:
                 record.replicad_fields = {**getattr(record, "replicad_fields", {}), "lines_dropped": self._dropped}
             line = self.format(record) + "\n"

@@ -219,13 +219,16 @@ def test_a_failed_start_logs_its_status_in_one_line_and_has_a_specific_exit_code
 
 
 def test_each_config_error_is_a_separate_journal_event(idle: DevCluster) -> None:
-    """JOURNAL_STREAM declares the test's pipe to be the journal, as on a host without python3-systemd.
+    """JOURNAL_STREAM declares the test's pipe to be the journal, and journald's socket is missing.
 
     The unit tests cover the journal fields.
     """
     config = idle.node("node-2").config_file
     config.write_text(f"colour: red\n{config.read_text()}".replace("role: worker", "role: boss"))
-    program = "import sys; sys.modules['systemd'] = None; from replicad.daemon.command import main; sys.exit(main())"
+    program = (
+        "from replicad.process import journal; journal.SOCKET_PATH = '/nonexistent';"
+        "from replicad.daemon.command import main; raise SystemExit(main())"
+    )
     command = shlex.join([sys.executable, "-c", program, "--config", str(config)])
     script = f"export JOURNAL_STREAM=$(stat -Lc %d:%i /dev/fd/2); exec {command}"
     ran = subprocess.run(["sh", "-c", script], capture_output=True, text=True, check=False)

@@ -7,8 +7,10 @@ import io
 import logging
 import os
 import re
-import subprocess
-import sys
+import socket
+import struct
+from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import cache
 from pathlib import Path
 
@@ -17,6 +19,7 @@ import pytest
 import replicad
 from replicad.core.effects import State
 from replicad.core.health import Reason
+from replicad.process import journal
 from replicad.process.events import EVENTS
 from replicad.process.journal import is_journal, journal_fields
 from replicad.process.logger import get_logger, set_up_logging
@@ -87,47 +90,86 @@ def test_none_is_omitted_and_a_flag_is_true_or_false() -> None:
     assert "SYSLOG_IDENTIFIER=replicad-gateway" in journal_fields(record(), "text", {}, "replicad-gateway")
 
 
-def test_the_native_journal_protocol_is_used_if_the_library_is_installed(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """A list replaces python3-systemd, which would write to the journal's socket."""
-    sent: list[tuple[str, ...]] = []
-    monkeypatch.setattr("replicad.process.logger.native_send", lambda: lambda *fields: sent.append(fields))
-    root = logging.getLogger()
-    others, root.handlers = root.handlers, []
-    levels = root.level, logging.getLogger("replicad").level
-    try:
-        with (tmp_path / "stderr").open("w+") as stream:
-            status = os.fstat(stream.fileno())
-            monkeypatch.setenv("JOURNAL_STREAM", f"{status.st_dev}:{status.st_ino}")
-            set_up_logging(stream=stream)
-            get_logger("replicad.test").warning("peer_lost", "gone", peer="n\n2", root=b"\x01\x02", config=object())  # type: ignore[arg-type]
-            stream.seek(0)
-            assert stream.read() == ""
-    finally:
-        root.handlers = others
-        root.setLevel(levels[0])
-        logging.getLogger("replicad").setLevel(levels[1])
-        logging.captureWarnings(False)
-    (fields,) = sent
-    assert fields[0] == 'MESSAGE=event=peer_lost peer="n\\n2" root=0102 config=<object> msg=gone'
-    assert fields[1] == "PRIORITY=4"
-    assert fields[-3:] == ("PEER=n\n2", "ROOT=0102", "CONFIG=<object>")
+# --- the native protocol ----------------------------------------------------------------------------------------
+
+LOG = get_logger("replicad.test")
 
 
-def test_without_the_library_lines_go_to_standard_error(tmp_path: Path) -> None:
-    program = """
-import os, sys
-status = os.fstat(2)
-os.environ["JOURNAL_STREAM"] = f"{status.st_dev}:{status.st_ino}"
-sys.modules["systemd"] = None  # as if python3-systemd were not installed
-from replicad.process.logger import get_logger, set_up_logging
-set_up_logging()
-get_logger("replicad").warning("peer_lost", "gone")
-"""
-    env = {**os.environ, "PYTHONPATH": str(PACKAGE.parent)}
-    ran = subprocess.run([sys.executable, "-c", program], env=env, stderr=subprocess.PIPE, text=True, check=True)
-    assert re.fullmatch("time=[^ ]+ level=warning event=peer_lost msg=gone\n", ran.stderr)
+@pytest.fixture
+def stderr(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
+    """Set up logging as under systemd, and yield the file that stands in for standard error."""
+    monkeypatch.chdir(tmp_path)  # an absolute path could be too long for a socket
+    monkeypatch.setattr(journal, "SOCKET_PATH", "socket")
+    monkeypatch.setattr(logging.root, "handlers", [])
+    levels = {logger: logger.level for logger in (logging.root, logging.getLogger("replicad"))}
+    path = tmp_path / "stderr"
+    with path.open("w") as stream:
+        status = path.stat()
+        monkeypatch.setenv("JOURNAL_STREAM", f"{status.st_dev}:{status.st_ino}")
+        set_up_logging(stream=stream)
+        yield path
+    for logger, level in levels.items():
+        logger.setLevel(level)
+    logging.captureWarnings(False)
+
+
+@contextmanager
+def journald() -> Iterator[socket.socket]:
+    Path(journal.SOCKET_PATH).unlink(missing_ok=True)
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as server:
+        server.bind(journal.SOCKET_PATH)
+        server.setblocking(False)
+        yield server
+
+
+def receive_entry(server: socket.socket) -> dict[str, str]:
+    datagram = io.BytesIO(server.recv(1 << 20))
+    fields = {}
+    while name := datagram.readline():
+        (size,) = struct.unpack("<Q", datagram.read(8))
+        fields[name.decode().removesuffix("\n")] = datagram.read(size).decode()
+        assert datagram.read(1) == b"\n"
+    return fields
+
+
+def test_entry_is_sent_as_one_datagram(stderr: Path) -> None:
+    with journald() as server:
+        LOG.warning("peer_lost", "gone", peer="n\n2", root=b"\x01\x02", config=object())  # type: ignore[arg-type]
+        assert receive_entry(server) == {
+            "MESSAGE": 'event=peer_lost peer="n\\n2" root=0102 config=<object> msg=gone',
+            "PRIORITY": "4",
+            "SYSLOG_IDENTIFIER": "replicad",
+            "EVENT": "peer_lost",
+            "LOGGER": "replicad.test",
+            "MESSAGE_ID": EVENTS["peer_lost"].message_id,
+            "PEER": "n\n2",
+            "ROOT": "0102",
+            "CONFIG": "<object>",
+        }
+    assert stderr.read_text() == ""
+
+
+def test_invalid_unicode_is_escaped(stderr: Path) -> None:
+    with journald() as server:
+        LOG.info("starting", path="é\udcff")
+        assert receive_entry(server)["PATH"] == "é\\udcff"
+
+
+def test_stderr_is_used_only_while_journald_is_down(stderr: Path) -> None:
+    for outage in ("absent", "stopped"):
+        LOG.info("starting", outage)
+        with journald() as server:
+            LOG.info("starting", "running")
+            assert receive_entry(server)["MESSAGE"] == "event=starting msg=running"
+    assert re.findall(r"time=\S+ level=info event=starting msg=(.+)", stderr.read_text()) == ["absent", "stopped"]
+
+
+def test_oversized_entry_goes_to_stderr(stderr: Path) -> None:
+    # The kernel doubles the requested buffer size, but each value is also sent twice: as a field and in MESSAGE.
+    fields = {f"field_{number}": "x" * 4096 for number in range(journal.SEND_BUFFER_BYTES // 4096)}
+    with journald():
+        LOG.info("starting", "large", **fields)
+    assert stderr.read_text().endswith(" msg=large\n")
 
 
 # --- the catalogue ----------------------------------------------------------------------------------------------
