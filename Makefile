@@ -2,7 +2,6 @@
 # Use another Python: make PYTHON=python3.13 VENV=.venv-3.13 check
 PYTHON ?= python3
 VENV ?= .venv
-DEBIAN_VENV ?= .venv-debian
 ANSIBLE_VENV ?= .venv-ansible
 RELEASE_VENV ?= .venv-release
 DOCS_VENV ?= .venv-docs
@@ -28,18 +27,13 @@ PY := $(VENV)/bin/python
 PYTEST := -m pytest -n auto
 READY := $(VENV)/.ready
 RUN_READY := $(VENV)/.ready-to-run
-DEBIAN_READY := $(DEBIAN_VENV)/.ready
 ANSIBLE_READY := $(ANSIBLE_VENV)/.ready
 RELEASE_READY := $(RELEASE_VENV)/.ready
 DOCS_READY := $(DOCS_VENV)/.ready
 ACTIONLINT_READY := $(ACTIONLINT_ENV)/.ready
 
 # The parts of `make test-release`. With `make test`, `make test-simulation` and `make test-cluster`, they run every test.
-RELEASE_TESTS := test-thorough test-fuzz test-faults test-sources test-archive test-debian test-hosts test-containers test-dist test-molecule
-# The integration tests that depend most on the release of gRPC.
-GRPC_TESTS := tests/integration/test_public_api.py tests/integration/test_compressed_requests.py
-# The limits for one caller, also at their full size.
-CALLER_TESTS := -m 'not packaging' -k 'one_caller or another_writer_took' tests/integration
+RELEASE_TESTS := test-thorough test-fuzz test-faults test-sources test-archive test-hosts test-containers test-dist test-molecule
 # The tests of the packages on hosts with systemd, and those of them that need only one host at a time.
 HOST_TESTS := tests/packaging/test_?_*.py
 ONE_HOST_TESTS := tests/packaging/test_[abcg]_*.py
@@ -61,10 +55,6 @@ $(READY): requirements/dev.txt pyproject.toml scripts/make_venv.sh
 # Only what the product needs. A target that needs the tools replaces this environment.
 $(RUN_READY): requirements/dev.txt pyproject.toml scripts/make_venv.sh
 	@PYTHON="$(PYTHON)" scripts/make_venv.sh $(VENV) --constraint requirements/dev.txt --editable ".[gateway,archive]"
-	@touch $@
-
-$(DEBIAN_READY): requirements/test.txt scripts/make_debian_venv.sh
-	@scripts/make_debian_venv.sh $(DEBIAN_VENV)
 	@touch $@
 
 $(ANSIBLE_READY): requirements/ansible.txt scripts/make_venv.sh
@@ -110,7 +100,7 @@ test-programs:  ## install the programs without which some tests are skipped; ne
 	    golang-golang-x-mod-dev
 	command -v npm >/dev/null || scripts/apt_install.sh npm
 
-test-release: test-programs  ## run all tests that CI leaves out: the next ten targets; needs root
+test-release: test-programs  ## run all tests that CI leaves out: the next nine targets; needs root
 	$(MAKE) --no-print-directory --jobs=1 --keep-going $(RELEASE_TESTS)
 
 test-thorough: $(READY)  ## run the tests that are marked slow, and the property tests with more examples
@@ -130,13 +120,6 @@ test-sources: $(READY)  ## test the gateway with real log shippers, kills and a 
 test-archive: $(READY)  ## test the archive with a real bucket, query engines and kills; needs root and micromamba
 	PYTHON="$(PYTHON)" scripts/install_engines.sh
 	$(PY) $(PYTEST) tests/archive $(ARGS)
-
-# --tb=native avoids a crash of Python 3.11.2 in pytest's own tracebacks (python/cpython#106905).
-test-debian: $(DEBIAN_READY)  ## run the quick tests and the simulations, or those in ARGS, with Debian's own Python libraries
-	$(DEBIAN_VENV)/bin/python $(PYTEST) --tb=native $(ARGS)
-	$(if $(ARGS),,$(DEBIAN_VENV)/bin/python $(PYTEST) --tb=native tests/simulation)
-	$(if $(ARGS),,$(DEBIAN_VENV)/bin/python $(PYTEST) --tb=native $(GRPC_TESTS))
-	$(if $(ARGS),,$(DEBIAN_VENV)/bin/python -m pytest --tb=native $(CALLER_TESTS))
 
 test-hosts: $(READY) dist  ## test the Debian packages on hosts with Debian 12 and 13; needs root
 	packaging/make-test-images.sh $(RELEASES)
@@ -225,6 +208,6 @@ lock:  ## update requirements/*.txt to the newest compatible releases
 	PYTHON="$(PYTHON)" scripts/lock.sh
 
 clean:  ## remove all build products and environments
-	rm -rf $(VENV) $(DEBIAN_VENV) $(ANSIBLE_VENV) $(RELEASE_VENV) $(DOCS_VENV) $(ACTIONLINT_ENV)
+	rm -rf $(VENV) $(ANSIBLE_VENV) $(RELEASE_VENV) $(DOCS_VENV) $(ACTIONLINT_ENV)
 	rm -rf build dist .mypy_cache .ruff_cache .pytest_cache .hypothesis
 	find replicad tests scripts benchmarks -name __pycache__ -type d -prune -exec rm -rf {} +

@@ -28,12 +28,12 @@ import tomllib
 with open("pyproject.toml", "rb") as file:
     print("\n".join(tomllib.load(file)["project"]["dependencies"]))
 PYTHON
-lock test "Test tools without runtime dependencies, for Debian's own libraries." --group test
 lock dev "All packages to develop, test and run replicad." --group dev --requirement "$work/runtime.txt"
 lock docs "Tools that build the documentation, and what replicad imports." --group docs \
     --requirement "$work/runtime.txt" --constraint requirements/dev.txt
 # Python 3.15 needs another grpcio than the Python that makes the lock; see pyproject.toml.
-sed -i "s/^grpcio==.*/&; python_version < '3.15'\ngrpcio==1.86.1; python_version >= '3.15'/" requirements/{dev,docs}.txt
+sed -i -E "s/^(grpcio|grpcio-tools)==.*/&; python_version < '3.15'\n\1==1.86.1; python_version >= '3.15'/" requirements/{dev,docs}.txt
+sed -i "s/^backports.zstd==.*/&; python_version < '3.14'/" requirements/{dev,docs}.txt
 lock ansible "Ansible and its test tools." --group ansible
 lock release "Tools that build a release." --group release
 

@@ -17,20 +17,6 @@ from replicad.log.record import LEAF_HEAD
 from replicad.process.events import EVENTS
 
 ROOT = Path(__file__).resolve().parents[3]
-#: As `python3 -c "importlib.metadata..."` says there.
-DEBIAN_12 = {
-    "grpcio": "1.51.1",
-    "protobuf": "4.21.12",
-    "cryptography": "38.0.4",
-    "pyyaml": "6.0",
-    "sdnotify": "0.3.1",
-    "click": "8.1.3",
-    "rich": "13.3.1",
-    "uvloop": "0.17.0",
-    "prometheus-client": "0.16.0",
-    "zstandard": "0.20.0",
-    "lark": "1.1.5",
-}
 PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("benchmarks/*.md")])
 README = (ROOT / "README.md").read_text()
 TROUBLESHOOTING = "docs/operate/troubleshooting.md"
@@ -143,7 +129,7 @@ def test_every_decision_is_in_the_list_of_decisions() -> None:
     assert decisions == set(re.findall(r"\((\d{4}-[^)]+)\)", (ROOT / "docs/understand/adr/README.md").read_text()))
 
 
-@pytest.mark.parametrize("file", ["requirements/dev.txt", "requirements/docs.txt", "requirements/test.txt"])
+@pytest.mark.parametrize("file", ["requirements/dev.txt", "requirements/docs.txt"])
 def test_every_requirement_is_pinned(file: str) -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())
     groups = project["dependency-groups"]
@@ -157,15 +143,6 @@ def test_every_requirement_is_pinned(file: str) -> None:
     pinned = {(_name(pin), Requirement(pin).marker): Requirement(pin) for pin in pins}
     for item in map(Requirement, wanted):
         assert item.specifier.contains(str(pinned[_name(item.name), item.marker].specifier).removeprefix("=="))
-
-
-def test_debian_12_versions_satisfy_the_requirements() -> None:
-    """`make test-debian` uses these versions. A higher lower bound would exclude Debian's packages."""
-    listed = map(Requirement, tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"])
-    asked = [item for item in listed if item.marker is None or item.marker.evaluate({"python_version": "3.11"})]
-    shut_out = [item for item in asked if not item.specifier.contains(DEBIAN_12[_name(item.name)])]
-    assert not shut_out
-    assert len(asked) == len(DEBIAN_12)
 
 
 def _name(requirement: str) -> str:
