@@ -6,10 +6,10 @@ import time
 from pathlib import Path
 
 import grpc
+from grpc_health.v1 import health_pb2 as pb
 
 from replicad.config.file import load_config
 from replicad.security.certificates import handshake_bundle
-from replicad.wire.v1 import health_pb2 as pb
 
 config = load_config(*(sys.argv[1:] or ["/etc/replicad.yaml"]), signs=False, dials=False)
 options = [("grpc.enable_http_proxy", 0), ("grpc.ssl_target_name_override", config.node)]

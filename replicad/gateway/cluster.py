@@ -8,6 +8,8 @@ import math
 from collections.abc import Sequence
 from contextlib import suppress
 
+from grpc_health.v1.health_pb2 import HealthCheckRequest, HealthCheckResponse
+
 from replicad.address import is_local
 from replicad.admin.status import Answer, survey
 from replicad.client import availability, consumers, proofs
@@ -26,7 +28,6 @@ from replicad.v1 import log_pb2 as pb
 from replicad.wire import rpcs
 from replicad.wire.consumers import Consumer, Request
 from replicad.wire.health import MASTER, POSTS
-from replicad.wire.v1.health_pb2 import HealthCheckRequest, HealthCheckResponse
 from replicad.wire.v1.log_pb2 import PostFrame, PrincipalRequest, PrincipalResponse
 
 CONNECT_TIMEOUT_S = 10.0

@@ -6,6 +6,7 @@ A *principal* is a caller's name with its roles. *Reflection* describes the API 
 from __future__ import annotations
 
 from google.protobuf import timestamp_pb2
+from grpc_health.v1 import health_pb2
 
 from replicad.config.role import Role
 from replicad.log.parsing import parse_request
@@ -23,7 +24,7 @@ from replicad.transport.reflection import Reflection
 from replicad.transport.sockets import Sockets
 from replicad.v1 import log_pb2 as public_pb2
 from replicad.wire import rpcs
-from replicad.wire.v1 import control_pb2, health_pb2, log_pb2, replication_pb2
+from replicad.wire.v1 import control_pb2, log_pb2, replication_pb2
 
 _REFLECTED = (public_pb2, timestamp_pb2, body_pb2, log_pb2, control_pb2, replication_pb2, health_pb2)
 

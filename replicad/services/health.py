@@ -11,6 +11,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator
 
+from grpc_health.v1 import health_pb2 as pb
+
 from replicad.core.effects import Obstacle
 from replicad.core.worker import Worker
 from replicad.errors import (
@@ -24,7 +26,6 @@ from replicad.services.service import Service
 from replicad.transport.call import Call, Methods
 from replicad.wire import rpcs
 from replicad.wire.health import MASTER, POSTS, SYNC
-from replicad.wire.v1 import health_pb2 as pb
 
 #: The names that a check can ask for. Those other than POSTS, SYNC and MASTER mean liveness.
 SERVICES = ("", POSTS, SYNC, MASTER, "replicad.v1.Log", "replicad.wire.v1.Log", "replicad.wire.v1.Replication")

@@ -1,4 +1,8 @@
-"""gRPC server reflection v1 (grpc/doc/server-reflection.md), for tools such as grpcurl."""
+"""gRPC server reflection v1 (grpc/doc/server-reflection.md), for tools such as grpcurl.
+
+grpcio-reflection ships only the v1alpha messages, which are identical to v1 on the wire. We do not use its servicer
+because it cannot resolve method names, as in ``grpcurl describe replicad.v1.Log.Post``.
+"""
 
 from __future__ import annotations
 
@@ -6,10 +10,10 @@ from collections.abc import AsyncGenerator, Sequence
 
 import grpc
 from google.protobuf.descriptor import FileDescriptor
+from grpc_reflection.v1alpha import reflection_pb2 as pb
 
 from replicad.log.parsing import parse_request
 from replicad.transport.call import Call
-from replicad.wire.v1 import reflection_pb2 as pb
 
 
 class Reflection:

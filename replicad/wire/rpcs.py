@@ -198,8 +198,7 @@ COSIGN = Rpc(f"{_REPLICATION}/Cosign", replication.CosignRequest, replication.Co
 
 # --- gRPC's standard services -----------------------------------------------------------------------------------------
 
-# Their messages are not imported here. A program that uses the client library may import gRPC's own packages for
-# them, and protobuf refuses a second definition of a message.
+# The client library does not call these methods, so it need not import their messages.
 HEALTH_CHECK = Rpc("/grpc.health.v1.Health/Check", Message, Message, _ANYONE)
 HEALTH_WATCH = Rpc("/grpc.health.v1.Health/Watch", Message, Message, _ANYONE, Shape.SERVER_STREAM)
 REFLECTION = Rpc(

@@ -10,6 +10,7 @@ from pathlib import Path
 import grpc
 import pytest
 from grpc import aio
+from grpc_reflection.v1alpha import reflection_pb2
 
 from replicad.core.messages import Ack, AppendBatch, Heartbeat, MasterFrame, RootQuery
 from replicad.dev import DevCluster
@@ -41,8 +42,6 @@ async def test_every_method_is_attacked(cluster: DevCluster) -> None:
 
 
 async def _served(cluster: DevCluster) -> set[str]:
-    from replicad.wire.v1 import reflection_pb2  # noqa: PLC0415
-
     async with aio.insecure_channel(cluster.master.address) as channel:
         info: aio.StreamStreamMultiCallable[bytes, bytes] = channel.stream_stream(port.METHODS[-1])
         request = reflection_pb2.ServerReflectionRequest(list_services="").SerializeToString()

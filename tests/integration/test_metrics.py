@@ -15,6 +15,7 @@ from pathlib import Path
 
 import grpc
 import pytest
+from grpc_health.v1 import health_pb2
 
 from replicad.client import Client
 from replicad.config.principals import Principal
@@ -25,7 +26,6 @@ from replicad.errors import ExitCode, IdConflict
 from replicad.security import pki, tokens_file
 from replicad.storage.last_backup import LAST_BACKUP_NAME
 from replicad.wire.health import POSTS
-from replicad.wire.v1 import health_pb2
 from tests.support.certificates import Shown, certificate_at, client_of, new_ca, node_of, now
 from tests.support.commandline import CommandLine
 from tests.support.gateway import add_token

@@ -13,10 +13,10 @@ from pathlib import Path
 import grpc
 import pytest
 from grpc import aio
+from grpc_health.v1 import health_pb2 as pb
 
 from replicad.dev import DevCluster
 from replicad.wire.health import POSTS
-from replicad.wire.v1 import health_pb2 as pb
 from tests.support import rawlog
 from tests.support.nodes import TOKEN, running_cluster
 from tests.support.rawlog import CALL_S, RawLog
@@ -35,8 +35,6 @@ def stranger(address: str) -> dict[str, object]:
     done = subprocess.run(
         [sys.executable, str(STRANGER), address, TOKEN], capture_output=True, text=True, timeout=PATIENCE_S, check=False
     )
-    if "No module named 'grpc_health'" in done.stderr or "No module named 'grpc_reflection'" in done.stderr:
-        pytest.skip("grpcio-health-checking and grpcio-reflection are not installed")
     assert done.returncode == 0, done.stderr
     found: dict[str, object] = json.loads(done.stdout)
     return found

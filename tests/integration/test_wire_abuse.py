@@ -14,6 +14,8 @@ from contextlib import AsyncExitStack
 import grpc
 import pytest
 from grpc import aio
+from grpc_health.v1 import health_pb2
+from grpc_reflection.v1alpha import reflection_pb2
 
 from replicad.core.messages import Refused
 from replicad.core.settings import BATCH_RECORDS
@@ -30,7 +32,7 @@ from replicad.errors import (
 from replicad.log.record import MAX_HEADER_VALUE_BYTES, MAX_HEADERS, MAX_ID_BYTES
 from replicad.wire.errors import error_of_call
 from replicad.wire.posts import encode_post_frame
-from replicad.wire.v1 import control_pb2, health_pb2, reflection_pb2
+from replicad.wire.v1 import control_pb2
 from tests.support import rawhttp2
 from tests.support.fake_master import FakeMaster, log_id_of
 from tests.support.nodes import TOKEN, wait_in_sync

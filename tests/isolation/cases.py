@@ -10,14 +10,15 @@ from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 from urllib.parse import quote, urlencode
 
+from grpc_health.v1.health_pb2 import HealthCheckRequest
+from grpc_reflection.v1alpha.reflection_pb2 import ServerReflectionRequest
+
 from replicad.config.role import Role
 from replicad.gateway.page import page_files
 from replicad.v1 import log_pb2 as pb
 from replicad.wire import rpcs
 from replicad.wire.rpcs import Rpc
 from replicad.wire.v1 import log_pb2 as internal
-from replicad.wire.v1.health_pb2 import HealthCheckRequest
-from replicad.wire.v1.reflection_pb2 import ServerReflectionRequest
 from tests.isolation.scenes import Scene, Search
 from tests.isolation.world import HISTORY, Request
 from tests.support.sources import RECORDED, VECTORS

@@ -1,23 +1,16 @@
-"""A third-party program: gRPC's own health and reflection stubs, without any code of replicad. Run as a script.
-
-This needs its own process, because gRPC's descriptors and ours have the same names.
-"""
+"""A third-party program: gRPC's own health and reflection stubs, without any code of replicad. Run as a script."""
 
 from __future__ import annotations
 
 import json
 import sys
-from importlib import import_module
 from typing import Any
 
 import grpc
 from google.protobuf.descriptor_pool import DescriptorPool
-from google.protobuf.message_factory import MessageFactory
-
-# By name: they are there for tests alone, and bring no types.
-health_pb2: Any = import_module("grpc_health.v1.health_pb2")
-health_pb2_grpc: Any = import_module("grpc_health.v1.health_pb2_grpc")
-described_by: Any = import_module("grpc_reflection.v1alpha.proto_reflection_descriptor_database")
+from google.protobuf.message_factory import GetMessageClass
+from grpc_health.v1 import health_pb2, health_pb2_grpc
+from grpc_reflection.v1alpha.proto_reflection_descriptor_database import ProtoReflectionDescriptorDatabase
 
 
 class V1Channel:
@@ -28,14 +21,6 @@ class V1Channel:
 
     def stream_stream(self, method: str, *args: Any, **options: Any) -> Any:
         return self._channel.stream_stream(method.replace(".v1alpha.", ".v1."), *args, **options)
-
-
-def message_class(descriptor: Any) -> Any:
-    """Return the message class of a descriptor, for old and new protobuf."""
-    try:
-        return import_module("google.protobuf.message_factory").GetMessageClass(descriptor)
-    except AttributeError:  # before 4.22
-        return MessageFactory().GetPrototype(descriptor)  # type: ignore[attr-defined]
 
 
 def main(address: str, token: str) -> None:
@@ -49,18 +34,18 @@ def main(address: str, token: str) -> None:
         found["watch of an unknown one"] = health_pb2.HealthCheckResponse.ServingStatus.Name(next(watch).status)
         watch.cancel()
 
-        described = described_by.ProtoReflectionDescriptorDatabase(V1Channel(channel))
+        described = ProtoReflectionDescriptorDatabase(V1Channel(channel))
         found["services"] = sorted(described.get_services())
         pool = DescriptorPool(described)
         log = pool.FindServiceByName("replicad.v1.Log")
         found["methods"] = sorted(method.name for method in log.methods)
         # Like grpcurl: build a call only from server reflection.
         post = log.methods_by_name["Post"]
-        request = message_class(post.input_type)(id="from-a-stranger", payload=b"hello", write_concern="all")
+        request = GetMessageClass(post.input_type)(id="from-a-stranger", payload=b"hello", write_concern="all")
         call: grpc.UnaryUnaryMultiCallable[Any, Any] = channel.unary_unary(
             "/replicad.v1.Log/Post",
             request_serializer=lambda message: message.SerializeToString(),
-            response_deserializer=message_class(post.output_type).FromString,
+            response_deserializer=GetMessageClass(post.output_type).FromString,
         )
         answer = call(request, timeout=10, metadata=(("authorization", f"Bearer {token}"),))
         found["posted"] = [answer.nodes, answer.duplicate]

@@ -8,6 +8,8 @@ from types import SimpleNamespace
 from typing import Any
 
 from google.protobuf.message import Message
+from grpc_health.v1 import health_pb2
+from grpc_reflection.v1alpha import reflection_pb2
 
 from replicad.core.messages import (
     Ack,
@@ -73,7 +75,7 @@ from replicad.wire.posts import (
     encode_post_results,
 )
 from replicad.wire.records import decode_list_response, encode_list_response
-from replicad.wire.v1 import control_pb2, health_pb2, log_pb2, reflection_pb2, replication_pb2
+from replicad.wire.v1 import control_pb2, log_pb2, replication_pb2
 from tests.fuzz.registry import Target
 from tests.support.builders import LogBuilder, messages
 

@@ -4,20 +4,23 @@ from __future__ import annotations
 
 from google.protobuf.descriptor_pb2 import FileDescriptorProto, MethodDescriptorProto
 from google.protobuf.message import Message
+from grpc_health.v1 import health_pb2
+from grpc_reflection.v1alpha import reflection_pb2
 
 from replicad.v1 import log_pb2 as public_pb2
 from replicad.wire import rpcs
 from replicad.wire.rpcs import Shape
-from replicad.wire.v1 import control_pb2, health_pb2, log_pb2, reflection_pb2, replication_pb2
+from replicad.wire.v1 import control_pb2, log_pb2, replication_pb2
 
 
 def declared_methods() -> dict[str, MethodDescriptorProto]:
     methods = {}
     for module in (public_pb2, log_pb2, control_pb2, replication_pb2, health_pb2, reflection_pb2):
         file = FileDescriptorProto.FromString(module.DESCRIPTOR.serialized_pb)
+        package = file.package.replace("v1alpha", "v1")  # see replicad.transport.reflection
         for service in file.service:
             for method in service.method:
-                methods[f"/{file.package}.{service.name}/{method.name}"] = method
+                methods[f"/{package}.{service.name}/{method.name}"] = method
     return methods
 
 
