@@ -1,30 +1,19 @@
-"""Parse untrusted protobuf messages with any supported protobuf runtime.
+"""Parse untrusted protobuf messages.
 
-This adds two things to the runtime's parser. It refuses a message that the parser has read only in part. And it counts
-the fields of a large request before it is parsed, by walking through the encoding: each field is a *tag* (its number
-and its *wire type*) and a value. See https://protobuf.dev/programming-guides/encoding/.
+To bound the cost of parsing, the fields of a large request are counted first by walking the encoding: each field is a
+tag (its number and wire type) followed by a value. See https://protobuf.dev/programming-guides/encoding/.
 """
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Iterator
 from typing import Any, TypeVar
 
-from google.protobuf.internal import api_implementation
 from google.protobuf.message import DecodeError, Message
 
 from replicad.errors import BadRequest, PeerError, TooLarge
 
 M = TypeVar("M", bound=Message)
-
-
-# Debian's protobuf 3.21 stops at a zero byte or an end-group tag, warns, and returns what it has read so far. parse()
-# refuses such a message with an error, so the warning adds nothing.
-warnings.filterwarnings("ignore", "Unexpected end-group tag", RuntimeWarning, module=__name__.replace(".", r"\."))
-
-
-_STOPS_EARLY = api_implementation.Type() == "cpp"  # whether this is that runtime
 
 # The wire type is in the lowest three bits of a tag.
 _WIRE_TYPE_MASK = 0b111
@@ -36,7 +25,6 @@ _END_GROUP = 4
 _FIXED_32 = 5
 _FIXED_BYTES = {_FIXED_64: 8, _START_GROUP: 0, _END_GROUP: 0, _FIXED_32: 4}  # the size of a value
 _FIELD_NUMBER_MASK = (1 << 29) - 1  # some parsers ignore the higher bits of a tag
-_PROBE = b"\xc0\x3e\x00"  # field 1000, which no message has; appended to test whether the parser stops early
 
 REQUEST_FIELDS = 256  # of a request that is not a frame; each of its 64 headers has three
 SMALL_BYTES = 2048  # so few bytes are parsed quickly, whatever they are
@@ -48,19 +36,10 @@ class ParseError(ValueError):
 
 def parse(kind: type[M], data: bytes) -> M:
     """Parse ``data`` as a message of type ``kind``. Raises ParseError."""
-    message = kind()
     try:
-        read = message.MergeFromString(data)
+        return kind.FromString(data)
     except (DecodeError, ValueError) as exc:  # ValueError: text that is not UTF-8, in the pure Python runtime
         raise ParseError(f"{len(data)} bytes are not a valid {kind.DESCRIPTOR.name} message") from exc
-    if _STOPS_EARLY and data and (data[-1] == 0 or data[-1] & _WIRE_TYPE_MASK == _END_GROUP):
-        # If the parser stopped at the very last byte, it counts that as read. One more field shows whether it did.
-        read = kind().MergeFromString(data + _PROBE) - len(_PROBE)
-    if read != len(data):
-        raise ParseError(
-            f"{len(data)} bytes are not a valid {kind.DESCRIPTOR.name} message: it ends after {read} bytes"
-        )
-    return message
 
 
 def parse_peer(kind: type[M], data: bytes) -> M:

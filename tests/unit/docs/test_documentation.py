@@ -145,6 +145,11 @@ def test_every_requirement_is_pinned(file: str) -> None:
         assert item.specifier.contains(str(pinned[_name(item.name), item.marker].specifier).removeprefix("=="))
 
 
+def test_minimum_protobuf_matches_the_generated_code() -> None:
+    (version,) = re.findall(r"Protobuf Python Version: (.+)", (ROOT / "replicad/v1/log_pb2.py").read_text())
+    assert f'"protobuf>={version}"' in (ROOT / "pyproject.toml").read_text()
+
+
 def _name(requirement: str) -> str:
     return re.split(r"[^A-Za-z0-9._-]", requirement)[0].lower().replace("_", "-")
 
