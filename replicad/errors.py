@@ -161,12 +161,6 @@ class BusyError(OperatorError):
     exit_code = ExitCode.TRY_AGAIN
 
 
-class PortError(ReplicadError):
-    """A port of this node no longer accepts connections. Restart the node."""
-
-    exit_code = ExitCode.TRY_AGAIN
-
-
 # --- other nodes ----------------------------------------------------------------------------------------------------
 
 

@@ -32,7 +32,7 @@ from replicad.errors import (
     Unavailable,
 )
 from replicad.log.parsing import parse_peer
-from replicad.net.calls import StreamingCall, is_cancelled, next_message
+from replicad.net.calls import is_cancelled
 from replicad.net.dial import Dial, first_success, plain
 from replicad.net.os_fork import never_free
 from replicad.wire.errors import error_of_call
@@ -56,8 +56,10 @@ def _as_is(data: bytes) -> bytes:
     return data
 
 
-class ResponseStream(StreamingCall, Protocol):
+class ResponseStream(Protocol):
     """A grpc.aio call that streams responses."""
+
+    def read(self) -> Awaitable[object]: ...
 
     def cancel(self) -> bool: ...
 
@@ -118,7 +120,6 @@ class Connection:
         loop = asyncio.get_running_loop()
         if loop.time() < self._next_attempt_at:
             return self._last_obstacle
-        grpc_poller.keep_running()
         grpc_poller.hide_needless_errors()
         tls = self._tls
         dial = Dial(
@@ -235,7 +236,7 @@ async def _answer(call: Awaitable[T], address: str) -> T:
 
 async def read_response(stream: ResponseStream, address: str) -> bytes | None:
     """Return the next response of a call to ``address``, or None at the end of the stream. Raises ServiceError."""
-    response = await _answer(next_message(stream), address)
+    response = await _answer(stream.read(), address)
     return None if response is grpc.aio.EOF else cast(bytes, response)
 
 

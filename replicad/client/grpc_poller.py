@@ -3,25 +3,6 @@
 from __future__ import annotations
 
 import logging
-from functools import cache
-
-import grpc
-import grpc.aio
-
-#: This release was tested to stop its poller safely. 1.51 does not, and those in between are untested.
-_STOPS_SAFELY_FROM = (1, 83)
-
-
-@cache
-def keep_running() -> None:
-    """Keep the poller of an older gRPC running until the process ends. Call this in an event loop.
-
-    When the last channel is freed, gRPC blocks the loop until the poller has ended. After hundreds of cancelled calls,
-    it never does, and the program hangs.
-    """
-    release = tuple(int(part) for part in grpc.__version__.split(".")[:2])
-    if release < _STOPS_SAFELY_FROM:
-        grpc.aio.init_grpc_aio()  # gRPC counts its users, and this one never leaves
 
 
 def hide_needless_errors() -> None:

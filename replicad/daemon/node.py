@@ -156,7 +156,7 @@ class Node:
         # These run to the very end: open posts need the other nodes, and systemd must hear of a long stop.
         lasting_tasks = [
             self._start_task(self._supervision.run()),
-            self._start_task(listening.watch(self._runtime.set_no_files, besides=self._services.monitoring.listener)),
+            self._start_task(listening.watch_file_descriptors(self._runtime.set_no_files)),
         ]
         service_tasks = [self._start_task(service.run()) for service in self._services.all]
         ready_without_master = loop.call_later(self._live.tuning.ready_s, self._supervision.ready)

@@ -3,14 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable
-from typing import Protocol
-
-
-class StreamingCall(Protocol):
-    """A gRPC call that streams responses."""
-
-    def read(self) -> Awaitable[object]: ...
 
 
 def is_cancelled() -> bool:
@@ -21,17 +13,3 @@ def is_cancelled() -> bool:
     """
     task = asyncio.current_task()
     return task is not None and task.cancelling() > 0
-
-
-async def next_message(call: StreamingCall) -> object:
-    """Return the next message of a call. Raises CancelledError whenever this task is cancelled.
-
-    If the call ends at the same moment, gRPC 1.51 raises the end of the call instead (UnboundLocalError after
-    status OK), and the task would go on.
-    """
-    try:
-        return await call.read()
-    except Exception:
-        if is_cancelled():
-            raise asyncio.CancelledError from None
-        raise

@@ -117,7 +117,7 @@ def _options(live: LiveConfig) -> list[tuple[str, Any]]:
     return [
         ("grpc.max_receive_message_length", message_bytes),
         ("grpc.max_send_message_length", -1),  # no limit
-        # No compression: gRPC 1.51 inflates a message before it checks its size, so 1 MB can cost 1 GB.
+        # No compression: a tiny unauthenticated request could otherwise inflate to the full message limit.
         ("grpc.compression_enabled_algorithms_bitset", 1),
         ("grpc.max_concurrent_streams", CONNECTION_CALLS),
         ("grpc.max_allowed_incoming_connections", max_connections(config.limits.sockets)),

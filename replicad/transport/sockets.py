@@ -26,7 +26,7 @@ from replicad.transport.limit_log import LimitLog
 
 CHECK_INTERVAL_S = 1.0  # a new connection has at least this time for its first call
 FILES_AT_A_TIME = 128  # about a millisecond of the event loop
-# If gRPC 1.51 has to clean up thousands of connections at once, it delays the heartbeats for more than a second.
+# Close connections gradually, because cleaning up thousands at once can delay heartbeats.
 CLOSED_AT_A_TIME = 16
 CLOSE_PAUSE_S = 0.02
 

@@ -1,4 +1,4 @@
-"""A node refuses compressed requests. Debian's gRPC would inflate them without a limit: run `make test-debian` too."""
+"""A node rejects compressed and oversized requests without buffering them."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ async def test_a_compressed_request_is_refused_before_it_is_inflated(
     assert refused.value.code() is grpc.StatusCode.UNIMPLEMENTED
 
 
-async def test_an_oversized_request_is_refused_and_only_debians_grpc_buffers_it(cluster: DevCluster) -> None:
+async def test_an_oversized_request_is_rejected_without_buffering(cluster: DevCluster) -> None:
     caller = Shown(Path(str(cluster.layout.ca_file)))
     process = Path(f"/proc/{cluster.pid(cluster.master.name)}")
     (process / "clear_refs").write_text("5")
@@ -66,4 +66,4 @@ async def test_an_oversized_request_is_refused_and_only_debians_grpc_buffers_it(
             await check(bytes(2 * INFLATED_BYTES), timeout=CALL_S)
         await check(b"", timeout=CALL_S)
 
-    assert grpc.__version__.startswith("1.51.") or peak_memory_bytes(process) - before < INFLATED_BYTES
+    assert peak_memory_bytes(process) - before < INFLATED_BYTES

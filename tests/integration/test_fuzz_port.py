@@ -98,7 +98,7 @@ async def _send_mutated(master: FakeMaster, frames: list[bytes], rng: random.Ran
     last = asyncio.Event()
     try:
         async with asyncio.timeout(CALL_S), asyncio.TaskGroup() as both:
-            # Meanwhile: gRPC 1.51 has a writer wait for the stream's end until all is read.
+            # Read concurrently, because a write can block until the responses are read.
             both.create_task(_read_until_answered(master, last))
             for _ in range(6):
                 data = mutate(rng.choice(frames), rng, frames) if rng.random() < 0.7 else frames[0]

@@ -92,9 +92,6 @@ async def test_a_node_recovers_after_unauthenticated_clients_held_all_file_descr
                 assert [each.reason for each in (await log.status()).problems] == ["no_file_descriptors"]
 
         async def post() -> bool:
-            if cluster.pid(node.name) is None:  # Debian 12's gRPC gave up the port: see replicad/net/listening.py
-                assert "no longer accepts connections" in node.log_file.read_text()
-                await asyncio.to_thread(cluster.start)
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(5), RawLog(node.address, token=TOKEN) as log:
                     return bool(await log.post(b"after"))

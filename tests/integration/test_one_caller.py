@@ -1,6 +1,6 @@
 """Whatever one caller does, others still post, admins still get in, and the master stays.
 
-The cluster has small limits or, in the slow tests, the default ones. `make test-debian` runs both.
+The cluster has small limits or, in the slow tests, the default ones.
 """
 
 from __future__ import annotations
@@ -17,7 +17,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from subprocess import PIPE
 
-import grpc
 import pytest
 from grpc import aio
 
@@ -33,7 +32,6 @@ from replicad.log.record import encode_headers
 from replicad.logging import AuditHandler
 from replicad.logging.spool import LogMessage, encode_entry
 from replicad.net import dial
-from replicad.net.calls import next_message
 from replicad.net.listening import raise_file_limit
 from replicad.v1 import log_pb2 as public
 from replicad.wire.errors import error_of_call
@@ -131,13 +129,6 @@ class Stage:
             calling.cancel()
         print(f"{len(epochs)} honest rounds, the slowest in {max(durations_s):.2f} s")
         assert len(set(epochs)) == 1
-
-
-@pytest.fixture(autouse=True)
-async def keep_grpc_running() -> None:
-    """gRPC 1.51 can wait for ever if it shuts down, with its last channel, while hundreds of calls are cancelled."""
-    if grpc.__version__.startswith("1.51."):
-        aio.init_grpc_aio()
 
 
 @pytest.fixture(scope="module", params=[SMALL, pytest.param(DEFAULT, marks=pytest.mark.slow)], ids=["small", "default"])
@@ -442,7 +433,7 @@ async def flood(name: str, address: str, ca_file: str, token: str) -> None:
         while True:
             with suppress(aio.AioRpcError):
                 call = method(next_request(), metadata=log.metadata)
-                while await next_message(call) is not aio.EOF:
+                while await call.read() is not aio.EOF:
                     pass
 
     logs = [RawLog(address, token=token, credentials=credentials) for _ in range(4)]

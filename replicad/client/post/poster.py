@@ -262,9 +262,8 @@ class Poster:
                 self._remove_in_flight(stream, frame)
                 self._queue_again(frame)
         except (asyncio.CancelledError, grpc.aio.AioRpcError):
-            pass  # the call has ended, or this task is cancelled
-        if is_cancelled():  # gRPC 1.51 can hide it, see net.calls.next_message()
-            raise asyncio.CancelledError
+            if is_cancelled():  # otherwise only the call has ended
+                raise asyncio.CancelledError from None
         if not written:
             await asyncio.wait([stream.reader])  # it handles the error and the frames
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import socket
 import time
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
@@ -49,11 +48,6 @@ class Monitoring(Service):
         """Stop serving, without waiting for open requests."""
         if self._port is not None:
             self._port.http.close()
-
-    @property
-    def listener(self) -> socket.socket | None:
-        """The socket of the port."""
-        return self._port.http.listener if self._port else None
 
     async def run(self) -> None:
         """Measure by how much a timer is late. Heartbeats and calls share the event loop, and are delayed as much."""
