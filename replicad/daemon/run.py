@@ -76,7 +76,7 @@ async def run_node(setup: NodeSetup, config_file: str, hangup: EarlySighup, tuni
     if not event_loop.IS_UVLOOP:
         _log.warning(
             "uvloop_missing",
-            "uvloop is not installed; using the slower asyncio event loop: install python3-uvloop and restart",
+            "uvloop is not installed; using the slower asyncio event loop: run `pip install uvloop` and restart",
         )
     node = Node(
         setup, machine, store, notifier, tuning=tuning, config_file=config_file, reload_requested=reload_requested

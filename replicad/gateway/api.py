@@ -65,7 +65,7 @@ from replicad.gateway.problems import (
     problem_json,
     service_error,
 )
-from replicad.gateway.responses import end_stream, in_chunks, send, send_json, text_response, write, write_all
+from replicad.gateway.responses import in_chunks, send, send_json, text_response, write, write_all
 from replicad.gateway.settings import Settings
 from replicad.gateway.sources import OTHER, SOURCES, WEBHOOK
 from replicad.gateway.sources.entry import Entry, id_after_conflict, id_of
@@ -345,7 +345,7 @@ class Api:
                 raise
             # The status line is already sent, so the error becomes the last event.
             await write(request, response, f"event: problem\ndata: {problem_json(service_error(exc))}\n\n".encode())
-        return await end_stream(request, response)
+        return await send(request, response)
 
     async def _receipt(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
         """Send the proof that a record is in the log. The path or the query names the record."""
@@ -451,7 +451,7 @@ async def _send_csv(
     response = web.StreamResponse(headers=headers)
     if request.method != "HEAD":
         await write_all(request, response, _csv_chunks(page, columns))
-    return await end_stream(request, response)
+    return await send(request, response)
 
 
 def _csv_chunks(page: pb.ListResponse, columns: Sequence[str]) -> Iterator[bytes]:

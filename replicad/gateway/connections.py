@@ -34,7 +34,7 @@ from replicad.process.logger import get_logger
 #: Of the request line. A query of 4,096 characters takes up to 48 KiB when it is percent-encoded.
 LINE_BYTES = 52 << 10
 HEAD_BYTES = 64 << 10  # of an incomplete head; aiohttp alone would keep 1 MiB
-MAX_PIPELINED = 16  # queued requests; aiohttp 3.8 has no limit
+MAX_PIPELINED = 16  # queued requests, each of which holds memory
 LEFT_S = 1.0  # how long a request goes on without its client: some send a post, and wait for no answer
 ACCEPT_RETRY_S = 0.1
 WATCH_S = 1.0  # between two checks of a connection's deadline; timers for each request would cost more

@@ -36,14 +36,6 @@ async def send_json(request: web.BaseRequest, parts: Iterable[str]) -> web.Strea
     response = web.StreamResponse(headers={**HEADERS, "Content-Type": "application/json"})
     if request.method != "HEAD":
         await write_all(request, response, chain([first], chunks, [b"\n"]))
-    return await end_stream(request, response)
-
-
-async def end_stream(request: web.BaseRequest, response: web.StreamResponse) -> web.StreamResponse:
-    """End a response that was sent in parts."""
-    if request.method == "HEAD":
-        # aiohttp 3.8 would send the last chunk of a StreamResponse, although the answer to HEAD has no body.
-        response = web.Response(headers=response.headers)
     return await send(request, response)
 
 

@@ -11,5 +11,5 @@ from importlib.util import find_spec
 def missing_gateway_library() -> str:
     """Return a message if a library of the gateway is not installed; otherwise ""."""
     if find_spec("aiohttp") is None:
-        return "aiohttp is missing; install python3-aiohttp, or run: pip install 'replicad[gateway]'"
+        return "aiohttp is missing; run: pip install 'replicad[gateway]'"
     return ""
