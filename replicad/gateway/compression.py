@@ -8,18 +8,21 @@ from __future__ import annotations
 
 import math
 import re
+import sys
 import zlib
 from enum import StrEnum
-from functools import cached_property
-
-import zstandard
 
 from replicad.errors import BadRequest
+
+if sys.version_info >= (3, 14):
+    from compression import zstd
+else:
+    from backports import zstd
 
 STEP_BYTES = 128 << 10  # also the most that a block of zstd can have
 ZSTD_WINDOW_BYTES = 8 << 20  # the limit for HTTP (RFC 9659); `zstd -19` stays within it
 STEPS = 64  # the most steps of one read: empty members and blocks cost time, and return nothing
-INPUT_BYTES = 16 << 10  # the input for one step of zlib, which copies what it has not used
+INPUT_BYTES = 16 << 10  # the input for one step; the decoders copy what they have not used
 
 
 class Coding(StrEnum):
@@ -113,7 +116,7 @@ class Decompressor:
             self._member = self._next_member()
         try:
             piece = self._member.step(self._unread)
-        except (zlib.error, zstandard.ZstdError) as exc:
+        except (zlib.error, zstd.ZstdError) as exc:
             raise BadRequest(f"the body is not valid {self.coding}; check the file, and Content-Encoding") from exc
         if self._member.is_complete:
             self._member = None
@@ -133,17 +136,13 @@ class Decompressor:
         if self._members > self._max_members:
             raise BadRequest(f"the body has more than {self._max_members} members; compress it in one piece")
         if self.coding is Coding.ZSTD:
-            return _ZstdFrame(self._zstd)
+            return _ZstdFrame()
         if self.coding is Coding.GZIP:
             return _ZlibMember(_GZIP_WBITS)
         # Some senders omit the header of RFC 1950 (RFC 9110, section 8.4.1.2). That header has the method in its low
         # four bits, and its two bytes are a multiple of 31.
         has_header = self._unread[0] & 0x0F == zlib.DEFLATED and int.from_bytes(self._unread[:2]) % 31 == 0
         return _ZlibMember(_ZLIB_WBITS if has_header else _RAW_DEFLATE_WBITS)
-
-    @cached_property
-    def _zstd(self) -> zstandard.ZstdDecompressor:
-        return zstandard.ZstdDecompressor()
 
     def _handle_lack_of_input(self) -> None:
         """Ask for more input, or end if there is none."""
@@ -175,23 +174,11 @@ class _ZlibMember:
 
 
 class _ZstdFrame:
-    """Decodes one frame of zstd.
+    """Decodes one frame of zstd."""
 
-    python-zstandard cannot limit its output, and four bytes can become 128 KiB. So it gets one *section* at a time: the
-    frame's header, one block, or the checksum at the end.
-    """
-
-    _LONGEST_HEADER_BYTES = 18
-    _SKIPPABLE_HEADER_BYTES = 8  # every frame has at least so many
-    _BLOCK_HEADER_BYTES = 3
-    _CHECKSUM_BYTES = 4
-    _RLE_BLOCK = 1  # the type of a block that stores one byte; its size says how often that is repeated
-
-    def __init__(self, decompressor: zstandard.ZstdDecompressor) -> None:
-        self._decoder = decompressor.decompressobj()
-        self._has_header = False
-        self._has_last_block = False
-        self._section_bytes = 0  # how much of the current section the decoder has yet to get
+    def __init__(self) -> None:
+        window_log = ZSTD_WINDOW_BYTES.bit_length() - 1
+        self._decoder = zstd.ZstdDecompressor(options={zstd.DecompressionParameter.window_log_max: window_log})
 
     @property
     def is_complete(self) -> bool:
@@ -199,46 +186,20 @@ class _ZstdFrame:
 
     def step(self, unread: bytearray) -> bytes | None:
         """Decode and remove the beginning of ``unread``. Return None if it needs more."""
-        if not self._section_bytes:
-            self._section_bytes = self._next_section(bytes(unread[: self._LONGEST_HEADER_BYTES]))
-        compressed = _take(unread, self._section_bytes)
-        if not compressed:
+        if self._decoder.needs_input and not unread:
             return None
-        self._section_bytes -= len(compressed)
-        return self._decoder.decompress(compressed)
-
-    def _next_section(self, head: bytes) -> int:
-        """Return the size of the section that begins with ``head``; 0 if that is too short to tell."""
-        if not self._has_header:
-            size_bytes = self._header_size(head)
-            self._has_header = size_bytes > 0
-            return size_bytes
-        if self._has_last_block:
-            return self._CHECKSUM_BYTES
-        if len(head) < self._BLOCK_HEADER_BYTES:
-            return 0
-        bits = int.from_bytes(head[: self._BLOCK_HEADER_BYTES], "little")  # RFC 8878, section 3.1.1.2
-        self._has_last_block = bool(bits & 1)
-        block_type = (bits >> 1) & 0b11
-        block_size = bits >> 3
-        stored_bytes = 1 if block_type == self._RLE_BLOCK else block_size
-        return self._BLOCK_HEADER_BYTES + stored_bytes
-
-    def _header_size(self, head: bytes) -> int:
-        """Return the size of the frame's header, or of a whole skippable frame; 0 if ``head`` is too short to tell."""
-        if len(head) < self._SKIPPABLE_HEADER_BYTES:
-            return 0
-        if _SKIPPABLE_FRAME.match(head):
-            return self._SKIPPABLE_HEADER_BYTES + int.from_bytes(head[4:8], "little")
-        size_bytes = zstandard.frame_header_size(head)
-        if len(head) < size_bytes:
-            return 0
-        if zstandard.get_frame_parameters(head).window_size > ZSTD_WINDOW_BYTES:
+        compressed = bytes(unread[:INPUT_BYTES]) if self._decoder.needs_input else b""
+        try:
+            content = self._decoder.decompress(compressed, STEP_BYTES)
+        except zstd.ZstdError as exc:
+            if "too much memory" not in str(exc):  # the exception carries no error code
+                raise
             raise BadRequest(
                 f"the zstd body needs a window of more than {ZSTD_WINDOW_BYTES >> 20} MiB; decompress it, or compress"
                 " it without --long and --ultra"
-            )
-        return size_bytes
+            ) from exc
+        unread[: len(compressed)] = self._decoder.unused_data  # empty until the frame ends
+        return content
 
 
 def _take(unread: bytearray, size_bytes: int) -> bytes:
