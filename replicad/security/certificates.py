@@ -26,8 +26,7 @@ from typing import NamedTuple, TypeVar
 
 from cryptography import x509
 from cryptography.exceptions import InternalError, InvalidSignature, UnsupportedAlgorithm
-from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, padding, rsa
-from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat, load_pem_private_key
+from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
 from cryptography.utils import CryptographyDeprecationWarning
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
@@ -38,17 +37,10 @@ CHAIN_MAX = 8  # certificates from a node's own to its CA; usually two, or three
 
 _Extension = TypeVar("_Extension", bound=x509.ExtensionType)
 
-# cryptography warns about flaws in some certificates of public CAs, which a user cannot correct. The older release in
-# Debian 12 warns in a module of its own.
-warnings.filterwarnings(
-    "ignore",
-    "(Parsed|The parsed) ",
-    CryptographyDeprecationWarning,
-    module=r"(replicad\.security\.certificates|cryptography\.x509\.base)",
-)
+# cryptography warns about flaws in some certificates of public CAs, which a user cannot correct.
+warnings.filterwarnings("ignore", "(Parsed|The parsed) ", CryptographyDeprecationWarning, module=__name__)
 
 _BEGIN = b"-----BEGIN CERTIFICATE-----"
-_END = b"-----END CERTIFICATE-----"
 
 
 @dataclass(frozen=True, slots=True)
@@ -198,29 +190,21 @@ def _read_key_pair(prefix: str, files: Files, remedy: str, faults: list[str], en
 
 def parse_certificates(pem: bytes) -> tuple[x509.Certificate, ...]:
     """Return the certificates in ``pem``, and ignore text between them. Raises ValueError if one is damaged."""
-    certificates = []
-    position = 0
-    while (begin := pem.find(_BEGIN, position)) >= 0:
-        end = pem.find(_END, begin)
-        if end < 0:
-            raise ValueError("the last certificate is incomplete")
-        position = end + len(_END)
-        certificates.append(_parse_eagerly(pem[begin:position] + b"\n"))
-    return tuple(certificates)
-
-
-def _parse_eagerly(pem: bytes) -> x509.Certificate:
-    """Return the certificate. Raises ValueError also for invalid names and dates, which cryptography parses late."""
+    if _BEGIN not in pem:
+        return ()
     try:
-        certificate = x509.load_pem_x509_certificate(pem)
-        # Read each field once, only to see whether that raises.
-        for name in (certificate.subject, certificate.issuer):
-            name.rfc4514_string()
-        not_before_s(certificate)
-        not_after_s(certificate)
+        certificates = x509.load_pem_x509_certificates(pem)
+        for certificate in certificates:
+            # cryptography parses names and dates lazily, so read them now to surface any errors.
+            certificate.subject.rfc4514_string()
+            certificate.issuer.rfc4514_string()
+            not_before_s(certificate)
+            not_after_s(certificate)
     except Exception as exc:  # InvalidVersion, KeyError and others, depending on the release of cryptography
         raise ValueError("a certificate is not valid") from exc
-    return certificate
+    if len(certificates) != pem.count(_BEGIN):  # the loader ignores a truncated certificate at the end
+        raise ValueError("the last certificate is incomplete")
+    return tuple(certificates)
 
 
 @lru_cache(maxsize=256)  # called for each call of a peer; an entry has up to 100 KiB
@@ -268,12 +252,12 @@ def alternative_names(certificate: x509.Certificate) -> list[str]:
 
 def not_after_s(certificate: x509.Certificate) -> float:
     """Return when the certificate expires, in seconds since 1970 UTC."""
-    return _moment(certificate, "not_valid_after").timestamp()
+    return certificate.not_valid_after_utc.timestamp()
 
 
 def not_before_s(certificate: x509.Certificate) -> float:
     """Return when the certificate becomes valid, in seconds since 1970 UTC."""
-    return _moment(certificate, "not_valid_before").timestamp()
+    return certificate.not_valid_before_utc.timestamp()
 
 
 def day(moment_s: float) -> str:
@@ -284,7 +268,7 @@ def day(moment_s: float) -> str:
 def same_key(certificate: x509.Certificate, public_key: object) -> bool:
     """Return whether ``public_key`` is the certificate's key."""
     try:
-        return _key_bytes(certificate.public_key()) == _key_bytes(public_key)
+        return certificate.public_key() == public_key
     except (ValueError, UnsupportedAlgorithm):  # a type of key that is not supported
         return False
 
@@ -296,7 +280,7 @@ def path_of(
 
     ``chain[1:]`` contains intermediates in any order. Names, signatures and basicConstraints are verified. Dates only
     rank the paths: the one that is valid at ``now_s`` and expires last wins, so the caller must still check them.
-    cryptography's own verification is not in Debian 12, and OpenSSL's tries only one of several intermediates with the
+    cryptography's own verifier rejects Ed25519 chains, and OpenSSL's tries only one of several intermediates with the
     same name, so that a cross-signed one can hide the path.
     """
     anchors = list(cas)
@@ -380,25 +364,12 @@ def _validity_errors(path: Iterable[x509.Certificate], now_s: float) -> Iterator
 
 
 def _has_issued(issuer: x509.Certificate, certificate: x509.Certificate) -> bool:
-    """Return whether ``issuer`` is a CA and has signed ``certificate``."""
+    """Return whether ``issuer`` is a CA and has signed ``certificate``. SHA-1 signatures are rejected."""
     if issuer.subject != certificate.issuer or not is_ca(issuer):
         return False
     try:
-        public_key = issuer.public_key()
-        signature = certificate.signature
-        signed = certificate.tbs_certificate_bytes
-        digest = certificate.signature_hash_algorithm
-        if isinstance(public_key, ec.EllipticCurvePublicKey) and digest is not None:
-            public_key.verify(signature, signed, ec.ECDSA(digest))
-        elif isinstance(public_key, rsa.RSAPublicKey) and digest is not None:
-            # Without this attribute, as in Debian 12, RSASSA-PSS is not supported.
-            scheme = getattr(certificate, "signature_algorithm_parameters", padding.PKCS1v15())
-            public_key.verify(signature, signed, scheme, digest)
-        elif isinstance(public_key, ed25519.Ed25519PublicKey | ed448.Ed448PublicKey):
-            public_key.verify(signature, signed)
-        else:
-            return False
-    except (InvalidSignature, UnsupportedAlgorithm, ValueError):
+        certificate.verify_directly_issued_by(issuer)
+    except (InvalidSignature, UnsupportedAlgorithm, ValueError, TypeError):
         return False
     return True
 
@@ -428,18 +399,6 @@ def _extension(certificate: x509.Certificate, kind: type[_Extension]) -> _Extens
         return None
     except (x509.DuplicateExtension, x509.UnsupportedGeneralNameType) as exc:
         raise ValueError("the extensions are not valid") from exc
-
-
-def _moment(certificate: x509.Certificate, attribute: str) -> datetime:
-    """Return a date of the certificate in UTC. Older releases of cryptography have it without a time zone."""
-    moment: datetime | None = getattr(certificate, f"{attribute}_utc", None)
-    return moment if moment is not None else getattr(certificate, attribute).replace(tzinfo=UTC)
-
-
-def _key_bytes(public_key: object) -> bytes:
-    """Return a public key of any type as bytes that can be compared."""
-    encoded: bytes = public_key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)  # type: ignore[attr-defined]
-    return encoded
 
 
 def _key_faults(certificate_file: str, certificate: x509.Certificate, key_pem: bytes) -> Iterator[str]:
