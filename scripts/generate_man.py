@@ -1,4 +1,4 @@
-"""Generate the man pages replicad.8, replicad.yaml.5, replicad-cli.1 and replicad-gateway.8.
+"""Generate the man pages of the four programs and of replicad.yaml.
 
 Options, configuration keys, events and exit codes come from the code. Needs only the runtime dependencies.
 """
@@ -18,6 +18,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 import click
 
 from replicad import __version__
+from replicad.archive import command as archive
 from replicad.cli.errors import EXIT_CODES
 from replicad.cli.main import PROGRAM, cli
 from replicad.config.model import Config
@@ -56,6 +57,7 @@ def pages() -> dict[str, str]:
         "replicad.yaml.5": config_page(),
         "replicad-cli.1": cli_page(),
         "replicad-gateway.8": gateway_page(),
+        "replicad-archive.8": archive_page(),
     }
 
 
@@ -215,11 +217,15 @@ def cli_page() -> str:
 
 
 def describe_command(page: Page, context: click.Context) -> None:
-    page.subsection(context.command_path.removeprefix(f"{PROGRAM} "))
+    page.subsection(context.command_path.removeprefix(f"{context.find_root().command_path} "))
     page.synopsis(context.command_path, reference.usage(context))
     help_text(page, context.command)
     click_options(page, context)
-    for note in reference.notes(context.command):
+    help_notes(page, context.command)
+
+
+def help_notes(page: Page, command: click.Command) -> None:
+    for note in reference.notes(command):
         page.prose(note.prose)
         if note.literal:
             page.literal(note.literal)
@@ -256,6 +262,26 @@ def gateway_page() -> str:
     codes = {int(code): EXIT_CODES[code] for code in (ExitCode.OK, ExitCode.USAGE, ExitCode.CONFIG)}
     exit_status(page, codes | {ExitCode.TRY_AGAIN: "the address is in use; systemd tries again"})
     see_also(page, "replicad(8)", "replicad-cli(1)", "curl(1)")
+    return page.content()
+
+
+# --- replicad-archive(8) ----------------------------------------------------------------------------------------------
+
+
+def archive_page() -> str:
+    page = begin(archive.PROGRAM, 8, "archive a replicad log as verifiable Parquet files")
+    root = reference.program_context(archive.program)
+    page.section("SYNOPSIS")
+    page.synopsis(archive.PROGRAM, reference.usage(root))
+    page.section("DESCRIPTION")
+    help_text(page, archive.program)
+    help_notes(page, archive.program)
+    page.section("OPTIONS")
+    click_options(page, root)
+    page.section("COMMANDS")
+    for context in reference.subcommands(root):
+        describe_command(page, context)
+    see_also(page, "replicad(8)", "replicad-cli(1)")
     return page.content()
 
 

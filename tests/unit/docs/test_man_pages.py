@@ -12,6 +12,7 @@ from pathlib import Path
 import click
 import pytest
 
+from replicad.archive import command as archive
 from replicad.cli.errors import EXIT_CODES
 from replicad.cli.main import PROGRAM, cli
 from replicad.config.model import Config
@@ -100,6 +101,10 @@ def test_every_command_is_listed_with_its_options_and_help(path: str) -> None:
     for example in re.findall(r"^  (replicad-cli .*)$", command.epilog or "", re.MULTILINE):
         assert example in page
     assert context.command_path in page
+
+
+def test_archive_page_lists_every_command() -> None:
+    assert re.findall(r'\.SS "(.+)"', PAGES["replicad-archive.8"]) == sorted(archive.program.commands)
 
 
 def test_there_are_several_commands() -> None:
