@@ -9,7 +9,9 @@ lock. A file's *stamp* is its size and ETag, by which the archiver notices a cha
 
 from __future__ import annotations
 
+import os
 import shutil
+import ssl
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
@@ -18,6 +20,7 @@ from io import BytesIO
 from typing import Any, BinaryIO
 
 import boto3
+import botocore.session
 from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 from urllib3.exceptions import HTTPError
@@ -32,6 +35,17 @@ _VERSION_ERRORS = ("AccessDenied", "InvalidArgument", "InvalidRequest", "NoSuchK
 _REMEDY = "check the bucket, its permissions and its quota, AWS_ENDPOINT_URL, and the credentials"
 
 
+def _session() -> boto3.Session:
+    """Return a session that trusts the system's CAs instead of botocore's list, unless the user configured a bundle."""
+    session = botocore.session.get_session()
+    # The ca_bundle variable covers both AWS_CA_BUNDLE and the AWS config file.
+    configured = session.get_config_variable("ca_bundle") or os.environ.get("REQUESTS_CA_BUNDLE")
+    if bundle := configured or ssl.get_default_verify_paths().cafile:
+        # Set on the session, so that it also applies to the STS clients that fetch credentials.
+        session.set_config_variable("ca_bundle", bundle)
+    return boto3.Session(botocore_session=session)
+
+
 class S3Bucket:
     """The objects below ``s3://BUCKET/PREFIX``. See :class:`replicad.archive.target.Target`."""
 
@@ -43,7 +57,7 @@ class S3Bucket:
         self._prefix = f"{prefix}/" if prefix else ""
         config = Config(connect_timeout=timeout_s, read_timeout=timeout_s, retries={"total_max_attempts": 2})
         try:
-            self._s3 = boto3.client("s3", config=config)
+            self._s3 = _session().client("s3", config=config)
         except (BotoCoreError, ValueError) as exc:
             raise OperatorError(f"{url}: {exc}; correct the AWS_* variables or ~/.aws/config") from exc
 
