@@ -38,7 +38,7 @@ class _GrpcState:
     """The state of gRPC in this process. A child inherits it."""
 
     def __init__(self) -> None:
-        """Import gRPC, which reads its environment only then, and leave the environment as it was."""
+        """Load gRPC, which reads its environment only once, and leave the environment as it was."""
         setting = os.environ.get(FORK_SUPPORT)
         # If the user has turned gRPC's fork handlers on, gRPC must not run in this process at all.
         self.needs_helper = setting is not None and setting.lower() in ("1", "true", "t", "yes", "y")
@@ -48,7 +48,7 @@ class _GrpcState:
         if setting is None and not self._was_imported_early:
             os.environ[FORK_SUPPORT] = "0"
             try:
-                importlib.import_module("grpc")
+                _load_grpc()
             finally:
                 del os.environ[FORK_SUPPORT]
 
@@ -81,6 +81,15 @@ class _GrpcState:
             ctypes.pythonapi.Py_IncRef(ctypes.py_object(value))
         for value, reset in list(_resets.items()):
             reset(value)
+
+
+def _load_grpc() -> None:
+    """Import gRPC and make its C core read the environment."""
+    grpc = importlib.import_module("grpc")
+    if not grpc.__version__.startswith("1.83."):
+        # 1.86 defers that until the core is first initialized. A channel would do so too, but its threads would force
+        # every forked child to use a helper. This private object leaves none.
+        grpc._cython.cygrpc.CallDetails()
 
 
 def _has_threads() -> bool:
