@@ -25,7 +25,7 @@ class V1Channel:
 
 def main(address: str, token: str) -> None:
     with grpc.insecure_channel(address) as channel:
-        health = health_pb2_grpc.HealthStub(channel)
+        health = health_pb2_grpc.HealthStub(channel)  # type: ignore[no-untyped-call]
         found: dict[str, object] = {}
         for service in ("", "replicad.v1.Log"):
             answer = health.Check(health_pb2.HealthCheckRequest(service=service), timeout=10)
@@ -34,7 +34,7 @@ def main(address: str, token: str) -> None:
         found["watch of an unknown one"] = health_pb2.HealthCheckResponse.ServingStatus.Name(next(watch).status)
         watch.cancel()
 
-        described = ProtoReflectionDescriptorDatabase(V1Channel(channel))
+        described = ProtoReflectionDescriptorDatabase(V1Channel(channel))  # type: ignore[arg-type]
         found["services"] = sorted(described.get_services())
         pool = DescriptorPool(described)
         log = pool.FindServiceByName("replicad.v1.Log")
