@@ -148,11 +148,12 @@ async def _listen(add_port: Callable[[str], int], address: str, key: str) -> Non
 
 
 def _try_to_listen(add_port: Callable[[str], int], target: str) -> bool:
-    """Return whether gRPC now listens there: older releases return 0 if not, newer ones raise RuntimeError."""
+    """Return whether gRPC now listens there."""
     try:
-        return add_port(target) != 0
+        add_port(target)
     except RuntimeError:
         return False
+    return True
 
 
 def _is_relevant(record: logging.LogRecord) -> bool:
