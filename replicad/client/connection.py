@@ -32,7 +32,7 @@ from replicad.errors import (
     Unavailable,
 )
 from replicad.log.parsing import parse_peer
-from replicad.net.calls import is_cancelled
+from replicad.net.calls import StreamingCall, is_cancelled, next_message
 from replicad.net.dial import Dial, first_success, plain
 from replicad.net.os_fork import never_free
 from replicad.wire.errors import error_of_call
@@ -56,10 +56,8 @@ def _as_is(data: bytes) -> bytes:
     return data
 
 
-class ResponseStream(Protocol):
+class ResponseStream(StreamingCall, Protocol):
     """A grpc.aio call that streams responses."""
-
-    def read(self) -> Awaitable[object]: ...
 
     def cancel(self) -> bool: ...
 
@@ -236,7 +234,7 @@ async def _answer(call: Awaitable[T], address: str) -> T:
 
 async def read_response(stream: ResponseStream, address: str) -> bytes | None:
     """Return the next response of a call to ``address``, or None at the end of the stream. Raises ServiceError."""
-    response = await _answer(stream.read(), address)
+    response = await _answer(next_message(stream), address)
     return None if response is grpc.aio.EOF else cast(bytes, response)
 
 

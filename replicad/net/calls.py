@@ -3,6 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable
+from typing import Protocol
+
+
+class StreamingCall(Protocol):
+    """A gRPC call that streams responses."""
+
+    def read(self) -> Awaitable[object]: ...
 
 
 def is_cancelled() -> bool:
@@ -13,3 +21,20 @@ def is_cancelled() -> bool:
     """
     task = asyncio.current_task()
     return task is not None and task.cancelling() > 0
+
+
+async def next_message(call: StreamingCall) -> object:
+    """Return the next message of a call. Raises CancelledError whenever this task is cancelled.
+
+    gRPC (as of 1.83) swallows a cancellation that arrives while the call is ending. It returns EOF or raises the
+    call's error instead, so the task would keep running.
+    """
+    try:
+        message = await call.read()
+    except Exception:
+        if is_cancelled():
+            raise asyncio.CancelledError from None
+        raise
+    if is_cancelled():
+        raise asyncio.CancelledError
+    return message

@@ -28,6 +28,7 @@ from replicad.errors import (
 from replicad.log.batch import Batch
 from replicad.log.checkpoint import Checkpoint, parse_checkpoint
 from replicad.log.parsing import parse_peer, parse_request
+from replicad.net.calls import next_message
 from replicad.node.damage import Damage
 from replicad.node.reads import read_base
 from replicad.node.repair import Fetch
@@ -147,7 +148,7 @@ class RepairClient:
             call = method(request.SerializeToString(), metadata=token_metadata(self._config))
             while size_bytes <= MAX_FETCH_BYTES:
                 async with asyncio.timeout(PEER_TIMEOUT_S):
-                    response = await call.read()
+                    response = await next_message(call)
                 if not isinstance(response, bytes):  # the end of the stream
                     break
                 frame = decode_worker_frame(response)

@@ -32,6 +32,7 @@ from replicad.log.record import encode_headers
 from replicad.logging import AuditHandler
 from replicad.logging.spool import LogMessage, encode_entry
 from replicad.net import dial
+from replicad.net.calls import next_message
 from replicad.net.listening import raise_file_limit
 from replicad.v1 import log_pb2 as public
 from replicad.wire.errors import error_of_call
@@ -433,7 +434,7 @@ async def flood(name: str, address: str, ca_file: str, token: str) -> None:
         while True:
             with suppress(aio.AioRpcError):
                 call = method(next_request(), metadata=log.metadata)
-                while await call.read() is not aio.EOF:
+                while await next_message(call) is not aio.EOF:
                     pass
 
     logs = [RawLog(address, token=token, credentials=credentials) for _ in range(4)]

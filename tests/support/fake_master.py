@@ -19,6 +19,7 @@ from replicad.log.body import decode_body
 from replicad.log.record import Messages
 from replicad.log.seal import Part, Sealer
 from replicad.log.tree import Tree, leaf_hashes
+from replicad.net.calls import next_message
 from replicad.security import signing_key
 from replicad.security.signing_key import Signer
 from replicad.storage.data_dir import open_log
@@ -112,7 +113,7 @@ class FakeMaster:
     async def receive(self) -> WorkerFrame | None:
         """Return the worker's next frame, None at a normal end. Raises AioRpcError on errors."""
         async with asyncio.timeout(CALL_S):
-            data = await self.call.read()
+            data = await next_message(self.call)
         return None if data is aio.EOF else decode_worker_frame(cast(bytes, data))
 
     async def prepare(self, epoch: int, *, master: str = "node-1", cluster: str = CLUSTER) -> WorkerFrame | None:

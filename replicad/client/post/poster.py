@@ -262,8 +262,9 @@ class Poster:
                 self._remove_in_flight(stream, frame)
                 self._queue_again(frame)
         except (asyncio.CancelledError, grpc.aio.AioRpcError):
-            if is_cancelled():  # otherwise only the call has ended
-                raise asyncio.CancelledError from None
+            pass  # the call has ended, or this task is cancelled
+        if is_cancelled():  # gRPC can hide it, see net.calls.next_message()
+            raise asyncio.CancelledError
         if not written:
             await asyncio.wait([stream.reader])  # it handles the error and the frames
 

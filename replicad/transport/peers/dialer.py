@@ -33,7 +33,7 @@ from replicad.core.messages import (
 )
 from replicad.errors import PeerError
 from replicad.net.backoff import backoff_s
-from replicad.net.calls import is_cancelled
+from replicad.net.calls import is_cancelled, next_message
 from replicad.node.runtime import Runtime
 from replicad.process.logger import Logger
 from replicad.security.roles import NODE_REFUSAL
@@ -201,7 +201,7 @@ class Dialer:
 
     async def _receive(self, call: aio.StreamStreamCall[bytes, bytes], outbox: Outbox, result: StreamResult) -> None:
         """Pass the other node's frames to the runtime. Keep ``result`` current, since an error may end this."""
-        while (encoded := await call.read()) is not aio.EOF:
+        while (encoded := await next_message(call)) is not aio.EOF:
             frame = decode_worker_frame(cast(bytes, encoded))
             if isinstance(frame, (Ack, PreVoteReply)):
                 result.was_useful = True

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 
 import pytest
 
@@ -28,6 +28,7 @@ from replicad.errors import (
 )
 from replicad.log.results import FrameResult, Run
 from replicad.wire.posts import PostFrame
+from tests.support.ending_call import EndingCall, broken
 from tests.support.scripted_server import PostCall, ScriptedServer, soon
 
 SHORT_S = 0.5  # for posts that must time out
@@ -536,21 +537,19 @@ async def test_a_cancelled_caller_does_not_affect_the_others(a: ScriptedServer, 
     assert x.cancelled()
 
 
-async def test_closing_interrupts_a_blocked_write(a: ScriptedServer, monkeypatch: pytest.MonkeyPatch) -> None:
-    writing = asyncio.Event()
-
-    async def write(_: bytes) -> None:
-        writing.set()
-        await asyncio.Future()
-
+@pytest.mark.parametrize("end", [None, broken])
+async def test_closing_does_not_hang_while_the_stream_is_ending(
+    a: ScriptedServer, monkeypatch: pytest.MonkeyPatch, end: Callable[[], Exception] | None
+) -> None:
+    ending = EndingCall(end)
     async with AsyncClient(a.address, token="") as client:
         (first,) = posting(client, "first")
         call = await a.call()
         call.accept(await call.frame())
         await soon(first)
-        monkeypatch.setattr(client._poster._stream.call, "write", write)  # type: ignore[union-attr]
+        monkeypatch.setattr(client._poster._stream, "call", ending)  # type: ignore[union-attr]
         (second,) = posting(client, "second")
-        await soon(writing.wait())
+        await soon(ending.waited_for.wait())
         await soon(client.close())
     assert isinstance(await error_of(second), OutcomeUnknown)
 

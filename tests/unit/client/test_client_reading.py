@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from datetime import UTC, datetime
-from typing import Any
+from typing import Any, cast
 
 import pytest
 
 from replicad.client import AsyncClient, Record
-from replicad.client.connection import Connections
+from replicad.client.connection import Connections, read_response
 from replicad.client.cursors import Range
 from replicad.client.nodes import Nodes
 from replicad.errors import BadRequest, NotMaster, OffsetExpired, PeerError, RateLimited, ServiceError, Unavailable
@@ -18,6 +18,7 @@ from replicad.log.limits import MAX_INT64
 from replicad.v1 import log_pb2 as public
 from replicad.wire.v1 import log_pb2
 from tests.support.builders import LogBuilder, messages
+from tests.support.ending_call import EndingCall, broken
 from tests.support.scripted_server import ScriptedServer, forever, listing, soon
 
 
@@ -475,6 +476,16 @@ async def test_a_tail_backs_off_from_a_node_that_only_greets(a: ScriptedServer) 
         with pytest.raises(TimeoutError):
             await asyncio.wait_for(anext(client.tail()), 1.0)
     assert len(a.requests) < 50
+
+
+async def test_a_reader_cancelled_while_its_call_ends_is_cancelled() -> None:
+    """Otherwise the reader of a closed client would continue on the next node."""
+    call = EndingCall(broken)
+    task = asyncio.create_task(read_response(cast("Any", call), "127.0.0.1:1"))
+    await soon(call.waited_for.wait())
+    task.cancel()
+    await soon(asyncio.wait([task]))
+    assert task.cancelled()
 
 
 async def test_the_node_searches_and_a_search_continues_on_another_node(a: ScriptedServer, b: ScriptedServer) -> None:

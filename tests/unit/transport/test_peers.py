@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from contextlib import suppress
 from types import SimpleNamespace
 from typing import Any, Self, cast
@@ -16,27 +17,14 @@ from replicad.config.tuning import Tuning
 from replicad.core.effects import State
 from replicad.process.logger import get_logger
 from replicad.transport.peers.dialer import Dialer, StreamResult
+from tests.support.ending_call import EndingCall, broken
 from tests.support.scripted_server import soon
-
-
-class IdleCall:
-    """A fake call that never receives a message."""
-
-    def __init__(self) -> None:
-        self.waited_for = asyncio.Event()
-
-    async def read(self) -> None:
-        self.waited_for.set()
-        await asyncio.Future()
-
-    def cancel(self) -> bool:
-        return False
 
 
 class Channel:
     """A fake channel that connects at once and has one call."""
 
-    def __init__(self, call: IdleCall) -> None:
+    def __init__(self, call: EndingCall) -> None:
         self._call = call
 
     async def __aenter__(self) -> Self:
@@ -72,9 +60,15 @@ def dialer_to_n2(runtime: Any) -> Dialer:
     return Dialer(node, runtime, live, tls=None, logger=get_logger("replicad"))
 
 
-async def test_a_stopped_dialer_does_not_redial(monkeypatch: pytest.MonkeyPatch) -> None:
-    call = IdleCall()
-    peers = Peers()
+@pytest.mark.parametrize("end", [None, broken])
+async def test_a_dialer_stopped_while_its_stream_ends_does_not_redial(
+    monkeypatch: pytest.MonkeyPatch, end: Callable[[], Exception] | None
+) -> None:
+    """For example, the peer ends the stream while this node steps down.
+
+    Otherwise the node would stop with an internal error, or keep dialling as a worker.
+    """
+    call, peers = EndingCall(end), Peers()
     runtime: Any = peers
     monkeypatch.setattr("replicad.transport.peers.dialer.connected", lambda *_, **__: Channel(call))
     dialer = dialer_to_n2(runtime)
