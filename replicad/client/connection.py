@@ -118,7 +118,6 @@ class Connection:
         loop = asyncio.get_running_loop()
         if loop.time() < self._next_attempt_at:
             return self._last_obstacle
-        grpc_poller.keep_running()
         grpc_poller.hide_needless_errors()
         tls = self._tls
         dial = Dial(

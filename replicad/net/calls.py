@@ -26,12 +26,15 @@ def is_cancelled() -> bool:
 async def next_message(call: StreamingCall) -> object:
     """Return the next message of a call. Raises CancelledError whenever this task is cancelled.
 
-    If the call ends at the same moment, gRPC 1.51 raises the end of the call instead (UnboundLocalError after
-    status OK), and the task would go on.
+    gRPC (as of 1.83) swallows a cancellation that arrives while the call is ending. It returns EOF or raises the
+    call's error instead, so the task would keep running.
     """
     try:
-        return await call.read()
+        message = await call.read()
     except Exception:
         if is_cancelled():
             raise asyncio.CancelledError from None
         raise
+    if is_cancelled():
+        raise asyncio.CancelledError
+    return message

@@ -10,6 +10,7 @@ from pathlib import Path
 import grpc
 import pytest
 from grpc import aio
+from grpc_reflection.v1alpha import reflection_pb2
 
 from replicad.core.messages import Ack, AppendBatch, Heartbeat, MasterFrame, RootQuery
 from replicad.dev import DevCluster
@@ -41,8 +42,6 @@ async def test_every_method_is_attacked(cluster: DevCluster) -> None:
 
 
 async def _served(cluster: DevCluster) -> set[str]:
-    from replicad.wire.v1 import reflection_pb2  # noqa: PLC0415
-
     async with aio.insecure_channel(cluster.master.address) as channel:
         info: aio.StreamStreamMultiCallable[bytes, bytes] = channel.stream_stream(port.METHODS[-1])
         request = reflection_pb2.ServerReflectionRequest(list_services="").SerializeToString()
@@ -99,7 +98,7 @@ async def _send_mutated(master: FakeMaster, frames: list[bytes], rng: random.Ran
     last = asyncio.Event()
     try:
         async with asyncio.timeout(CALL_S), asyncio.TaskGroup() as both:
-            # Meanwhile: gRPC 1.51 has a writer wait for the stream's end until all is read.
+            # Read concurrently, because a write can block until the responses are read.
             both.create_task(_read_until_answered(master, last))
             for _ in range(6):
                 data = mutate(rng.choice(frames), rng, frames) if rng.random() < 0.7 else frames[0]

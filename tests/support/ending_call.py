@@ -1,7 +1,7 @@
 """A gRPC call that ends at the same moment as the task that waits for it is cancelled.
 
-In gRPC 1.51 the task then gets the result of the call, or nothing, instead of the cancellation. With real calls this
-happens at most once in a hundred times.
+gRPC then reports the result of the call, or nothing, instead of the cancellation. tests/unit/net/test_calls.py
+reproduces this with real calls.
 """
 
 from __future__ import annotations
@@ -16,11 +16,6 @@ from tests.support.scripted_server import forever
 
 def broken() -> Exception:
     return aio.AioRpcError(StatusCode.UNAVAILABLE, aio.Metadata(), aio.Metadata(), details="Socket closed")
-
-
-def well() -> Exception:
-    """Return the exception that the reader raises after a successful call."""
-    return UnboundLocalError("raw_response")
 
 
 class EndingCall:

@@ -263,7 +263,7 @@ class Poster:
                 self._queue_again(frame)
         except (asyncio.CancelledError, grpc.aio.AioRpcError):
             pass  # the call has ended, or this task is cancelled
-        if is_cancelled():  # gRPC 1.51 can hide it, see net.calls.next_message()
+        if is_cancelled():  # gRPC can hide it, see net.calls.next_message()
             raise asyncio.CancelledError
         if not written:
             await asyncio.wait([stream.reader])  # it handles the error and the frames
