@@ -7,7 +7,9 @@ RELEASE_VENV ?= .venv-release
 DOCS_VENV ?= .venv-docs
 ACTIONLINT_ENV ?= .venv-actionlint
 # The Debian releases that packages are tested on.
-RELEASES ?= bookworm trixie
+RELEASES ?= bullseye bookworm trixie
+# The architectures of `make deb`: amd64, arm64 or both. The default is this machine's.
+ARCHS ?=
 # The Python of `make test-portability`: the newest for which the pinned grpcio has a wheel.
 TEST_PYTHON ?= 3.15
 # Arguments for the target's program: make test ARGS="tests/unit -k tree", make run ARGS="--base-port 51052"
@@ -33,7 +35,7 @@ DOCS_READY := $(DOCS_VENV)/.ready
 ACTIONLINT_READY := $(ACTIONLINT_ENV)/.ready
 
 # The parts of `make test-release`. With `make test`, `make test-simulation` and `make test-cluster`, they run every test.
-RELEASE_TESTS := test-thorough test-fuzz test-faults test-sources test-archive test-hosts test-containers test-dist test-molecule
+RELEASE_TESTS := test-thorough test-fuzz test-faults test-sources test-archive test-runtime test-hosts test-containers test-dist test-molecule
 # The tests of the packages on hosts with systemd, and those of them that need only one host at a time.
 HOST_TESTS := tests/packaging/test_?_*.py
 ONE_HOST_TESTS := tests/packaging/test_[abcg]_*.py
@@ -100,7 +102,7 @@ test-programs:  ## install the programs without which some tests are skipped; ne
 	    golang-golang-x-mod-dev
 	command -v npm >/dev/null || scripts/apt_install.sh npm
 
-test-release: test-programs  ## run all tests that CI leaves out: the next nine targets; needs root
+test-release: test-programs  ## run all tests that CI leaves out: the next ten targets; needs root
 	$(MAKE) --no-print-directory --jobs=1 --keep-going $(RELEASE_TESTS)
 
 test-thorough: $(READY)  ## run the tests that are marked slow, and the property tests with more examples
@@ -121,15 +123,19 @@ test-archive: $(READY)  ## test the archive with a real bucket, query engines an
 	PYTHON="$(PYTHON)" scripts/install_engines.sh
 	$(PY) $(PYTEST) tests/archive $(ARGS)
 
-test-hosts: $(READY) dist  ## test the Debian packages on hosts with Debian 12 and 13; needs root
+test-runtime: $(READY) deb  ## run the quick tests, or those in ARGS, on the Python and the libraries of the Debian packages
+	scripts/test_runtime.sh $(VENV) $(ARGS)
+
+test-hosts: $(READY) dist  ## test the Debian packages on hosts with Debian 11, 12 and 13; needs root and micromamba
+	scripts/install_engines.sh minio
 	packaging/make-test-images.sh $(RELEASES)
-	! packaging/previous-release.sh >/dev/null || packaging/build-deb.sh --previous
+	! packaging/previous-release.sh >/dev/null || packaging/build-previous.sh
 	$(PY) $(PYTEST) -m packaging $(HOST_TESTS) $(ARGS)
 
 test-containers: $(READY) dist  ## test the container image and compose.yaml; needs root
 	$(PY) -m pytest -m packaging tests/packaging/test_containers.py $(ARGS)
 
-test-dist: $(READY) dist  ## test the tutorial, the wheel, the Ansible collection, and that a second build is equal; needs root
+test-dist: $(READY) dist  ## test the tutorial, the wheel, the Ansible collection, lintian, arm64 and reproducibility; needs root
 	packaging/make-test-images.sh $(RELEASES)
 	$(PY) $(PYTEST) -m packaging tests/packaging --ignore-glob='$(HOST_TESTS)' --ignore=tests/packaging/test_containers.py $(ARGS)
 
@@ -164,8 +170,8 @@ docs: $(DOCS_READY)  ## build the documentation as a site in build/docs; a warni
 check-proto: $(READY)  ## check that the generated code is up to date
 	$(PY) scripts/generate_proto.py --check
 
-deb:  ## build the Debian packages of the last commit in build/deb (RELEASE=trixie for Debian 13)
-	packaging/build-deb.sh
+deb:  ## build the Debian packages in build/deb (ARCHS="amd64 arm64" for both architectures)
+	@packaging/build-deb.sh $(ARCHS)
 
 dist: $(RELEASE_READY)  ## build all packages of the last commit in dist (KEY=FINGERPRINT signs them)
 	PATH="$(abspath $(RELEASE_VENV))/bin:$$PATH" KEY="$(KEY)" packaging/build-release.sh
@@ -204,7 +210,7 @@ fuzz: $(READY)  ## fuzz the parsers: SECONDS=60 [TARGET="wire.*"] [SEED=8123]; T
 audit: $(READY)  ## check the pinned requirements for conflicts and known vulnerabilities
 	scripts/audit.sh $(VENV)
 
-lock:  ## update requirements/*.txt to the newest compatible releases
+lock:  ## update requirements/ to the newest compatible releases, and raise the package revision
 	PYTHON="$(PYTHON)" scripts/lock.sh
 
 clean:  ## remove all build products and environments

@@ -1,12 +1,15 @@
 #!/usr/bin/env bash
 # Install the third-party programs of tests/archive: Debian's packages, and the others in build/engines. Needs root.
+# With the argument "minio", install only that.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 to=$PWD/build/engines
 
+mkdir -p "$to"
+[ -x "$to/minio/bin/minio" ] || micromamba create --quiet --yes --prefix "$to/minio" --channel conda-forge minio-server
+[ "${1-}" != minio ] || exit 0
+
 scripts/apt_install.sh faketime
 command -v java >/dev/null || scripts/apt_install.sh default-jre-headless
-mkdir -p "$to"
 [ -d "$to/python" ] || "${PYTHON:-python3}" -m venv "$to/python"
 "$to/python/bin/pip" install -qq polars chdb pyspark
-[ -x "$to/minio/bin/minio" ] || micromamba create --quiet --yes --prefix "$to/minio" --channel conda-forge minio-server

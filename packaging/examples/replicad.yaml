@@ -111,7 +111,7 @@ limits:
   window: 8MiB
   # Connections with open calls. One principal gets three quarters of those that the others leave. Default: 1024.
   connections: 1024
-  # Open connections, with or without calls. gRPC 1.67 and later closes further connections at once. Above three
+  # Open connections, with or without calls. Any connections beyond this limit are closed immediately. Above three
   # quarters of it, the node closes idle ones. Set at least twice limits.connections. Default: 4096.
   sockets: 4096
   # Concurrent calls of one principal, on all its connections. Default: 1024.

@@ -39,7 +39,17 @@ UNUSED_IN_WHEELS = [
     *("pyarrow/include", "pyarrow/src", "pyarrow/tests", "pyarrow/*flight*"),
 ]
 # What the dependencies in debian/control provide.
-SYSTEM_LIBRARIES = ("ld-linux", "libc.", "libdl.", "libm.", "libpthread.", "librt.", "libutil.", "libgcc_s.", "libstdc++.")
+SYSTEM_LIBRARIES = (
+    "ld-linux",
+    "libc.",
+    "libdl.",
+    "libm.",
+    "libpthread.",
+    "librt.",
+    "libutil.",
+    "libgcc_s.",
+    "libstdc++.",
+)
 
 # -I ignores PYTHONPATH and ~/.local. -B keeps root from leaving files that dpkg does not know.
 LAUNCHER = """\

@@ -1,4 +1,4 @@
-"""Make gRPC trust the system's CA store instead of the list in its wheel. The bundled Python imports this at startup."""
+"""Make gRPC trust the system's CA store instead of the list in its wheel. Python imports this at startup."""
 
 import os
 

@@ -1,6 +1,6 @@
 """Notify systemd: ready, status line, watchdog, requests for more time.
 
-The protocol is sd_notify(3); docs/understand/adr/0015 explains when each message is sent.
+The protocol is sd_notify(3), through the sdnotify library; docs/understand/adr/0015 explains when each message is sent.
 Without systemd nothing is sent.
 """
 
@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import asyncio
 import os
-import socket
 import threading
 import time
 from collections.abc import Callable, Mapping
-from contextlib import suppress
 from typing import TypeVar
+
+import sdnotify  # type: ignore[import-untyped]
 
 SEND_TIMEOUT_S = 1.0  # systemd reads at once; if it hangs, losing a message is better than blocking the event loop
 STATUS_CHARS = 512  # fits a line of `systemctl status`
@@ -27,16 +27,9 @@ class Notifier:
     """Sends messages to the service manager at NOTIFY_SOCKET, if there is one. Never raises."""
 
     def __init__(self) -> None:
-        address = os.environ.get("NOTIFY_SOCKET", "")
-        if address.startswith("@"):  # the abstract namespace
-            address = "\0" + address[1:]
-        self._socket: socket.socket | None = None
-        if address:
-            # The socket stays open so that the watchdog still works when file descriptors run out.
-            with suppress(OSError):
-                self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
-                self._socket.settimeout(SEND_TIMEOUT_S)
-                self._socket.connect(address)
+        self._systemd = sdnotify.SystemdNotifier()
+        if self._systemd.socket is not None:
+            self._systemd.socket.settimeout(SEND_TIMEOUT_S)
 
     def ready(self) -> None:
         """Report that the node works, so that systemd starts the units that wait for it."""
@@ -69,9 +62,8 @@ class Notifier:
         self._send(f"EXTEND_TIMEOUT_USEC={int(seconds * 1_000_000)}")
 
     def _send(self, state: str) -> None:
-        if self._socket is not None:
-            with suppress(OSError):
-                self._socket.send(state.encode(errors="replace"))
+        # sdnotify encodes as latin-1 and systemd expects UTF-8; this keeps the UTF-8 bytes
+        self._systemd.notify(state.encode("utf-8", "replace").decode("latin-1"))
 
 
 def watchdog_interval_s(env: Mapping[str, str]) -> float | None:

@@ -26,9 +26,10 @@ from typing import NamedTuple, TypeVar
 
 from cryptography import x509
 from cryptography.exceptions import InternalError, InvalidSignature, UnsupportedAlgorithm
+from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
 from cryptography.utils import CryptographyDeprecationWarning
-from cryptography.x509.oid import ExtendedKeyUsageOID
+from cryptography.x509.oid import ExtendedKeyUsageOID, PublicKeyAlgorithmOID
 
 from replicad.errors import CertificateDateError, ConfigError, KeyFileError
 from replicad.security.key_files import CERTIFICATES_BYTES, read_file, read_private
@@ -412,6 +413,16 @@ def _key_faults(certificate_file: str, certificate: x509.Certificate, key_pem: b
     else:
         if not same_key(certificate, private.public_key()):
             yield f"does not belong to the certificate in {certificate_file}; use the key that it was issued with"
+        elif not _has_supported_key(certificate):
+            yield "is of a type that gRPC cannot use; issue a certificate for an RSA, ECDSA P-256 or ECDSA P-384 key"
+
+
+def _has_supported_key(certificate: x509.Certificate) -> bool:
+    """Return whether gRPC can use the key. It loads Ed25519 and P-521 keys, but then fails every handshake."""
+    key = certificate.public_key()
+    if isinstance(key, ec.EllipticCurvePublicKey):
+        return isinstance(key.curve, ec.SECP256R1 | ec.SECP384R1)
+    return certificate.public_key_algorithm_oid == PublicKeyAlgorithmOID.RSAES_PKCS1_v1_5
 
 
 def _read_certificates(

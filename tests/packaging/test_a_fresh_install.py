@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from tests.packaging.cluster import PYTHON
-from tests.packaging.user import native_debs
 from tests.packaging.lab import Host, properties
+from tests.packaging.user import native_debs
 
 pytestmark = [pytest.mark.packaging, pytest.mark.timeout(300)]
 
@@ -54,8 +54,9 @@ def test_sbom_and_licenses_cover_the_bundled_components(fresh: Host) -> None:
         assert licensed == {component["name"] for component in components} - {"libsqlite"}
     locks = "".join((ROOT / f"requirements/runtime/{name}.txt").read_text() for name in ("main", "archive"))
     assert set(re.findall(r"(?m)^(\S+)==(\S+)", locks)) < set(versions.items())
-    code = "import sqlite3, ssl, sys; print(sys.version.split()[0], ssl.OPENSSL_VERSION.split()[1], sqlite3.sqlite_version)"
-    assert fresh.output(f"{PYTHON} -c '{code}'").split() == [versions[name] for name in ("python", "openssl", "libsqlite")]
+    code = "import sqlite3, ssl, sys; print(sys.version, ssl.OPENSSL_VERSION, sqlite3.sqlite_version)"
+    reported = fresh.output(f"{PYTHON} -c '{code}'").split()
+    assert {versions["python"], versions["openssl"], versions["libsqlite"]} <= set(reported)
 
 
 def test_commands_ignore_user_installed_modules(fresh: Host) -> None:

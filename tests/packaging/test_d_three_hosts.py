@@ -15,8 +15,16 @@ from typing import Any
 import pytest
 
 from replicad.errors import ExitCode
-from tests.packaging.cluster import HOST_ADDRESSES, MASTER, NAMES, WITH_CREDENTIAL, WORKERS, ThreeHosts, documented
-from tests.packaging.cluster import PYTHON
+from tests.packaging.cluster import (
+    HOST_ADDRESSES,
+    MASTER,
+    NAMES,
+    PYTHON,
+    WITH_CREDENTIAL,
+    WORKERS,
+    ThreeHosts,
+    documented,
+)
 from tests.packaging.lab import Failed, Host, control_groups, own_control_groups, properties
 from tests.packaging.user import readme_block
 from tests.support.programs import ROOT

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import base64
 import re
 import shutil
 
@@ -34,6 +35,7 @@ unpacked: {description: "The packages that have files on the host, even if incom
 architecture: {description: "The Debian architecture, such as amd64.", type: str}
 system_problem: {description: Why the operating system is not supported; empty if it is., type: str}
 has_pip_archiver: {description: Whether the archiver's virtual environment from release 0.5 exists., type: bool}
+has_unusable_tls_key: {description: Whether the bundled gRPC cannot use the node's TLS key., type: bool}
 config: {description: The text of the node's configuration; empty without one., type: str}
 ca: {description: The text of the node's CA bundle; empty without one., type: str}
 gateway_id_key: {description: The fingerprint of the gateway's id key; empty without one., type: str}
@@ -53,6 +55,8 @@ archive_dir_problem: {description: The same for O(archive_dir); missing without 
 free: {description: The free space of its disk in percent; missing without the directory., type: int}
 """
 OPTIONS = {"data_dir": {"type": "str", "required": True}, "archive_dir": {"type": "str", "default": ""}}
+# The DER object identifiers of rsaEncryption, P-256 and P-384, which replicad/security/certificates.py accepts.
+USABLE_KEY_OIDS = ("06092a864886f70d010101", "06082a8648ce3d030107", "06052b81040022")
 NO_UNIT = {"ActiveState": "inactive", "LoadState": "not-found", "StatusText": ""}
 
 
@@ -68,6 +72,7 @@ def host_info(host, *, data_dir, archive_dir):
         "architecture": architecture,
         "system_problem": system_problem(host, architecture),
         "has_pip_archiver": host.path("/opt/replicad-archive/pyvenv.cfg").exists(),
+        "has_unusable_tls_key": has_unusable_key(host.text("/etc/replicad/tls.crt")),
         "config": host.text(CONFIG),
         "ca": host.text(CA),
         "gateway_id_key": id_key_fingerprint(host.text(GATEWAY_ID_KEY)),
@@ -91,6 +96,15 @@ def host_info(host, *, data_dir, archive_dir):
         disk = shutil.disk_usage(directory)
         info["free"] = 100 * disk.free // (disk.used + disk.free)  # without root's reserve, as df counts
     return info
+
+
+def has_unusable_key(pem):
+    """Return whether the first certificate has an unsupported key type. The host may not have an X.509 parser."""
+    match = re.search("-----BEGIN CERTIFICATE-----([^-]+)", pem)
+    try:
+        return bool(match) and not any(bytes.fromhex(oid) in base64.b64decode(match[1]) for oid in USABLE_KEY_OIDS)
+    except ValueError:  # a corrupt file, which deploy replaces
+        return False
 
 
 def _clients(host):

@@ -368,6 +368,15 @@ def old_releases(site):
             yield f"{host} runs replicad {listed(old)}. Upgrade to {OLDEST_RELEASE} first, using its collection"
 
 
+def unusable_tls_keys(site):
+    """The packages of release 0.5 used Debian's gRPC, which supports more key types than the bundled one."""
+    if hosts := [host for host, survey in site.members.items() if survey["has_unusable_tls_key"]]:
+        yield (
+            f"This release cannot use the TLS key type of {listed(hosts)}. Set replicad_tls_certificate and"
+            " replicad_tls_key to an RSA, ECDSA P-256 or ECDSA P-384 pair, and run replicad.cluster.deploy first"
+        )
+
+
 def unusable_directories(site):
     """Custom directories must work inside the services' sandbox."""
     for host in site.in_run:

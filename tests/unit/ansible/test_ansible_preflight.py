@@ -432,6 +432,14 @@ def test_deploy_keeps_the_list_of_nodes(cluster: Cluster) -> None:
     cluster.rejects("deploy", "The cluster has the nodes n1, n2, but the inventory has n1")
 
 
+def test_unusable_tls_key_blocks_only_the_upgrade(cluster: Cluster) -> None:
+    site = cluster.site()
+    site.reached["n2"]["has_unusable_tls_key"] = True
+    preflight.preflight(site, "deploy")
+    with pytest.raises(ValueError, match="TLS key type of n2"):
+        preflight.preflight(site, "upgrade")
+
+
 def test_upgrade_cannot_skip_a_release(cluster: Cluster) -> None:
     site = cluster.site(limit=["n1"])
     site.reached["n1"]["versions"] = {"replicad": "0.5.0", "replicad-cli": "0.10.0"}

@@ -83,6 +83,12 @@ def test_a_credential_overrides_the_key_file_and_may_be_the_only_key(tmp_path: P
         assert load_config(write(tmp_path, text), env).key_file == str(tmp_path / "credentials" / "node.key")
 
 
+def test_the_placeholder_of_old_systemd_is_not_a_credential(tmp_path: Path) -> None:
+    (tmp_path / "node.key").write_text("-")
+    config = load_config(write(tmp_path, GOOD), {"CREDENTIALS_DIRECTORY": str(tmp_path)})
+    assert config.key_file == "/etc/replicad/node.key"
+
+
 def test_a_command_that_does_not_sign_needs_no_key(tmp_path: Path) -> None:
     config = load_config(write(tmp_path, GOOD.replace("key: /etc/replicad/node.key\n", "")), {}, signs=False)
     assert config.key_file == os.devnull

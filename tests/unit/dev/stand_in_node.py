@@ -5,11 +5,11 @@ its arguments and the relevant environment variables.
 """
 
 import os
-import re
 import signal
-import socket
 import sys
 from pathlib import Path
+
+import sdnotify  # type: ignore[import-untyped]
 
 config_file = Path(sys.argv[sys.argv.index("--config") + 1])
 mode_file = config_file.parent / "mode"
@@ -18,14 +18,13 @@ signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})
 
 for name in ("AUTH_TOKEN", "PORT", "MACHINE_ID"):
     print(f"{name}={os.environ.get(name)}", flush=True)
-notifier = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
-notifier.connect(re.sub("^@", "\0", os.environ["NOTIFY_SOCKET"]))
-notifier.send(b"STATUS=reading the log")
+notifier = sdnotify.SystemdNotifier(debug=True)
+notifier.notify("STATUS=reading the log")
 if "asks-for-time" in modes:
-    notifier.send(b"EXTEND_TIMEOUT_USEC=3600000000")
+    notifier.notify("EXTEND_TIMEOUT_USEC=3600000000")
 if "dies" in modes:
     sys.exit("the disk is on fire")
 if "never-ready" not in modes:
-    notifier.send(b"READY=1")
+    notifier.notify("READY=1")
 while signal.sigwait({signal.SIGTERM}) and "stubborn" in modes:
     pass

@@ -1,10 +1,8 @@
 """Values that the packaging repeats agree with the code."""
 
-import os
 import re
 import shutil
 import subprocess
-import sys
 import tomllib
 from pathlib import Path
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ssl
 import time
+from contextlib import nullcontext
 from datetime import UTC, datetime, timedelta
 from inspect import signature
 from pathlib import Path
@@ -21,6 +22,7 @@ from replicad.security.certificates import Files
 from tests.support.certificates import Shown, client_of, files_of, new_ca, node_of, now
 from tests.support.commandline import CommandLine
 from tests.support.directories import share_with_group
+from tests.unit.ansible.collection import plugin
 
 NOW = datetime.now(UTC)
 
@@ -254,6 +256,25 @@ def test_a_chain_through_an_intermediate_works_with_all_common_key_types(kind: s
     leaf = ca_certificate(names[2], names[1], keys[2].public_key(), keys[1], ca=False)
     assert certificates.path_of([leaf, between], [root]) == [leaf, between, root]
     assert certificates.path_of([leaf], [root]) == []
+
+
+def test_key_types_that_fail_grpc_handshakes_are_rejected(tmp_path: Path) -> None:
+    cases: list[tuple[rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey, bool]] = [
+        (rsa.generate_private_key(65537, 2048), True),
+        (ec.generate_private_key(ec.SECP256R1()), True),
+        (ec.generate_private_key(ec.SECP384R1()), True),
+        (ec.generate_private_key(ec.SECP521R1()), False),
+        (ed25519.Ed25519PrivateKey.generate(), False),
+    ]
+    name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "client")])
+    file = tmp_path / "client.pem"
+    file.touch(0o600)
+    for key, is_usable in cases:
+        pem = ca_certificate(name, name, key.public_key(), key).public_bytes(Encoding.PEM)
+        file.write_bytes(pem + key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
+        with nullcontext() if is_usable else pytest.raises(ConfigError, match="gRPC cannot use"):
+            certificates.load_client(str(file), str(file), str(file), now_s=NOW.timestamp())
+        assert plugin("modules.host_info").has_unusable_key(pem.decode()) != is_usable  # the upgrade's preflight check
 
 
 def test_names_are_selected_by_type_and_optionally_only_for_servers(tmp_path: Path) -> None:
