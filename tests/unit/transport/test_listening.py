@@ -43,8 +43,11 @@ async def test_an_unresolvable_listen_address_is_reported() -> None:
 
 @pytest.mark.parametrize("address", ["127.0.0.1:50052", "[2001:db8::1]:50052"])
 async def test_an_error_names_both_reasons_why_an_address_cannot_be_used(address: str) -> None:
+    def fail_to_bind(_: str) -> int:
+        raise RuntimeError("Failed to bind to address")
+
     with pytest.raises(BusyError) as caught:
-        await _listen(lambda _: 0, address, "listen")  # gRPC's result if it cannot bind
+        await _listen(fail_to_bind, address, "listen")
     why = "another program uses the port, or this host does not have the address"
     assert str(caught.value) == f"cannot listen on {address}: {why}; change listen"
     assert caught.value.exit_code is ExitCode.TRY_AGAIN
