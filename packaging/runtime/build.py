@@ -29,7 +29,7 @@ SITE_PACKAGES = f"{STDLIB}/site-packages"
 MACHINES = {"amd64": "x86_64", "arm64": "aarch64"}
 
 UNUSED_IN_STDLIB = [
-    *("site-packages", "__pycache__", "ensurepip", "config-*", "*.orig"),
+    *("site-packages", "__pycache__", "ensurepip", "config-*", "*.orig", "macholib"),
     *("test", "_test*", "_ctypes_test*", "_xxtest*", "xx*"),
     *("idlelib", "*tkinter*", "turtle*", "readline.*.so", "*curses", "_curses*"),
 ]

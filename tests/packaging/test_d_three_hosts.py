@@ -7,9 +7,7 @@ import re
 import ssl
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
-from datetime import datetime
-from itertools import pairwise
+from contextlib import contextmanager
 from typing import Any
 
 import pytest
@@ -25,7 +23,7 @@ from tests.packaging.cluster import (
     ThreeHosts,
     documented,
 )
-from tests.packaging.lab import Failed, Host, control_groups, own_control_groups, properties
+from tests.packaging.lab import Failed, Host, properties
 from tests.packaging.user import readme_block
 from tests.support.programs import ROOT
 from tests.support.waiting import eventually_true
@@ -370,51 +368,16 @@ credentials = grpc.ssl_channel_credentials(open("pki/ca.crt", "rb").read())
 channel = grpc.secure_channel(sys.argv[1], credentials, [("grpc.max_send_message_length", -1)])
 channel.unary_unary("/grpc.health.v1.Health/Check")(bytes(600 << 20), timeout=60)
 """
-MEMORY_BYTES = 200 << 20
-MORE_MEMORY_BYTES = 64 << 20  # a group of cgroup v1 counts only what a process gets after it has entered
-FAILOVER_S = 5.0  # between two posts of the command line, on a busy machine
 
 
-@contextmanager
-def little_memory(host: Host) -> Iterator[None]:
-    """Limit the node's memory: by the unit, and from outside if this machine has the controller in cgroup v1."""
-    host.ssh(f"systemctl set-property --runtime replicad MemoryMax={MEMORY_BYTES}")
-    with ExitStack() as stack:
-        stack.callback(host.ssh, "systemctl set-property --runtime replicad MemoryMax=50%")
-        for parent in (each for each in control_groups() if (each / "memory.limit_in_bytes").exists()):
-            (group := parent / f"{host.machine}-node").mkdir(exist_ok=True)  # a failed run leaves it
-            stack.callback(lambda group=group: (group / "cgroup.procs").read_text() or group.rmdir())  # type: ignore[misc]
-            (group / "memory.limit_in_bytes").write_text(str(MORE_MEMORY_BYTES))
-            for unit in (each for each in own_control_groups(host.machine) if each.name == "replicad.service"):
-                (group / "cgroup.procs").write_text((unit / "cgroup.procs").read_text())
-        yield
-
-
-def test_a_master_that_is_killed_for_a_huge_request_restarts_and_posts_go_on(three: ThreeHosts) -> None:
+def test_a_huge_request_without_a_token_is_not_buffered(three: ThreeHosts) -> None:
     name = three.client.wait_for_master()
     host = three.by_name[name]
-    restarts, start = int(properties(host, "replicad")["NRestarts"]), len(three.client.listed(name))
-
-    def arrives_in_time() -> bool:
-        """Send the request. On a busy machine, the node may end it before it has filled the memory."""
-        done = three.desk.ssh(f"{PYTHON} - {HOST_ADDRESSES[name]}", stdin=HUGE_REQUEST, check=False)
-        return "no request arrived within" not in done.stderr
-
-    with little_memory(host), posts_going_on(three, w="majority", prefix="huge-") as go_on:
-        eventually_true(arrives_in_time, within_s=BACK_S, what="the request fills the memory")
-        go_on()
-        eventually_true(
-            lambda: (
-                (unit := properties(host, "replicad"))["ActiveState"] == "active"
-                and int(unit["NRestarts"]) == restarts + 1
-            ),
-            within_s=BACK_S,
-            what=f"restart of {name}",
-        )
-    times = [datetime.fromisoformat(record["time"]).timestamp() for record in three.client.records(name)[start:-1]]
-    pause_s = max(after - before for before, after in pairwise(times))
-    print(f"posts paused for {pause_s:.2f} s")
-    assert pause_s < FAILOVER_S
+    pid = properties(host, "replicad")["MainPID"]
+    result = three.desk.ssh(f"{PYTHON} - {HOST_ADDRESSES[name]}", stdin=HUGE_REQUEST, check=False)
+    assert "RESOURCE_EXHAUSTED" in result.stderr
+    peak_kib = int(host.output(f"grep VmHWM /proc/{pid}/status").split()[1])
+    assert peak_kib < 200 << 10
 
 
 def test_the_checkpoint_timer_is_set_up_as_documented_and_fails_loudly_on_a_rewrite(three: ThreeHosts) -> None:
