@@ -48,7 +48,8 @@ cyclonedx-py environment --output-reproducible --pyproject "$work/source/pyproje
 # The components of the image are its Debian packages. replicad-runtime, which is one of them, has its own SBOM above.
 mkdir "$work/image"
 tar --extract --file "$dist/$image" --directory "$work/image"
-debsbom generate --sbom-type cdx --root "$work"/image/*.tar --distro-name replicad --distro-version "$version" \
+layer=$(jq --raw-output '.[0].Layers[0]' "$work/image/manifest.json") # it contains all files
+debsbom generate --sbom-type cdx --root "$work/image/$layer" --distro-name replicad --distro-version "$version" \
     --timestamp "$(date --utc --iso-8601=seconds --date="@$SOURCE_DATE_EPOCH")" \
     --cdx-serialnumber "$(python3 -c 'import sys, uuid; print(uuid.uuid5(uuid.NAMESPACE_OID, sys.argv[1]))' "$(git rev-parse HEAD)")" \
     --out - >"$dist/$image.cdx.json"

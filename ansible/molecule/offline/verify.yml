@@ -1,4 +1,14 @@
 ---
+- name: Provide the unrelated CAs that the next checks use
+  hosts: all
+  gather_facts: false
+  tasks:
+    - name: Copy the controller's CAs
+      ansible.builtin.copy:
+        src: /etc/ssl/certs/ca-certificates.crt
+        dest: /etc/ssl/certs/
+        mode: "0644"
+
 - name: Check the running cluster
   ansible.builtin.import_playbook: ../shared/verify.yml
 

@@ -17,7 +17,9 @@
         quiet: true
 
     - name: Check the exposure of the unit
-      ansible.builtin.command: systemd-analyze security --threshold=15 replicad.service
+      ansible.builtin.command: systemd-analyze security replicad.service # --threshold would need systemd 250
+      register: verify_exposure
+      failed_when: "verify_exposure.stdout is not search('exposure level for replicad.service: (0[.].|1[.][0-5]) ')"
       changed_when: false
 
     - name: Check that the node can write only to its data directory

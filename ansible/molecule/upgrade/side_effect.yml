@@ -25,7 +25,7 @@
         test ! -e /usr/lib/replicad
         systemctl start replicad-archive-verify
         cd /var/lib/replicad-archive-verify
-        cp *.policy earlier.policy
+        cp -p *.policy earlier.policy
         sha256sum "$PWD"/*.policy {{ replicad_archive_target | default('/var/lib/replicad-archive') }}/log=*/*/*.parquet >/root/before
       changed_when: true
 
