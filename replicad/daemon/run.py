@@ -9,6 +9,9 @@ import sys
 import time
 from pathlib import Path
 
+# The query parser imports this on first use, but by then a package upgrade may have removed its files.
+import lark  # noqa: F401
+
 from replicad import __version__
 from replicad.config.live import LiveConfig
 from replicad.config.model import Config

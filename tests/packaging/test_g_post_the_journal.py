@@ -25,7 +25,7 @@ def host(lab: ReleaseLab, used: Host) -> Iterator[Host]:
     start_one_node(made)
     made.write("/etc/systemd/system/post-journal.service", readme_block("[Service]", page=PAGE))
     made.write("/etc/post-journal.env", f"REPLICAD_ADDRESS={ADDRESSES[MASTER]}\n", mode=0o600)
-    made.ssh(f"{readme_command('apt install', page=PAGE)} --yes")
+    made.ssh(f"apt-get update && {readme_command('apt install', page=PAGE)} --yes")
     made.ssh(readme_command("systemctl enable", page=PAGE))
     yield made
     made.die()
