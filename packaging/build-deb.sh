@@ -26,9 +26,11 @@ scripts/apt_install.sh ca-certificates debhelper python3-venv
 /usr/bin/python3 -c 'import sys; sys.exit(sys.version_info < (3, 10))' ||
     fail "the build needs Debian 12, Ubuntu 22.04 or later; build the packages in a container: $in_container"
 
-# Not in /tmp, which may be small or mounted noexec.
+# Avoid /tmp, which may be small or mounted noexec, unless debhelper would trip over a space or quote in our path.
 mkdir -p "$out"
-work=$(mktemp -d "$PWD/build/deb-work.XXXXXX")
+parent=$(realpath build)
+[[ $parent =~ ^[A-Za-z0-9/._+-]+$ ]] || parent=${TMPDIR:-/tmp}
+work=$(mktemp -d "$parent/deb-work.XXXXXX")
 trap 'rm -rf "$work"' EXIT
 
 # The changelog's date, unlike the commit's, is also available in a container or a downloaded source tree.

@@ -13,6 +13,7 @@ atheris="python_version < '3.14' and platform_machine == 'x86_64'"
 lock() { # lock NAME TITLE PIP-ARGUMENTS...
     local name=$1 title=$2
     shift 2
+    echo "updating requirements/$name.txt"
     "${PYTHON:-python3}" -m venv "$work/$name"
     "$work/$name/bin/pip" install --quiet --upgrade pip # --group came with pip 25.1
     "$work/$name/bin/pip" install --quiet "$@"

@@ -9,6 +9,7 @@ A *consumer* is a named reader whose *position*, the offset of its next record, 
 from __future__ import annotations
 
 import asyncio
+import ctypes
 import itertools
 import os
 import signal
@@ -25,6 +26,7 @@ from replicad.wire.json_text import record_json
 RETRY_S = 1.0  # the pause after the first failure of the command; it doubles with each further one
 RETRY_MAX_S = 60.0
 STOP_S = 3.0  # from SIGTERM to SIGKILL for the command
+_MFD_CLOEXEC = 1
 
 
 async def deliver(
@@ -87,10 +89,18 @@ def _start(shell_command: str, lines: bytes) -> subprocess.Popen[bytes]:
 
     Its input is a complete file, not a pipe, so it never sees a part of a line if this process is killed.
     """
-    with open(os.memfd_create("records"), "w+b") as file:  # noqa: PTH123 - in memory
+    with os.fdopen(_memfd_create(), "w+b") as file:
         file.write(lines)
         file.seek(0)
         return subprocess.Popen(shell_command, shell=True, stdin=file, start_new_session=True)  # noqa: S602 - as asked
+
+
+def _memfd_create() -> int:
+    """Return an in-memory file. The packages' Python is built for an old glibc, so its os module omits this call."""
+    descriptor: int = ctypes.CDLL(None, use_errno=True).memfd_create(b"records", _MFD_CLOEXEC)
+    if descriptor < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return descriptor
 
 
 def _stop(child: subprocess.Popen[bytes]) -> None:

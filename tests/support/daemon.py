@@ -17,7 +17,7 @@ from types import TracebackType
 from typing import Self
 
 import replicad
-from replicad.dev.process import NOT_INHERITED, node_command, readable
+from replicad.dev.process import NOT_INHERITED, node_command, pidfd_open, readable
 from tests.support.tuned_node import NODE_PROGRAM
 from tests.support.waiting import PATIENCE_S
 
@@ -66,7 +66,7 @@ class Daemon:
                 stderr=log,
                 env=_environment(variables),
             )
-        self._pidfd = os.pidfd_open(self.process.pid)
+        self._pidfd = pidfd_open(self.process.pid)
 
     def __enter__(self) -> Self:
         return self

@@ -65,7 +65,7 @@ def package_plan(host, groups, *, deb_dir, version, state, any_system):
             _choose_sources(plan, host, deb_dir=deb_dir, version=str(version), is_upgrade=is_upgrade)
         elif deb_dir:
             plan.version = listed(_version(file) for file in _debs(deb_dir, packages[0], host["architecture"]))
-    except ValueError as error:
+    except (OSError, ValueError) as error:
         plan.problem = str(error)
     return asdict(plan)
 
@@ -91,6 +91,8 @@ def _choose_sources(plan, host, *, deb_dir, version, is_upgrade):
         plan.names = [f"{name}={plan.version}" for name in names]
     else:
         plan.names = plan.packages
+    if held := [name for name in names if name in host["held"] and host["versions"].get(name) != plan.version]:
+        raise ValueError(f"its packages are on hold. Run `apt-mark unhold {' '.join(held)}` on the host")
 
 
 def _local_files(directory, names, architecture):
@@ -108,7 +110,22 @@ def _local_files(directory, names, architecture):
             f" `make deb ARCHS={architecture}` in replicad's source tree. On systems other than Debian and Ubuntu, run"
             " `docker build --file packaging/container/Dockerfile --target packages --output build/deb .`"
         )
+    if truncated := [file.name for candidates in files.values() for file in candidates if _is_truncated(file)]:
+        raise ValueError(f"{listed(truncated)} in {source} is incomplete. Copy or build it again")
     return {name: candidates[0] for name, candidates in files.items()}
+
+
+def _is_truncated(path):
+    """Return whether the file ends before the three members that deb(5) requires. The controller may not have dpkg."""
+    end = len("!<arch>\n")
+    with path.open("rb") as file:
+        for _ in range(3):
+            file.seek(end + end % 2)  # ar aligns its 60-byte headers to even offsets
+            size = file.read(60)[48:58].strip()
+            if not size.isdigit():
+                return True
+            end = file.tell() + int(size)
+    return path.stat().st_size < end
 
 
 def _reject_old_release(version, source):

@@ -32,6 +32,7 @@ EXAMPLES = r"""
 RETURN = r"""
 versions: {description: The version of each installed package of replicad., type: dict}
 unpacked: {description: "The packages that have files on the host, even if incompletely installed.", type: list}
+held: {description: The packages that are on hold., type: list}
 architecture: {description: "The Debian architecture, such as amd64.", type: str}
 system_problem: {description: Why the operating system is not supported; empty if it is., type: str}
 has_pip_archiver: {description: Whether the archiver's virtual environment from release 0.5 exists., type: bool}
@@ -69,6 +70,7 @@ def host_info(host, *, data_dir, archive_dir):
     info = {
         "versions": {name: version for name, (status, version) in packages.items() if status == "installed"},
         "unpacked": [name for name, (status, _) in packages.items() if status != "config-files"],
+        "held": re.findall(r"(?m)^(\S+)\s+hold$", host.run("dpkg", "--get-selections", "replicad*").stdout),
         "architecture": architecture,
         "system_problem": system_problem(host, architecture),
         "has_pip_archiver": host.path("/opt/replicad-archive/pyvenv.cfg").exists(),

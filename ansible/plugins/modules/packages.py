@@ -71,8 +71,10 @@ def _install(host, names, *, downgrade, remedy):
         update_errors = _run(host, "apt-get", "update", "--quiet").stderr  # an unrelated repository may be broken
     result = _run(host, *command, *names)
     if result.returncode:
+        # apt-get prints dpkg's errors, such as a full disk, on standard output.
+        dpkg_errors = "".join(re.findall(r"(?m)^dpkg: .*\n(?: .*\n)*", result.stdout))
         message = f"Cannot install {', '.join(names)}. {remedy}".strip()
-        raise ModuleError(message, stdout=result.stdout, stderr=update_errors + result.stderr)
+        raise ModuleError(message, stdout=result.stdout, stderr=update_errors + dpkg_errors + result.stderr)
     return "Setting up " in result.stdout
 
 

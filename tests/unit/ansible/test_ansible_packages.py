@@ -11,15 +11,16 @@ from tests.unit.ansible.collection import plugin
 
 NODE = dict.fromkeys(("replicad-runtime", "replicad", "replicad-cli"), "0.6.0-1")
 OLD_NODE = dict.fromkeys(("python3-replicad", "replicad", "replicad-cli"), "0.5.0")
+DEB = b"!<arch>\n" + b"%-48s%-10d`\nodd\n" % (b"member", 3) * 3
 WITH_ARCHIVER = ["replicad", "replicad_archivers"]
 
 
 @pytest.fixture
 def debs(tmp_path: Path) -> Path:
     for name in ("replicad", "replicad-cli", "replicad-gateway"):
-        (tmp_path / f"{name}_0.6.0-2_all.deb").touch()
+        (tmp_path / f"{name}_0.6.0-2_all.deb").write_bytes(DEB)
     for name in ("replicad-runtime", "replicad-archive"):
-        (tmp_path / f"{name}_0.6.0-2_amd64.deb").touch()
+        (tmp_path / f"{name}_0.6.0-2_amd64.deb").write_bytes(DEB)
     return tmp_path
 
 
@@ -30,6 +31,7 @@ def plan(deb_dir: Path | str, versions: dict[str, str], **changes: Any) -> dict[
     host = {
         "versions": versions,
         "unpacked": list(versions),
+        "held": [],
         "architecture": "amd64",
         "system_problem": "",
         "has_pip_archiver": False,
@@ -44,15 +46,26 @@ def copied(result: dict[str, Any]) -> set[str]:
 
 def test_each_host_gets_its_own_architecture(debs: Path) -> None:
     assert "make deb ARCHS=arm64" in plan(debs, {}, architecture="arm64")["problem"]
-    (debs / "replicad-runtime_0.6.0-2_arm64.deb").touch()
+    (debs / "replicad-runtime_0.6.0-2_arm64.deb").write_bytes(DEB)
     for architecture in ("amd64", "arm64"):
         result = plan(debs, {}, architecture=architecture)
         assert copied(result) == set(NODE)
         assert result["files"][0].endswith(f"_{architecture}.deb")
 
 
+def test_truncated_files_are_rejected(debs: Path) -> None:
+    for size in range(len(DEB) - 1):
+        (debs / "replicad_0.6.0-2_all.deb").write_bytes(DEB[:size])
+        assert "is incomplete" in plan(debs, {})["problem"]
+
+
+def test_held_packages_block_only_an_upgrade(debs: Path) -> None:
+    assert copied(plan(debs, NODE, held=["replicad"])) == set()
+    assert "apt-mark unhold replicad`" in plan(debs, NODE, held=["replicad"], state="latest")["problem"]
+
+
 def test_mixed_versions_in_the_directory_are_rejected(debs: Path) -> None:
-    (debs / "replicad_0.5.0_all.deb").touch()
+    (debs / "replicad_0.5.0_all.deb").write_bytes(DEB)
     assert "contains versions 0.5.0, 0.6.0-2" in plan(debs, {})["problem"]
 
 

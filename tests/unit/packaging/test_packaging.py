@@ -1,5 +1,7 @@
 """Values that the packaging repeats agree with the code."""
 
+import ast
+import importlib
 import re
 import shutil
 import subprocess
@@ -110,3 +112,17 @@ def test_new_revision_prepends_a_changelog_entry(tmp_path: Path) -> None:
 def test_each_daemon_has_a_memory_limit_and_restarts(unit: str) -> None:
     lines = (PACKAGING / f"systemd/{unit}.service").read_text().splitlines()
     assert {"MemoryMax=50%", "MemorySwapMax=0", "Restart=on-failure"} <= set(lines)
+
+
+def test_this_python_provides_every_system_call_that_the_product_uses() -> None:
+    """conda-forge's builds, which the packages and `make test-portability` use, omit calls such as os.memfd_create."""
+    modules = ["errno", "fcntl", "mmap", "os", "resource", "select", "signal", "socket", "time"]
+    missing = set()
+    for file in PACKAGING.parent.glob("replicad/**/*.py"):
+        source = file.read_text()
+        imported = {name: importlib.import_module(name) for name in modules if f"\nimport {name}\n" in source}
+        for node in ast.walk(ast.parse(source if imported else "")):
+            match node:
+                case ast.Attribute(ast.Name(name), attr) if name in imported and not hasattr(imported[name], attr):
+                    missing.add(f"{file.name}: {name}.{attr}")
+    assert missing == set()

@@ -32,4 +32,9 @@
 
 - name: Configure and start the archiver
   ansible.builtin.include_tasks: service.yml
-  when: not ansible_check_mode
+  when: not ansible_check_mode and replicad_archiver_secret is exists
+
+- name: Report an archiver that has not been deployed
+  ansible.builtin.debug:
+    msg: "WARNING: this archiver has no token yet. Run replicad.cluster.deploy to create one and start the archiver"
+  when: not ansible_check_mode and replicad_archiver_secret is not exists
