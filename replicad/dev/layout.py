@@ -121,7 +121,8 @@ class Layout:
         scripts = Path(sysconfig.get_path("scripts"))  # of this installation
         cli = scripts / "replicad-cli"
         # The shell that sources the file decides: its PATH may differ from that of this process.
-        is_found = f'[ "$(command -v {cli.name})" = {shlex.quote(str(cli))} ]'
+        # -ef follows the package's link in /usr/bin, so the bundled python3 does not end up on PATH.
+        is_found = f'[ "$(command -v {cli.name})" -ef {shlex.quote(str(cli))} ]'
         extend_path = f'{is_found} || export PATH={shlex.quote(str(scripts))}:"$PATH"'
         shell_lines = [extend_path] if exists(cli) else []
         write_env(self.env_file, self.client_env(), *shell_lines)

@@ -56,6 +56,25 @@
       vars:
         versions_expected: {log-1: old, log-2: old, log-3: old}
 
+- name: Upgrade without enough disk space
+  hosts: log-2
+  gather_facts: false
+  tasks:
+    - name: Leave too little room for the runtime
+      ansible.builtin.shell: mkdir /usr/lib/replicad && mount -t tmpfs -o size=10M tmpfs /usr/lib/replicad
+      changed_when: true
+
+    - name: Upgrade
+      ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
+      vars:
+        playbook: upgrade
+        playbook_fails: true
+        expected_texts: [No space left on device]
+
+    - name: Check that the old programs still work, and make room
+      ansible.builtin.shell: replicad --version && replicad-cli --version && umount /usr/lib/replicad
+      changed_when: true
+
 - name: Upgrade to a version that does not start
   hosts: log-2
   gather_facts: false

@@ -90,7 +90,7 @@ def _choose_sources(plan, host, *, deb_dir, version, is_upgrade):
             raise ValueError(f"replicad_package_version must include the package revision, as in {plan.version}-1")
         plan.names = [f"{name}={plan.version}" for name in names]
     else:
-        plan.names = plan.packages
+        plan.names = names if is_upgrade else plan.packages
     if held := [name for name in names if name in host["held"] and host["versions"].get(name) != plan.version]:
         raise ValueError(f"its packages are on hold. Run `apt-mark unhold {' '.join(held)}` on the host")
 

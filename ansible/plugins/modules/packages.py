@@ -5,8 +5,9 @@ from __future__ import annotations
 
 import re
 import time
+from pathlib import PurePath
 
-from ..module_utils.host import OLD_LIBRARY, RUNTIME, ModuleError, run_module
+from ..module_utils.host import BUNDLED_PYTHON, OLD_LIBRARY, RUNTIME, ModuleError, run_module
 
 DOCUMENTATION = r"""
 module: packages
@@ -53,6 +54,11 @@ def packages(host, *, names, state, downgrade, remedy):
     if state == "present":
         installed = {name for name, (status, _) in host.packages(names).items() if status == "installed"}
         names = [name for name in names if name not in installed]
+    # dpkg continues after a failure, so with a full disk it would replace the programs of release 0.5 with links to a
+    # runtime that is not there. Pre-Depends would prevent that too, but would break `dpkg --install *.deb`.
+    runtime = [name for name in names if PurePath(name).name.startswith(RUNTIME)]
+    if runtime and host.packages([OLD_LIBRARY]) and not host.path(BUNDLED_PYTHON).exists():
+        _install(host, runtime, downgrade=downgrade, remedy=remedy)
     return {"changed": bool(names) and _install(host, names, downgrade=downgrade, remedy=remedy)}
 
 

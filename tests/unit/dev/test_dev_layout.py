@@ -107,6 +107,11 @@ def test_the_env_file_lets_a_shell_find_the_cli_whatever_path_the_cluster_had(
     command = ["/bin/sh", "-ec", '. "$0"; . "$0"; echo "$PATH"', str(made.env_file)]
     assert subprocess.check_output(command, env={"PATH": "/nowhere"}, text=True) == f"{cli.parent}:/nowhere\n"
 
+    links = tmp_path / "links"  # as /usr/bin with the Debian packages
+    links.mkdir()
+    (links / cli.name).symlink_to(cli)
+    assert subprocess.check_output(command, env={"PATH": str(links)}, text=True) == f"{links}\n"
+
 
 def test_settings_appear_in_every_config(tmp_path: Path) -> None:
     made = layout.create(tmp_path, ports=[6001, 6002], settings={"timeouts": {"heartbeat": "100ms"}})
