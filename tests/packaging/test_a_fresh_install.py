@@ -45,7 +45,7 @@ def test_node_packages_total_at_most_80_mb() -> None:
 
 
 def test_sbom_and_licenses_cover_the_bundled_components(fresh: Host) -> None:
-    versions = {}
+    versions: dict[str, str] = {}
     for package in ("replicad-runtime", "replicad-archive"):
         directory = fresh.root / "usr/share" / package
         components = json.loads((directory / "sbom.cdx.json").read_text())["components"]
