@@ -18,4 +18,5 @@ python=$work/venv/bin/python
 # The bundled libraries already satisfy their pins, so this adds only the test tools.
 "$venv/bin/python" -m pip --python "$python" install --quiet --no-compile --requirement requirements/dev.txt
 "$venv/bin/python" -m pip --python "$python" install --quiet --no-deps --no-build-isolation --ignore-installed --editable .
-"$python" -m pytest -n auto "$@"
+# The interpreter would look for time zones under its installed location.
+PYTHONTZPATH=/usr/share/zoneinfo "$python" -m pytest -n auto "$@"

@@ -102,11 +102,7 @@ def _open_target(url: str, timeout_s: float, lock_s: float | None = None) -> Tar
     missing = [library for library in libraries if find_spec(library) is None]
     if missing:
         text = f"{PROGRAM} needs {' and '.join(missing)}"
-        raise Failure(
-            text,
-            exit_code=ExitCode.CONFIG,
-            remedy="pip install 'replicad[archive]', or install the replicad-archive package",
-        )
+        raise Failure(text, exit_code=ExitCode.CONFIG, remedy="pip install 'replicad[archive]'")
     has_other_scheme = not is_bucket and ":/" in url
     if url in ("", "s3://") or has_other_scheme:
         raise click.UsageError(f"TARGET is {url!r}; give a directory or s3://BUCKET/PREFIX.")
