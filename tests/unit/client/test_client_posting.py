@@ -496,6 +496,7 @@ async def test_the_client_moves_on_from_a_node_that_never_answers(
         [post] = posting(client, "x", timeout_s=SHORT_S)
         await (await a.call()).frame()
         assert isinstance(await error_of(post), OutcomeUnknown)
+        await client.status(b.address)  # likewise: on a busy machine, b's head start may end before it is connected
         b.on_frame = lambda call, frame: call.accept(frame, first_offset=1)
         [next_post] = posting(client, "y")
         assert (await soon(next_post)).offset == 1
