@@ -40,12 +40,13 @@ HEALTH_WATCH = "/grpc.health.v1.Health/Watch"
 #: Every method that the generated code describes: one that is new is tried with the others.
 METHODS = sorted(
     f"/{service.full_name}/{method.name}"
-    for package in ("replicad.v1", "replicad.wire.v1")
+    for package in ("replicad.v1", "replicad.wire.v1", "grpc_health.v1")
     for module in pkgutil.iter_modules(import_module(package).__path__)
     if module.name.endswith("_pb2")
     for service in import_module(f"{package}.{module.name}").DESCRIPTOR.services_by_name.values()
     for method in service.methods
 )
+METHODS.append("/grpc.reflection.v1.ServerReflection/ServerReflectionInfo")  # its package describes only v1alpha
 TOKENS = {role.value: new_token() for role in Role} | {"expired": new_token(), "revoked": new_token()}
 
 
