@@ -117,11 +117,11 @@ test-faults: $(READY)  ## test real nodes under real faults with fixed seeds; ne
 
 test-sources: $(READY)  ## test the gateway with real log shippers, kills and a failing proxy; needs root
 	PYTHON="$(PYTHON)" scripts/install_shippers.sh
-	$(PY) $(PYTEST) tests/sources $(ARGS)
+	$(PY) $(PYTEST) tests/third_party/sources $(ARGS)
 
 test-archive: $(READY)  ## test the archive with a real bucket, query engines and kills; needs root and micromamba
 	PYTHON="$(PYTHON)" scripts/install_engines.sh
-	$(PY) $(PYTEST) tests/archive $(ARGS)
+	$(PY) $(PYTEST) tests/third_party/archive $(ARGS)
 
 test-runtime: $(READY) deb  ## run the quick tests, or those in ARGS, on the Python and the libraries of the Debian packages
 	scripts/test_runtime.sh $(VENV) $(ARGS)

@@ -97,7 +97,7 @@ def invariant(condition: bool, text: str) -> None:
         raise InvariantError(text)
 
 
-class CommandRefused(ReplicadError):
+class CommandRejected(ReplicadError):
     """An operator's command is not possible in the current state of the cluster, and has changed nothing.
 
     Attributes:
@@ -222,7 +222,7 @@ class DiskFailedError(StorageError):
     """A write or sync failed (EIO). The state of the disk is unknown, so the node stops."""
 
 
-class DamagedError(StorageError):
+class CorruptionError(StorageError):
     """Data on disk is not what was written.
 
     Attributes:
@@ -234,15 +234,15 @@ class DamagedError(StorageError):
         self.offset = offset
 
 
-class DerivedDataDamagedError(DamagedError):
+class DerivedDataCorruptionError(CorruptionError):
     """Data that is computed from the records is damaged. A scrub finds the place, and repairs it."""
 
 
-class TreeDamagedError(DerivedDataDamagedError):
+class TreeCorruptionError(DerivedDataCorruptionError):
     """The stored Merkle tree does not match the signed roots, or a part of it is lost."""
 
 
-class RootMismatchError(TreeDamagedError):
+class RootMismatchError(TreeCorruptionError):
     """Records with valid checksums do not give the signed root, so somebody has edited the file.
 
     Attributes:
@@ -254,14 +254,14 @@ class RootMismatchError(TreeDamagedError):
         self.offsets = offsets
 
 
-class IdIndexDamagedError(DamagedError):
+class IdIndexCorruptionError(CorruptionError):
     """A bucket of the index of ids is damaged or missing. The node rebuilds it from its own records."""
 
     def __init__(self, row: int) -> None:
         super().__init__(f"bucket {row} of the index of ids is damaged")
 
 
-class PromiseLostError(DamagedError):
+class PromiseLostError(CorruptionError):
     """The record of the node's promises and acknowledgements is lost, so its vote could contradict an earlier one."""
 
     def __init__(self, text: str) -> None:

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Install the third-party programs of tests/archive: Debian's packages, and the others in build/engines. Needs root.
+# Install the third-party programs of tests/third_party/archive: Debian's packages, and the others in build/engines. Needs root.
 # With the argument "minio", install only that.
 set -euo pipefail
 cd "$(dirname "$0")/.."

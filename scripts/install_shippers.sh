@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Install the third-party programs of tests/sources: Debian's packages, and the others in build/shippers. Needs root.
+# Install the third-party programs of tests/third_party/sources: Debian's packages, and the others in build/shippers. Needs root.
 #
 # apt replaces another syslog daemon with syslog-ng. kube-apiserver needs micromamba; without it, its test is skipped.
 set -euo pipefail

@@ -34,7 +34,7 @@ with suppress(ImportError):  # package builds run the tests that need no Hypothe
 
 #: Long tests first, so that all processors end together. Directories that are named nowhere come behind these.
 EARLY = ("smoke", "simulation", "property", "unit")
-CLUSTERS = ("smoke", "integration", "faults", "sources", "archive")
+CLUSTERS = ("smoke", "integration", "faults", "third_party")
 PACKAGING, RELEASES = "packaging", ("bookworm", "trixie")
 
 #: Ends a quick test that hangs. A test that needs more than 4 s on an idle machine has a `timeout` mark.

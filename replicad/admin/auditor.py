@@ -6,7 +6,7 @@ A *checkpoint* is the log's name (its *origin*), size and Merkle root, signed by
 
 1. gets the newest checkpoint, with the proof that it continues the saved one;
 2. notes the time and the log's number of records as a *sighting*, and the begin if it has moved. From these notes,
-   :mod:`replicad.admin.sightings` finds records that were dropped too early;
+   :mod:`replicad.admin.observations` finds records that were dropped too early;
 3. saves the new checkpoint.
 
 If step 1 or 2 finds a fault, the saved checkpoint stays, and the new one is kept beside it as evidence. While that file
@@ -24,11 +24,11 @@ import time
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
+from replicad.admin.observations import Drop, Observation, Observations, observations_of
 from replicad.admin.proof_files import read_checkpoint
-from replicad.admin.sightings import Drop, Sighting, Sightings, sightings_of
 from replicad.config.units import period_text
 from replicad.errors import (
-    CommandRefused,
+    CommandRejected,
     ExitCode,
     OffsetExpired,
     OutdatedPolicyError,
@@ -61,7 +61,7 @@ class AuditResult(NamedTuple):
     """What a run without an alarm has seen. The old values are None at the first run."""
 
     checkpoint: Checkpoint
-    sightings: Sightings  # its drops are those that no agreed period explains
+    sightings: Observations  # its drops are those that no agreed period explains
     old_size: int | None
     old_begin: int | None
 
@@ -80,7 +80,7 @@ class Auditor:
 
     def __init__(self, cluster: AuditedCluster, state_file: Path, policy: Policy, *, keep_s: float | None) -> None:
         self.state_file = state_file
-        self.sightings_file = state_file.with_name(f"{state_file.name}.seen")
+        self.observations_file = state_file.with_name(f"{state_file.name}.seen")
         self.refused_file = state_file.with_name(f"{state_file.name}.refused")
         self._lock_file = state_file.with_name(f"{state_file.name}.lock")
         self._cluster = cluster
@@ -93,7 +93,7 @@ class Auditor:
         Raises:
             AuditAlarm: This run or an earlier one has found a rewrite or an early drop.
             VerificationError: The answer proves nothing, for example because the policy is wrong or outdated.
-            CommandRefused: The file of the sightings is damaged.
+            CommandRejected: The file of the sightings is damaged.
             ServiceError: The cluster does not answer.
         """
         # If two runs overlapped, the slower one could replace the saved checkpoint with an older one.
@@ -169,26 +169,26 @@ class Auditor:
         except (ServiceError, PeerError):
             return ""
 
-    def _saved_sightings(self) -> Sightings:
+    def _saved_sightings(self) -> Observations:
         try:
-            return sightings_of(self.sightings_file.read_bytes())
+            return observations_of(self.observations_file.read_bytes())
         # The user may begin with a checkpoint from elsewhere, such as that of a backup. It has no sightings.
         except FileNotFoundError:
-            return Sightings()
+            return Observations()
         except ValueError as exc:
-            raise CommandRefused(
-                f"{self.sightings_file} is damaged: {exc}",
+            raise CommandRejected(
+                f"{self.observations_file} is damaged: {exc}",
                 exit_code=ExitCode.CONFIG,
                 remedy="put back a copy of it; if you delete it, earlier runs no longer count for drops",
             ) from exc
 
-    def _add_sighting(self, checkpoint: Checkpoint, asked_at_s: int, earlier: Sightings | None) -> Sightings:
+    def _add_sighting(self, checkpoint: Checkpoint, asked_at_s: int, earlier: Observations | None) -> Observations:
         """Save and return the sightings with that of this run. Raises AuditAlarm if they show an early drop."""
         begin = self._cluster.begin()
         if earlier is None:  # the first run cannot judge what was dropped before it
-            earlier = Sightings(begin)
+            earlier = Observations(begin)
         possible_drop = Drop(int(time.time()), begin)  # after() ignores it unless the begin has moved
-        sightings = earlier.after(Sighting(asked_at_s, checkpoint.size), possible_drop)
+        sightings = earlier.after(Observation(asked_at_s, checkpoint.size), possible_drop)
         if self._keep_s is not None:  # without a period, the drops stay in the result, and the caller reports them
             if early := sightings.early_drop(self._keep_s):
                 text = (
@@ -198,7 +198,7 @@ class Auditor:
                 self._keep_evidence(checkpoint.note)
                 raise AuditAlarm("dropped", text)
             sightings = sightings.with_drops_accepted()  # none was early, so later runs need not judge them again
-        replace_atomically(self.sightings_file, sightings.encode(), mode=_MODE)
+        replace_atomically(self.observations_file, sightings.encode(), mode=_MODE)
         return sightings
 
     def _keep_evidence(self, checkpoint_text: str) -> None:

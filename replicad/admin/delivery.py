@@ -19,7 +19,7 @@ from contextlib import suppress
 from random import Random
 
 from replicad.client import AsyncSubscription, Record
-from replicad.errors import CommandRefused, NotMaster, StorageFull, Unavailable
+from replicad.errors import CommandRejected, NotMaster, StorageFull, Unavailable
 from replicad.net.backoff import backoff_s
 from replicad.wire.json_text import record_json
 
@@ -41,7 +41,7 @@ async def deliver(
         note: Gets a text for each failure that is tried again.
 
     Raises:
-        CommandRefused: The command has failed ``max_attempts`` times.
+        CommandRejected: The command has failed ``max_attempts`` times.
         ServiceError: For example, an admin or another instance has changed the consumer.
     """
     async for records in subscription:
@@ -65,7 +65,7 @@ async def _deliver_group(
             return
         text = f"the command ended with status {status} for offsets {records[0].offset} to {records[-1].offset}"
         if attempt == max_attempts:
-            raise CommandRefused(text, remedy="correct the cause; the position is before them")
+            raise CommandRejected(text, remedy="correct the cause; the position is before them")
         delay_s = backoff_s(attempt - 1, low_s=RETRY_S, high_s=RETRY_MAX_S, rng=Random())  # noqa: S311 - jitter
         note(f"{text}; trying again in {delay_s:.1f} s")
         await asyncio.sleep(delay_s)

@@ -16,7 +16,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from replicad.admin.status import UNKNOWN_NAME, Row, open_master, statuses_of
-from replicad.errors import CommandRefused, ExitCode
+from replicad.errors import CommandRejected, ExitCode
 from replicad.log.voters import commit_quorum
 
 
@@ -49,7 +49,7 @@ class _Voters:
 
 
 def plan_promotion(rows: Sequence[Row], name: str, *, accept_data_loss: bool = False) -> Plan:
-    """Return the plan to make ``name`` the master. Raises CommandRefused if that is not possible now."""
+    """Return the plan to make ``name`` the master. Raises CommandRejected if that is not possible now."""
     row = _row(rows, name)
     master = open_master(rows)
     if row.status is None:
@@ -73,7 +73,7 @@ def plan_promotion(rows: Sequence[Row], name: str, *, accept_data_loss: bool = F
 
 
 def _require_electable(candidate: Row, voters: _Voters) -> None:
-    """Raise CommandRefused if the candidate is partial, or too few voters can vote."""
+    """Raise CommandRejected if the candidate is partial, or too few voters can vote."""
     needs = f"{candidate.name} needs the votes of {voters.quorum} of {len(voters.rows)} voters"
     can_vote = _names(voters.sizes)
     unreachable = _names(voters.unreachable)
@@ -117,7 +117,7 @@ def _promotion_text(name: str, size: int, voters: _Voters) -> str:
 
 
 def _data_loss_text(voters: Sequence[Row], missing: Sequence[str]) -> str:
-    """Return what can be lost without a quorum. Raises CommandRefused if a voter does not answer."""
+    """Return what can be lost without a quorum. Raises CommandRejected if a voter does not answer."""
     if missing:
         raise _refused(
             "--accept-data-loss requires all voters in the config, because any of them may have the most records; "
@@ -155,17 +155,17 @@ def plan_switchover(rows: Sequence[Row], to: str) -> Plan:
 
 
 def _row(rows: Sequence[Row], name: str) -> Row:
-    """Return the row of the node that the operator has named. Raises CommandRefused."""
+    """Return the row of the node that the operator has named. Raises CommandRejected."""
     for row in rows:
         if row.name == name:
             return row
     names = _names([row.name for row in rows if row.name != UNKNOWN_NAME])
-    raise CommandRefused(f"{name!r} is not a node of this cluster; nodes: {names}", exit_code=ExitCode.USAGE)
+    raise CommandRejected(f"{name!r} is not a node of this cluster; nodes: {names}", exit_code=ExitCode.USAGE)
 
 
 def _names(names: Iterable[str]) -> str:
     return ", ".join(names) or "none"
 
 
-def _refused(text: str, remedy: str) -> CommandRefused:
-    return CommandRefused(text, remedy=remedy)
+def _refused(text: str, remedy: str) -> CommandRejected:
+    return CommandRejected(text, remedy=remedy)

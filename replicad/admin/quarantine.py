@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from replicad.config.model import Config
-from replicad.errors import CommandRefused, ExitCode
+from replicad.errors import CommandRejected, ExitCode
 from replicad.security.keyring import keys_by_node
 from replicad.storage.quarantine import QuarantineEntry, entries, read_quarantine
 from replicad.wire.frames import decode_batch
@@ -23,10 +23,10 @@ def quarantine_entries(config: Config) -> list[QuarantineEntry]:
 
 
 def entry_named(config: Config, name: str) -> QuarantineEntry:
-    """Return the entry with this name. Raises CommandRefused if it does not exist."""
+    """Return the entry with this name. Raises CommandRejected if it does not exist."""
     by_name = {entry.name: entry for entry in quarantine_entries(config)}
     if name not in by_name:
-        raise CommandRefused(
+        raise CommandRejected(
             f"no entry {name} in {config.data_dir}/quarantine",
             exit_code=ExitCode.NOT_FOUND,
             remedy=f"check the name; existing entries: {', '.join(by_name) or 'none'}",
@@ -35,14 +35,14 @@ def entry_named(config: Config, name: str) -> QuarantineEntry:
 
 
 def require_proven(entry: QuarantineEntry) -> None:
-    """Raise CommandRefused unless the entry is complete, intact and signed by its node."""
+    """Raise CommandRejected unless the entry is complete, intact and signed by its node."""
     if entry.state != "proven":
         text = f"{entry.name}: {entry.fault}"
-        raise CommandRefused(text, exit_code=ExitCode.VERIFY_FAILED, remedy="see replicad-cli quarantine list")
+        raise CommandRejected(text, exit_code=ExitCode.VERIFY_FAILED, remedy="see replicad-cli quarantine list")
 
 
 def entry_batches(config: Config, entry: QuarantineEntry) -> Iterator[list[Record]]:
-    """Yield the records of an entry, one batch at a time. Raises DamagedError if they do not match its manifest."""
+    """Yield the records of an entry, one batch at a time. Raises CorruptionError if they do not match its manifest."""
 
     if entry.manifest is not None:
         for batch in read_quarantine(Path(config.data_dir), entry.manifest, decode=decode_batch):
@@ -50,7 +50,7 @@ def entry_batches(config: Config, entry: QuarantineEntry) -> Iterator[list[Recor
 
 
 def entry_messages(config: Config, entry: QuarantineEntry) -> Iterator[Record]:
-    """Yield the records of an entry that clients have posted, without replicad's own. Raises DamagedError."""
+    """Yield the records of an entry that clients have posted, without replicad's own. Raises CorruptionError."""
     for records in entry_batches(config, entry):
         for record in records:
             if not record.is_system:

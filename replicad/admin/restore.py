@@ -14,7 +14,7 @@ from pathlib import Path
 
 from replicad.address import split_address
 from replicad.config.model import Config
-from replicad.errors import CommandRefused, ExitCode
+from replicad.errors import CommandRejected, ExitCode
 from replicad.security.keyring import keyring_of
 from replicad.storage.evidence import Evidence
 from replicad.storage.restore import check_source, restore
@@ -39,9 +39,9 @@ def restore_node(
         The result of the verification. If it has a fault, nothing was restored.
 
     Raises:
-        CommandRefused: A node of the cluster runs.
+        CommandRejected: A node of the cluster runs.
         DataDirectoryError: The file is not a backup of this cluster, or the data directory cannot be used.
-        DamagedError: The file is damaged or incomplete.
+        CorruptionError: The file is damaged or incomplete.
     """
     check_source(backup, config.cluster)
     _require_stopped(config)
@@ -59,7 +59,7 @@ def restore_node(
 
 
 def _require_stopped(config: Config) -> None:
-    """Raise CommandRefused if an address of a configured node accepts a connection. This needs no credentials."""
+    """Raise CommandRejected if an address of a configured node accepts a connection. This needs no credentials."""
     node_at = {}
     for node in config.nodes:
         node_at[node.address] = node.name
@@ -68,7 +68,7 @@ def _require_stopped(config: Config) -> None:
     with ThreadPoolExecutor(len(node_at)) as pool:
         for address, is_listening in zip(node_at, pool.map(_is_listening, node_at), strict=True):
             if is_listening:
-                raise CommandRefused(
+                raise CommandRejected(
                     f"Nothing was restored: {node_at[address]} answers at {address}",
                     exit_code=ExitCode.CONFIG,
                     remedy="stop all nodes first; "

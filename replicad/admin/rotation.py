@@ -24,7 +24,7 @@ from pathlib import Path
 from replicad.admin.status import Ask, ask_all, reaches_size
 from replicad.client import Status
 from replicad.config.model import Config, NodeEntry
-from replicad.errors import CommandRefused, ExitCode, Forbidden, ServiceError, Unauthorized
+from replicad.errors import CommandRejected, ExitCode, Forbidden, ServiceError, Unauthorized
 from replicad.security.key_rotation import KeyFiles
 from replicad.security.keyring import node_key
 from replicad.security.signing_key import Signer
@@ -252,7 +252,7 @@ async def _prepare(view: KeyView) -> KeyView:
 async def _activate(view: KeyView) -> KeyView:
     """Move the next key into the key file.
 
-    Raises CommandRefused unless all nodes that answer know that key, and a majority of the voters answers.
+    Raises CommandRejected unless all nodes that answer know that key, and a majority of the voters answers.
     """
     following = view.following
     if following is None:
@@ -279,7 +279,7 @@ async def _activate(view: KeyView) -> KeyView:
 
 
 async def _retire(view: KeyView) -> KeyView:
-    """Find the `until` of the old keys. Raises CommandRefused while that offset could still rise."""
+    """Find the `until` of the old keys. Raises CommandRejected while that offset could still rise."""
     if view.following is not None:
         raise _refusal("the next key is not in use yet", f"replicad-cli keys rotate activate {view.options}")
     if view.state is RotationState.STEADY:
@@ -287,7 +287,7 @@ async def _retire(view: KeyView) -> KeyView:
     if view.signs_with != view.current.key_id:
         raise _refusal(f"{view.node.name} may still sign with the old key", next_step(view))
     if not await view.has_all_records():
-        raise CommandRefused(
+        raise CommandRejected(
             f"{view.node.name} does not have all records yet, and the old key may have signed the "
             "missing ones; nothing was changed",
             remedy="wait until it is in sync, then run this command again",
@@ -322,5 +322,5 @@ def _last_signed(view: KeyView) -> dict[str, int]:
     return {line: ends[key.key_id] for line, key in keys.items()}
 
 
-def _refusal(reason: str, remedy: str) -> CommandRefused:
-    return CommandRefused(f"{reason}; nothing was changed", exit_code=ExitCode.CONFIG, remedy=remedy)
+def _refusal(reason: str, remedy: str) -> CommandRejected:
+    return CommandRejected(f"{reason}; nothing was changed", exit_code=ExitCode.CONFIG, remedy=remedy)

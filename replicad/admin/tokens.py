@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from replicad.config.principals import LIMITED_ROLES, Principal
 from replicad.config.role import Role
-from replicad.errors import CommandRefused, ExitCode
+from replicad.errors import CommandRejected, ExitCode
 from replicad.files import exists
 from replicad.log.streams import ALL_STREAMS, Streams, streams_text
 from replicad.security import tokens_file
@@ -54,7 +54,7 @@ def create_token(
         path: The tokens file to add it to, which may be new; None to store nothing.
 
     Raises:
-        CommandRefused: The earlier tokens leave the streams open, or a role cannot be limited.
+        CommandRejected: The earlier tokens leave the streams open, or a role cannot be limited.
     """
     earlier = _entries_of(path, name) if path is not None and exists(path) else []
     if earlier:
@@ -75,7 +75,7 @@ def create_token(
     )
     other_roles = principal.roles - LIMITED_ROLES
     if streams.is_limited and other_roles:
-        raise CommandRefused(
+        raise CommandRejected(
             f"{name} is limited to {streams_text(streams.patterns)}, but the role {min(other_roles)} cannot be limited",
             exit_code=ExitCode.USAGE,
             remedy="give only the roles reader and writer, or create the token with --all-streams",
@@ -86,9 +86,9 @@ def create_token(
 
 
 def _common_limit(name: str, limits: Sequence[Streams]) -> Streams:
-    """Return the only one of a name's different limits, or no limit for a new name. Raises CommandRefused."""
+    """Return the only one of a name's different limits, or no limit for a new name. Raises CommandRejected."""
     if len(limits) > 1:
-        raise CommandRefused(
+        raise CommandRejected(
             f"the tokens of {name} differ in their streams: {'; '.join(map(str, limits))}",
             exit_code=ExitCode.USAGE,
             remedy="choose those of the new token with --stream or --all-streams",
@@ -97,13 +97,15 @@ def _common_limit(name: str, limits: Sequence[Streams]) -> Streams:
 
 
 def revoke_tokens(path: Path, name: str, *, keep_newest: bool) -> Revocation:
-    """Remove the tokens of a name from a tokens file. Raises CommandRefused if that would remove none."""
+    """Remove the tokens of a name from a tokens file. Raises CommandRejected if that would remove none."""
     entries = _entries_of(path, name)
     if not entries:
-        raise CommandRefused(f"{path} has no entry for {name}", exit_code=ExitCode.NOT_FOUND)
+        raise CommandRejected(f"{path} has no entry for {name}", exit_code=ExitCode.NOT_FOUND)
     if len(entries) == 1 and keep_newest:
         remedy = f"to revoke all access of {name}: replicad-cli tokens revoke {name} --all --file {path}"
-        raise CommandRefused(f"{name} has only one token; nothing was revoked", exit_code=ExitCode.USAGE, remedy=remedy)
+        raise CommandRejected(
+            f"{name} has only one token; nothing was revoked", exit_code=ExitCode.USAGE, remedy=remedy
+        )
     revoked = tokens_file.remove(path, name, keep_newest=keep_newest)
     if not keep_newest:
         return Revocation(revoked, lost_roles=set())

@@ -36,7 +36,7 @@ class CopyVerification(NamedTuple):
 def verify_copy(copy: CopyToVerify, evidence: Evidence, config: Config | None) -> CopyVerification:
     """Check every record of the copy, and compare it with the checkpoints in ``evidence``.
 
-    ``config`` is the one that the keyring came from, if any. A bad record is a fault in the report. Raises DamagedError
+    ``config`` is the one that the keyring came from, if any. A bad record is a fault in the report. Raises CorruptionError
     if the structure of the file is damaged.
     """
     report = verify_directory(copy.path, cluster=copy.cluster, keyring=copy.keyring, evidence=evidence)

@@ -31,14 +31,14 @@ from typing import NamedTuple, Protocol
 from replicad.archive.inventory import FileState, Inventory, first_held_offset
 from replicad.archive.keys import keys_prefix, store_keys
 from replicad.archive.layout import FileName
-from replicad.archive.notes import FileNote
+from replicad.archive.manifest import ManifestEntry
 from replicad.archive.parquet import FileReader
 from replicad.archive.position import ArchivePosition
 from replicad.archive.target import StoredFile, Target, find, sha256_of
 from replicad.archive.writing import write_file
 from replicad.client import Client, Consumer
 from replicad.errors import (
-    CommandRefused,
+    CommandRejected,
     ExitCode,
     IdConflict,
     TargetError,
@@ -56,7 +56,7 @@ MAX_RACES = 20  # after this many interrupted rounds without anybody's commit, n
 class RecordedFile(NamedTuple):
     """A file that is verified, and recorded in the log."""
 
-    note: FileNote
+    note: ManifestEntry
     is_new: bool  # False: it was there, from an interrupted run or another archiver
     locked_until: datetime | None
 
@@ -97,7 +97,7 @@ class Archiver:
     """Archives the log of one cluster as the consumer ``name``.
 
     Its methods raise TargetError, PeerError and ServiceError, after which it is safe to try again; and
-    VerificationError and CommandRefused, which need an operator.
+    VerificationError and CommandRejected, which need an operator.
     """
 
     def __init__(self, client: Client, target: Target, name: str, observer: Observer) -> None:
@@ -171,21 +171,21 @@ class Archiver:
             self._take_back_release(last)
             raise self._wrong_target(last, "which the consumer has archived last")
 
-    def _take_back_release(self, last: FileNote) -> None:
+    def _take_back_release(self, last: ManifestEntry) -> None:
         """Hold retention, because the archive may be lost. An archiver that finds it releases the records again."""
         consumer = self._position.consumer
         if (consumer.released or 0) > consumer.begin and consumer.origin == self._position.origin:
             with suppress(IdConflict):  # another archiver works
                 self._position.commit(consumer.position, last, released=0, fault="an archiver has found TARGET empty")
 
-    def _check_other_archivers(self, previous_note: FileNote | None) -> None:
+    def _check_other_archivers(self, previous_note: ManifestEntry | None) -> None:
         """Refuse to share the consumer with an archiver of another TARGET: each would mend after the other."""
         last = self._position.ledger.newest
         if last and last != previous_note and not find(self._target, last.name.path):
             raise self._wrong_target(last, "which another archiver has just recorded")
 
-    def _wrong_target(self, note: FileNote, why: str) -> CommandRefused:
-        return CommandRefused(
+    def _wrong_target(self, note: ManifestEntry, why: str) -> CommandRejected:
+        return CommandRejected(
             f"{self._target} does not have {note.name.path}, {why}",
             remedy="check TARGET, and give each one a consumer of its own with --consumer; to write all records that "
             f"the log still has to this one: replicad-cli consumers reset {self._position.consumer.name} --to start",
@@ -204,7 +204,7 @@ class _ArchiveRound:
         self._observer = observer
         self._inventory = self._new_inventory()
         self._end = 0  # the end of the chain, as far as it was walked
-        self._last: FileNote | None = None  # the file that ends there
+        self._last: ManifestEntry | None = None  # the file that ends there
         self._break: _Break | None = None
 
     @property
@@ -232,7 +232,7 @@ class _ArchiveRound:
             self._extend(is_due)
             if is_release_due(self._consumer):
                 self._release()
-        except (VerificationError, CommandRefused) as error:
+        except (VerificationError, CommandRejected) as error:
             self._report_break(str(error))
             raise
         if self._break:
@@ -288,7 +288,9 @@ class _ArchiveRound:
 
     def _take_file(self, *, must_read: bool) -> bool:
         """Continue the chain with a file that is there. Return False if none has the next record."""
-        parted: list[FileNote] = []  # files whose later records differ from the log; they count only if no other fits
+        parted: list[
+            ManifestEntry
+        ] = []  # files whose later records differ from the log; they count only if no other fits
         for name, stored in self._inventory.candidates(self._end):
             if stored.current is None:
                 self._put_back(name, stored)
@@ -338,7 +340,7 @@ class _ArchiveRound:
             raise _FileChanged(f"offset {self._end}")
         self._append(note, is_new=True)
 
-    def _append(self, note: FileNote, *, is_new: bool) -> None:
+    def _append(self, note: ManifestEntry, *, is_new: bool) -> None:
         """Make a file the next link, and record it unless the log has its note."""
         is_recorded = note in self._ledger.binding and not is_new
         locked_until = None if is_recorded else self._target.protect(note.name.path)
@@ -396,7 +398,7 @@ class _ArchiveRound:
         if fault != self._consumer.fault or (self._consumer.released or 0) > self._end:
             self._position.commit(self._end, self._last, fault=fault)
 
-    def _check_parting(self, note: FileNote) -> None:
+    def _check_parting(self, note: ManifestEntry) -> None:
         """Stop at a file with other records than the log has, unless the operator knows of that history."""
         place = f"{self._target}/{note.name.path}"
         if note.name.directory == self._position.directory:
@@ -407,7 +409,7 @@ class _ArchiveRound:
         # archive. So its first file needs an admin's consent: a reset of the consumer.
         has_own_files = self._position.directory in self._target.directories()
         if note.end >= self._end and not has_own_files and self._position.origin not in self._ledger.reset_in:
-            raise CommandRefused(
+            raise CommandRejected(
                 f"the log was restored or has lost data: from offset {note.end} on, its records are not those of "
                 f"{place}",
                 remedy="for a drill, use another TARGET; otherwise the archive keeps the former records, and to "

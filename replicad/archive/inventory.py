@@ -26,7 +26,7 @@ from typing import BinaryIO, NamedTuple
 
 from replicad.archive import parquet
 from replicad.archive.layout import FileName, cluster_in, day_of, day_prefix, directory_of, name_of
-from replicad.archive.notes import FileNote, Ledger
+from replicad.archive.manifest import Ledger, ManifestEntry
 from replicad.archive.target import StoredFile, Target, sha256_of
 from replicad.archive.writing import batches_of
 from replicad.client import Client, Consumer, archiving
@@ -48,7 +48,7 @@ class Examination(NamedTuple):
     """The result of examining one file."""
 
     kind: FileState
-    note: FileNote | None = None  # of an intact or parted file
+    note: ManifestEntry | None = None  # of an intact or parted file
     reason: str = ""  # for a damaged or unreadable one
 
 
@@ -57,7 +57,7 @@ def first_held_offset(consumer: Consumer) -> int:
     return max(consumer.begin, consumer.given_up)
 
 
-def _note_with_stamp(notes: Sequence[FileNote], stamp: str) -> FileNote | None:
+def _note_with_stamp(notes: Sequence[ManifestEntry], stamp: str) -> ManifestEntry | None:
     for note in notes:
         if note.stamp == stamp:
             return note
@@ -141,21 +141,23 @@ class Inventory:
             finding = Examination(FileState.DAMAGED if is_overwritten else FileState.UNREADABLE, reason=str(error))
         return finding if is_ours else Examination(FileState.FOREIGN)
 
-    def _read(self, content: BinaryIO, name: FileName, stored: StoredFile, notes: Sequence[FileNote]) -> Examination:
+    def _read(
+        self, content: BinaryIO, name: FileName, stored: StoredFile, notes: Sequence[ManifestEntry]
+    ) -> Examination:
         """Recognize a file by its SHA-256, or else by its batches. Raises VerificationError if it is damaged."""
         reader = parquet.FileReader(content, name)
         sha256 = sha256_of(content)
         for note in notes:
             if note.sha256 == sha256:
                 return Examination(
-                    FileState.INTACT, FileNote(name, sha256, min(note.end, reader.footer.end), stored.stamp)
+                    FileState.INTACT, ManifestEntry(name, sha256, min(note.end, reader.footer.end), stored.stamp)
                 )
         if not (notes or name.directory in self._proved_directories or self._is_cosigned(reader)):
             return Examination(FileState.FOREIGN)
         end = self._shared_end(reader, name)
         reader.check_encoding()
         # A file that shares no record with the log gets a note that ends where it begins.
-        note = FileNote(name, sha256, end or name.first, stored.stamp)
+        note = ManifestEntry(name, sha256, end or name.first, stored.stamp)
         is_whole = end == reader.footer.end
         if notes and not is_whole:
             raise VerificationError("root", "it was replaced by a file with other records")

@@ -33,10 +33,10 @@ from itertools import pairwise
 from typing import NamedTuple
 
 from replicad.archive.layout import FileName, directory_of
-from replicad.archive.notes import Ledger, note_of
+from replicad.archive.manifest import Ledger, note_of
 from replicad.archive.target import StoredFile
 from replicad.errors import OutdatedPolicyError, UnreadableFileError, VerificationError
-from replicad.log.base import Retain
+from replicad.log.base import RetentionRecord
 from replicad.log.checkpoint import Checkpoint, Consistency
 from replicad.log.policy import Cosigned, PolicyFor, verify_with_any
 from replicad.log.position import Position
@@ -67,7 +67,7 @@ class ArchiveFile:
     #: By offset, the Merkle leaves of those of its records at which any file begins. They show overlaps.
     leaves: Mapping[int, bytes]
     positions: Sequence[tuple[int, Position]]  # of the archiver, with their offsets
-    retains: Sequence[tuple[int, Retain]]
+    retains: Sequence[tuple[int, RetentionRecord]]
     flaw: VerificationError | None  # of its encoding, which matters only if its bytes are not proved
 
     @property
@@ -204,7 +204,7 @@ class History:
         return passed | {link.file.start for link in self.links}
 
     @cached_property
-    def retain(self) -> Retain | None:
+    def retain(self) -> RetentionRecord | None:
         """Its last retain record."""
         retains = (retain for link in self.links for offset, retain in link.file.retains if offset < link.stop)
         return max(retains, default=None)

@@ -12,7 +12,7 @@ bucket.
 from __future__ import annotations
 
 from replicad.archive.layout import directory_of
-from replicad.archive.notes import FileNote, Ledger
+from replicad.archive.manifest import Ledger, ManifestEntry
 from replicad.client import Client, Consumer, archiving
 from replicad.log.position import CONSUMER_HEADER, POSITION_PREFIX, parse_position
 
@@ -48,7 +48,9 @@ class ArchivePosition:
         self.ledger.forget_below(self.consumer.begin)
         return self.consumer
 
-    def commit(self, position: int, note: FileNote | None, *, released: int | None = None, fault: str = "") -> None:
+    def commit(
+        self, position: int, note: ManifestEntry | None, *, released: int | None = None, fault: str = ""
+    ) -> None:
         """Write a position record.
 
         Args:

@@ -21,7 +21,7 @@ from replicad.archive.model import Archive, ArchiveFile, PathVersions, Point, ju
 from replicad.archive.target import DRAFT, StoredFile, Target, sha256_of
 from replicad.archive.verify import ArchiveVerification, Listing, VerifyOptions, judge
 from replicad.errors import PeerError, UnreadableFileError, VerificationError
-from replicad.log.base import RETAIN_PREFIX, Retain, parse_retain
+from replicad.log.base import RETENTION_PREFIX, RetentionRecord, parse_retention_record
 from replicad.log.batch import signed_bytes
 from replicad.log.position import POSITION_PREFIX, Position, parse_position
 
@@ -107,7 +107,7 @@ class ArchiveReader:
         points: dict[Point, int] = {}
         leaves: dict[int, bytes] = {}
         positions: list[tuple[int, Position]] = []
-        retains: list[tuple[int, Retain]] = []
+        retains: list[tuple[int, RetentionRecord]] = []
         with self.target.open(name.path, version) as content:
             reader = parquet.FileReader(content, name)
             footer = reader.footer
@@ -120,8 +120,8 @@ class ArchiveReader:
                 for first in self._firsts_between(head.first_offset, head.end):
                     leaves[first] = batch.records.leaves[first - head.first_offset]
                 for offset, record_id, payload in self._system_records(batch):
-                    if record_id.startswith(RETAIN_PREFIX):
-                        retains.append((offset, parse_retain(payload)))
+                    if record_id.startswith(RETENTION_PREFIX):
+                        retains.append((offset, parse_retention_record(payload)))
                     else:
                         positions.append((offset, parse_position(record_id, payload)))
             sha256 = sha256_of(content)
@@ -150,7 +150,7 @@ class ArchiveReader:
 
     def _system_records(self, batch: parquet.ArchivedBatch) -> Iterator[tuple[int, str, bytes]]:
         """Yield the offset, id and payload of each retain record, and of each position record of the archiver."""
-        prefixes = (RETAIN_PREFIX, f"{POSITION_PREFIX}{self.options.consumer}:")
+        prefixes = (RETENTION_PREFIX, f"{POSITION_PREFIX}{self.options.consumer}:")
         for index, record_id in enumerate(batch.ids):
             if record_id.startswith(prefixes):
                 yield batch.head.first_offset + index, record_id, batch.records.payloads[index]

@@ -22,7 +22,7 @@ from replicad.archive.layout import FileName
 from replicad.archive.model import judge_checkpoint
 from replicad.archive.reading import ArchiveReader
 from replicad.archive.target import Target
-from replicad.errors import CommandRefused, ExitCode, TargetError, UnreadableFileError, VerificationError
+from replicad.errors import CommandRejected, ExitCode, TargetError, UnreadableFileError, VerificationError
 from replicad.log.body import encode_records
 from replicad.log.checkpoint import Consistency
 from replicad.log.receipt import RecordProof
@@ -57,7 +57,7 @@ def receipt_of(
     With policies, only a record that one of them proves counts. ``warn`` gets each file that could not be searched.
 
     Raises:
-        CommandRefused: the archive has no such record, or several.
+        CommandRejected: the archive has no such record, or several.
         VerificationError, TargetError: it is not proved, or may be in a file that is damaged or cannot be read.
     """
     failures: list[VerificationError | TargetError] = []
@@ -81,22 +81,22 @@ def receipt_of(
     if len(proved) > 1:
         places = ", ".join(f"offset {match.offset} of {match.file.name.directory}" for _, match in proved.values())
         remedy = "give --offset, or the --policy of only one log"
-        raise CommandRefused(f"several records match: {places}", remedy=remedy, exit_code=ExitCode.USAGE)
+        raise CommandRejected(f"several records match: {places}", remedy=remedy, exit_code=ExitCode.USAGE)
     [(proof, match)] = proved.values()
     [record] = body_records(encode_records(match.records.cut(0, 1)), proof.checkpoint.size)
     return proof, record
 
 
-def _not_found(reader: ArchiveReader, id_or_offset: str | int) -> CommandRefused:
+def _not_found(reader: ArchiveReader, id_or_offset: str | int) -> CommandRejected:
     """Return the error for a record that no file has. It names the records that a source has sent with that id."""
     if isinstance(id_or_offset, str) and (record_ids := _ids_with_key(reader, id_or_offset)):
         remedy = "use the whole id of a record"
-        return CommandRefused(stored_as_text(id_or_offset, record_ids), remedy=remedy, exit_code=ExitCode.NOT_FOUND)
+        return CommandRejected(stored_as_text(id_or_offset, record_ids), remedy=remedy, exit_code=ExitCode.NOT_FOUND)
     what = f"offset {id_or_offset}" if isinstance(id_or_offset, int) else f"the id {id_or_offset!r}"
     remedy = "ask the cluster for a newer record; `replicad-archive verify` shows whether files are missing"
     if isinstance(id_or_offset, str) and not stream_of(id_or_offset):
         remedy = f"{ID_HAS_STREAM}; {remedy}"
-    return CommandRefused(f"no file of the archive has {what}", remedy=remedy, exit_code=ExitCode.NOT_FOUND)
+    return CommandRejected(f"no file of the archive has {what}", remedy=remedy, exit_code=ExitCode.NOT_FOUND)
 
 
 def _ids_with_key(reader: ArchiveReader, key: str) -> list[str]:

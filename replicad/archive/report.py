@@ -106,7 +106,7 @@ def remarks(report: ArchiveVerification, options: VerifyOptions) -> Iterator[str
                 yield f"{stored.path} has {counts}; its current version is the right one"
 
 
-class _ProvedEnd(NamedTuple):
+class _VerifiedEnd(NamedTuple):
     """How far the files of a directory are proved."""
 
     point: Point
@@ -137,12 +137,12 @@ class _DirectorySummary:
         """How many of its files have no SHA-256 in the archived log. Only a later file can record it."""
         return sum(1 for file in self.files if not self.archive.proofs.has_proved_bytes(file))
 
-    def proved(self) -> _ProvedEnd | None:
+    def proved(self) -> _VerifiedEnd | None:
         """Return the last proved point with its time."""
         if self.name in self.archive.proofs.directories:
             for file in reversed(self.files):
                 if point := self.archive.proofs.last_point(file):
-                    return _ProvedEnd(point, time_text(file.points[point]))
+                    return _VerifiedEnd(point, time_text(file.points[point]))
         return None
 
     def other_histories(self) -> list[History]:

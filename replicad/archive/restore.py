@@ -32,7 +32,7 @@ from replicad.archive.model import Archive, ChainLink, History
 from replicad.archive.reading import ArchiveReader, Progress
 from replicad.archive.target import Target
 from replicad.errors import (
-    CommandRefused,
+    CommandRejected,
     ExitCode,
     OutdatedPolicyError,
     PeerError,
@@ -40,7 +40,7 @@ from replicad.errors import (
     UnreadableFileError,
     VerificationError,
 )
-from replicad.log.base import Base, Retain
+from replicad.log.base import Base, RetentionRecord
 from replicad.log.batch import Batch
 from replicad.log.body import encode_records, leaf_hashes_of
 from replicad.log.keyring import NoKeyring
@@ -63,7 +63,7 @@ def history_to_restore(reader: ArchiveReader, *, log: str | None, unproved: bool
         unproved: also take records that no policy proves.
 
     Raises:
-        CommandRefused: the user must choose.
+        CommandRejected: the user must choose.
         VerificationError, TargetError: a file that is needed is changed, missing or not proved; or cannot be read.
     """
     directory = f"log={log.removeprefix('log=').rstrip('/')}" if log else None
@@ -79,7 +79,7 @@ def history_to_restore(reader: ArchiveReader, *, log: str | None, unproved: bool
 
     try:
         return choose_and_check(_read_to_begin(reader))
-    except (CommandRefused, VerificationError):
+    except (CommandRejected, VerificationError):
         # Read all files before giving up. Older ones may join two chains, or a foreign file with a later name may have
         # hidden one that is needed.
         return choose_and_check(reader.read_from(reader.options.cluster, 0))
@@ -103,7 +103,7 @@ def _read_to_begin(reader: ArchiveReader) -> Archive:
 
 
 def _only_directory(archive: Archive, names: Sequence[FileName]) -> str:
-    """Return the directory of the history that leaves no records out. Raises CommandRefused if there is none."""
+    """Return the directory of the history that leaves no records out. Raises CommandRejected if there is none."""
     if not archive.histories:
         raise _no_choice_error(archive)
     best, *others = archive.histories  # proved ones come first, and then the longest
@@ -122,7 +122,7 @@ def _no_choice_error(archive: Archive) -> Exception:
         if archive.unusable:
             return _unusable_error(archive, archive.unusable[-1].name, "no file of the cluster can be used")
         text = "the archive has no log of the cluster"
-        return CommandRefused(text, remedy="check TARGET, and the policy or config", exit_code=ExitCode.USAGE)
+        return CommandRejected(text, remedy="check TARGET, and the policy or config", exit_code=ExitCode.USAGE)
     lines = ["the archive has these histories of the cluster:"]
     for history in archive.histories:
         shared = max((history.shared_size(other) for other in archive.histories if other is not history), default=0)
@@ -131,7 +131,7 @@ def _no_choice_error(archive: Archive) -> Exception:
             f"{history.directory}: {history.size} records, the last of {time_text(history.time_ms)}; "
             f"{history.size - shared} are in no other; {proof}"
         )
-    return CommandRefused("\n  ".join(lines), remedy="choose one with --log FOLDER", exit_code=ExitCode.USAGE)
+    return CommandRejected("\n  ".join(lines), remedy="choose one with --log FOLDER", exit_code=ExitCode.USAGE)
 
 
 def _history_of(archive: Archive, directory: str, *, unproved: bool) -> History:
@@ -256,7 +256,7 @@ def write_backup(
         store.set_promise(copy.last_epoch, last_signer, Membership(last.name.log_id))
 
 
-def _base_before(first: Batch, retain: Retain, dropped: Tree) -> Base:
+def _base_before(first: Batch, retain: RetentionRecord, dropped: Tree) -> Base:
     """Return the base that stands for the dropped records before the first kept batch. Raises PeerError."""
     if first.first_offset != retain.begin:
         raise PeerError("gap", f"no batch begins at the retained offset {retain.begin}")

@@ -14,7 +14,7 @@ from typing import BinaryIO
 
 from replicad.archive import parquet
 from replicad.archive.layout import FileName, Footer, day_of
-from replicad.archive.notes import FileNote
+from replicad.archive.manifest import ManifestEntry
 from replicad.archive.target import Target, find, scratch_file, sha256_of
 from replicad.client import Client, archiving
 from replicad.errors import PeerError, TargetError, UnreadableFileError, VerificationError
@@ -40,7 +40,7 @@ def batches_of(client: Client, start: int, stop: int, prefetched: Sequence[Batch
 
 def write_file(
     client: Client, target: Target, directory: str, offsets: range, progress: Callable[[int], None]
-) -> FileNote | None:
+) -> ManifestEntry | None:
     """Store a file with the first of these offsets, up to the end of their day or the size limit, and read it back.
 
     Return None if a file of that name exists. Raises TargetError, ServiceError and PeerError.
@@ -67,7 +67,7 @@ def write_file(
     try:
         with target.open(name.path) as content:
             if stored and sha256_of(content) == sha256:
-                return FileNote(name, sha256, last.end, stored.stamp)
+                return ManifestEntry(name, sha256, last.end, stored.stamp)
     except UnreadableFileError as error:
         raise TargetError(f"{target}/{name.path}: {error}") from error
     raise TargetError(f"{target}/{name.path} is not as it was written; check the storage")

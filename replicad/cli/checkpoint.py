@@ -152,7 +152,7 @@ def _audit(auditor: Auditor, output: Output) -> None:
         result = auditor.check()
     except AuditAlarm as alarm:
         remedy = (
-            f"keep {auditor.state_file}, {auditor.sightings_file}, {auditor.refused_file} and the policy as evidence; "
+            f"keep {auditor.state_file}, {auditor.observations_file}, {auditor.refused_file} and the policy as evidence; "
             "no record is lost if one history has both checkpoints: replicad-archive verify TARGET --policy POLICY "
             f"--checkpoint {auditor.state_file} --checkpoint {auditor.refused_file}; "
             "to begin again, move the three files away"

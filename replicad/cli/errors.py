@@ -19,7 +19,7 @@ import click
 
 from replicad.errors import (
     Applied,
-    CommandRefused,
+    CommandRejected,
     ErrorVariant,
     Forbidden,
     IdConflict,
@@ -262,7 +262,7 @@ def expected_failure(exc: BaseException) -> Failure | None:
             failure = exc
         case ServiceError():
             failure = service_failure(exc)
-        case CommandRefused():
+        case CommandRejected():
             failure = Failure(str(exc), exit_code=exc.exit_code, remedy=exc.remedy)
         case VerificationError():
             failure = verification_failure(exc)

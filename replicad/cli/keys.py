@@ -11,7 +11,7 @@ from pathlib import Path
 
 import click
 
-from replicad.cli import rotate
+from replicad.cli import keys_rotate
 from replicad.cli.options import CommandGroup, FilePath, Session, epilog, output_option
 from replicad.cli.output import Output
 from replicad.config.values import is_name
@@ -31,7 +31,7 @@ def command() -> None:
     """
 
 
-command.add_command(rotate.command)
+command.add_command(keys_rotate.command)
 
 
 @command.command(

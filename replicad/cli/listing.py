@@ -25,7 +25,7 @@ from replicad.cli.options import (
 )
 from replicad.cli.output import Output, ProgressLine
 from replicad.cli.records import RecordPrinter, printing_options
-from replicad.client.notes import expiry_reason
+from replicad.client.hints import expiry_reason
 from replicad.errors import OffsetExpired, Unavailable
 from replicad.log.limits import LEVELS
 

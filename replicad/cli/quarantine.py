@@ -30,7 +30,7 @@ from replicad.cli.options import (
 from replicad.cli.output import Output
 from replicad.cli.resubmit import post_again
 from replicad.config.file import load_for_tool
-from replicad.errors import DamagedError, ExitCode
+from replicad.errors import CorruptionError, ExitCode
 from replicad.storage.quarantine import QuarantineEntry
 from replicad.wire.json_text import time_text
 
@@ -123,7 +123,7 @@ def show(session: Session, *, name: str, config_file: Path, key_file: Path | Non
     try:
         for records in entry_batches(config, entry):
             output.records(map(encryption.open, records) if encryption else records)
-    except DamagedError:
+    except CorruptionError:
         require_proven(entry)  # if the damage is known, report it as a failed verification, not as a disk error
         raise
     require_proven(entry)  # only now, so that the records of an entry without a valid signature can be read

@@ -1,4 +1,4 @@
-"""``replicad-cli reset``. :mod:`replicad.admin.follow` does the work.
+"""``replicad-cli reset``. :mod:`replicad.admin.reset` does the work.
 
 After a *fork*, two nodes have different committed records: two *histories*. The *quarantine* is a signed copy of the
 records that this node gives up.
@@ -50,8 +50,8 @@ def command(session: Session, *, config_file: Path, name: str, key_file: Path | 
     The records that NODE has not committed go to quarantine, and the old file is kept as log.db.replaced-TIME. The node
     then starts empty, gets the log from the master, and has no vote until it is in sync.
     """
-    from replicad.admin.follow import follow  # noqa: PLC0415 - slow to import
     from replicad.admin.peers import repair_client  # noqa: PLC0415
+    from replicad.admin.reset import follow  # noqa: PLC0415 - slow to import
 
     output = Output(session)
     # The config must name the signing key only if --key does not.

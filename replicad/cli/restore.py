@@ -27,7 +27,7 @@ from replicad.cli.options import FilePath, Session, config_option, epilog, outpu
 from replicad.cli.output import Output, confirm
 from replicad.config.file import load_for_tool
 from replicad.config.model import Config
-from replicad.errors import DamagedError, ExitCode
+from replicad.errors import CorruptionError, ExitCode
 from replicad.log.policy import OUTDATED
 from replicad.node.missing_keys import missing_keys
 from replicad.storage.bootstrap import new_log_id
@@ -122,7 +122,7 @@ def command(
     with output.busy(f"restoring {data_dir} ..."):
         try:
             report = restore_node(config, backup, log_id=log_id, evidence=evidence, unproved=unproved)
-        except DamagedError as exc:
+        except CorruptionError as exc:
             raise Failure(
                 f"Verification failed: {backup} is damaged or incomplete: {exc}; nothing was restored",
                 exit_code=ExitCode.VERIFY_FAILED,

@@ -22,11 +22,11 @@ from replicad.admin.status import (
     Row,
     Verdict,
     failover_text,
+    fault_tolerance_of,
     node_fields,
     open_master,
     retention_text,
     rows_of,
-    spare_of,
     statuses_of,
     survey,
     verdict_of,
@@ -181,7 +181,7 @@ def show_json(rows: Sequence[Row], maintenance: Maintenance, output: Output) -> 
             "verdict": verdict,
         }
         if row is open_master(rows):
-            judged["spare"] = spare_of(rows)
+            judged["spare"] = fault_tolerance_of(rows)
         output.show("", node_fields(row) | judged)
 
 

@@ -31,7 +31,7 @@ from replicad.cli.options import FilePath, Session, epilog, offset, output_optio
 from replicad.cli.output import Output
 from replicad.config.file import load_for_tool
 from replicad.config.model import Config
-from replicad.errors import DamagedError, ExitCode, KeyFileError
+from replicad.errors import CorruptionError, ExitCode, KeyFileError
 from replicad.files import is_file
 from replicad.log.checkpoint import cluster_of
 from replicad.log.keyring import Keyring, NoKeyring, TrustedKey
@@ -126,7 +126,7 @@ def command(
     with output.busy(f"verifying {copy.path} ..."):
         try:
             result = verify_copy(copy, evidence, config)
-        except DamagedError as exc:
+        except CorruptionError as exc:
             raise Failure(
                 f"Verification failed: {copy.path} is damaged or incomplete: {exc}",
                 exit_code=ExitCode.VERIFY_FAILED,

@@ -16,7 +16,7 @@ from replicad.client.aio import AsyncClient
 from replicad.client.consumers import AsyncSubscription
 from replicad.client.counting import CountRow, Counts, Field, RecentFields
 from replicad.client.encryption import Encryption
-from replicad.client.notes import Explanation
+from replicad.client.hints import Explanation
 from replicad.client.sync import Client, Subscription
 from replicad.client.types import (
     NewMaster,

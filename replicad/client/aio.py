@@ -3,7 +3,7 @@
 The work is done elsewhere. :mod:`replicad.client.post.poster` sends posts, :mod:`replicad.client.reading` reads, and
 :mod:`replicad.client.nodes` makes all other calls. A new method also needs a line in :mod:`replicad.client.sync`.
 
-In the examples, ``client`` is an :class:`AsyncClient`. tests/integration/test_docstring_examples.py runs them.
+In the examples, ``client`` is an :class:`AsyncClient`. tests/integration/docs/test_docstring_examples.py runs them.
 
 A principal is a caller with a name and roles. A frame is a group of messages in one request, and its lane key is their
 write concern and timeout. A voter is a node that counts in majorities. A checkpoint states the log's size and Merkle

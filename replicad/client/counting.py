@@ -20,7 +20,7 @@ from datetime import timedelta
 from operator import itemgetter
 from typing import TypeVar
 
-from replicad.client.notes import (
+from replicad.client.hints import (
     Explanation,
     ReadPage,
     check_explained,

@@ -19,7 +19,7 @@ from dataclasses import dataclass, replace
 from itertools import pairwise
 from typing import Any
 
-from replicad.client.notes import (
+from replicad.client.hints import (
     Explanation,
     check_explained,
     check_same_streams,

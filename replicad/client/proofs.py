@@ -51,7 +51,7 @@ ASK_AGAIN_S = 2.0
 MAX_AGE_S = 600
 
 
-class _ProvedRecord(NamedTuple):
+class _VerifiedRecord(NamedTuple):
     """A record and its receipt, neither checked yet."""
 
     proof: RecordProof
@@ -59,7 +59,7 @@ class _ProvedRecord(NamedTuple):
     checkpoint: Checkpoint
 
 
-_Proof = TypeVar("_Proof", _ProvedRecord, Consistency)
+_Proof = TypeVar("_Proof", _VerifiedRecord, Consistency)
 
 
 def checked_cosigners(cosigners: int | None, policy: Policy | None = None) -> int:
@@ -125,10 +125,10 @@ async def _checked_receipt(
 ) -> Receipt:
     """Return the receipt of the first node that answers, or raise its fault."""
 
-    async def ask() -> _ProvedRecord:
+    async def ask() -> _VerifiedRecord:
         response = await nodes.call_for_cosignatures(rpcs.RECEIPT, request)
         proof = parse_receipt(response.receipt)
-        return _ProvedRecord(proof, record_of(response.record), proof.checkpoint)
+        return _VerifiedRecord(proof, record_of(response.record), proof.checkpoint)
 
     proof, record, _ = await _ask_for_cosignatures(request, policy, ask)
     leaf = proof.check(payload=record.payload, headers=record.headers)

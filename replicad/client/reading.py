@@ -21,8 +21,7 @@ from dataclasses import replace
 from functools import partial
 
 from replicad.client.cursors import Cursor, Range, Scan, Search, SearchBackwards
-from replicad.client.nodes import Nodes, OnOutage
-from replicad.client.notes import (
+from replicad.client.hints import (
     Explanation,
     ReadPage,
     explanation_of,
@@ -32,6 +31,7 @@ from replicad.client.notes import (
     streams_changed_error,
     with_notes,
 )
+from replicad.client.nodes import Nodes, OnOutage
 from replicad.client.types import OnProgress, Record, RecordBatches
 from replicad.config.role import Role
 from replicad.errors import ErrorVariant, Forbidden, NotFound, OffsetExpired, ServiceError
@@ -73,19 +73,19 @@ async def list_or_tail(
             async with aclosing(_read_range(nodes, read, read_range, last=last, may_scan=may_scan)) as batches:
                 async for records in batches:
                     yield records
-        except _ScanRefused:
+        except _ScanRejected:
             may_scan = False
         else:
             return
 
 
-class _ScanRefused(Exception):
+class _ScanRejected(Exception):
     """The token has got streams since the client asked for them. Nothing was read, so the read can begin again."""
 
 
 @contextmanager
 def _noticing_new_limit(nodes: Nodes, cursor: Cursor) -> Iterator[None]:
-    """Turn the refusal of a limited token's scan into _ScanRefused; into Unavailable if its read has begun."""
+    """Turn the refusal of a limited token's scan into _ScanRejected; into Unavailable if its read has begun."""
     try:
         yield
     except Forbidden as error:
@@ -93,14 +93,14 @@ def _noticing_new_limit(nodes: Nodes, cursor: Cursor) -> Iterator[None]:
             raise
         nodes.principal.forget()
         if cursor.streams is None:
-            raise _ScanRefused from error
+            raise _ScanRejected from error
         raise streams_changed_error() from error
 
 
 async def _read_range(
     nodes: Nodes, read: Callable[[Cursor], RecordBatches], read_range: Range, *, last: int | None, may_scan: bool
 ) -> RecordBatches:
-    """Yield what ``read`` yields for the one or two cursors that the range needs. Raises _ScanRefused, too."""
+    """Yield what ``read`` yields for the one or two cursors that the range needs. Raises _ScanRejected, too."""
     backwards = None  # the search for the last matches, with which a tail must agree
     if last is not None:
         size = await _log_size(nodes, read_range, may_scan=may_scan)

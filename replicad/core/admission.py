@@ -24,7 +24,7 @@ from itertools import filterfalse
 from typing import NamedTuple
 
 from replicad.core.backlog import Backlog
-from replicad.core.effects import Answer, Effect, FindIds, ReadContent, SaltedLeaf, Submit
+from replicad.core.effects import Effect, FindIds, ReadContent, Respond, SaltedLeaf, Submit
 from replicad.core.guesses import GuessLimit
 from replicad.core.recent_ids import RecentIds
 from replicad.core.settings import NEVER
@@ -115,7 +115,7 @@ class Posts:
         """Take a new post. Admit it at once if memory shows that all its ids are new; else begin to check them."""
         if len(self._admitted) + len(self._held) + len(self._parked) >= self.waiting_frames:
             text = f"{self.waiting_frames} posts are already waiting for their write concern; try again later"
-            return [Answer(submit.ticket, FrameResult(error=RateLimited(text, retry_after_s=0.1)))]
+            return [Respond(submit.ticket, FrameResult(error=RateLimited(text, retry_after_s=0.1)))]
         post = Post(
             submit.ticket, submit.messages, submit.author, submit.nodes, submit.deadline, submit.expected_size, now
         )
@@ -220,13 +220,13 @@ class Posts:
                 new_indexes.append(index)
         # The condition applies only to a new message, so the retry of a conditional post succeeds as a duplicate.
         if new_indexes and post.expected_size is not None and post.expected_size != self.next_offset:
-            return [Answer(post.ticket, FrameResult(error=self._size_mismatch(post.expected_size)))]
+            return [Respond(post.ticket, FrameResult(error=self._size_mismatch(post.expected_size)))]
         if new_indexes:
             self._enqueue(_select(messages, new_indexes), post.author)
         if post.runs:
             self._await_concern(post)
             return []
-        return [Answer(post.ticket, FrameResult(errors=post.errors, comparisons=post.comparisons))]
+        return [Respond(post.ticket, FrameResult(errors=post.errors, comparisons=post.comparisons))]
 
     def _compare_with_record(self, post: Post, index: int, offset: int) -> None:
         """Classify a message whose ID is stored at ``offset`` as a duplicate or a conflict."""
@@ -286,7 +286,7 @@ class Posts:
         self._release(post)
         has_found_none = bool(post.queried_ids) and not in_record and not self._known_offsets(post)
         error = Unavailable(text) if has_found_none else OutcomeUnknown(text)
-        return [Answer(ticket, FrameResult(error=error))]
+        return [Respond(ticket, FrameResult(error=error))]
 
     # --- the queue ---------------------------------------------------------------------------------
 
@@ -341,7 +341,7 @@ class Posts:
             result = FrameResult(
                 runs=post.runs, errors=post.errors, nodes=_nodes_with(post.end, sizes), comparisons=post.comparisons
             )
-            answers.append(Answer(ticket, result))
+            answers.append(Respond(ticket, result))
         return answers
 
     def expired(self, now: float, sizes: Sequence[int]) -> list[Effect]:
@@ -357,14 +357,14 @@ class Posts:
                 break
             post = self._admitted.pop(tickets[0])
             message_count += sum(run.count for run in post.runs)
-            answers.append(Answer(post.ticket, _timeout_result(post, sizes)))
+            answers.append(Respond(post.ticket, _timeout_result(post, sizes)))
         if now < self._parked_deadline:
             return answers
         expired = [parked.post for parked in self._parked if parked.post.deadline <= now]
         self._keep_parked([parked for parked in self._parked if parked.post.deadline > now])
         for post in expired:
             self._release(post)
-            answers.append(Answer(post.ticket, FrameResult(error=OutcomeUnknown(_OUTCOME_UNKNOWN))))
+            answers.append(Respond(post.ticket, FrameResult(error=OutcomeUnknown(_OUTCOME_UNKNOWN))))
         return answers
 
     def withdraw(self, tickets: Sequence[int]) -> list[Effect]:
@@ -425,7 +425,7 @@ class Posts:
         if not kept:
             self._waiting.discard([ticket])
             del self._admitted[ticket]
-            return [Answer(ticket, FrameResult(errors=post.errors, comparisons=post.comparisons))]
+            return [Respond(ticket, FrameResult(errors=post.errors, comparisons=post.comparisons))]
         post.runs = kept
         self._await_concern(post)
         return []
@@ -447,7 +447,7 @@ class Posts:
                     errors.append((index, error))
                 else:
                     errors.append((index, OutcomeUnknown(_OUTCOME_UNKNOWN)))
-            answers.append(Answer(post.ticket, FrameResult(errors=errors)))
+            answers.append(Respond(post.ticket, FrameResult(errors=errors)))
         return answers
 
     def abandon(self, error: ServiceError) -> list[Effect]:
@@ -459,7 +459,7 @@ class Posts:
         self._keep_parked([])
         self._held_bytes = 0
         self.backlog = Backlog()
-        return [Answer(ticket, FrameResult(error=error)) for ticket in tickets]
+        return [Respond(ticket, FrameResult(error=error)) for ticket in tickets]
 
 
 def _nodes_with(end: int, sizes: Sequence[int]) -> int:

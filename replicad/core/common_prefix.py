@@ -11,8 +11,8 @@ nodes. The peer's Promise, its first answer to a master, has the size and root o
 from __future__ import annotations
 
 from replicad.core.effects import Effect, ReadRoot, Send
+from replicad.core.local_log import LocalLog
 from replicad.core.messages import Promise, RootQuery
-from replicad.core.ownlog import OwnLog
 
 NO_AGREEMENT = -1  # the logs differ even at the lower end of the search; it compares as less than every size
 
@@ -84,7 +84,7 @@ class RootSearch:
         """The result once it is known, else None; NO_AGREEMENT if the logs differ below ``low``."""
         return self._search.agreed if self._search.next_size is None else None
 
-    def ask(self, log: OwnLog) -> list[Effect]:
+    def ask(self, log: LocalLog) -> list[Effect]:
         """Request the roots for the next comparison.
 
         The caller passes the answers to :meth:`own_root` and :meth:`peer_root`, until :attr:`agreed` has the result.
@@ -103,19 +103,19 @@ class RootSearch:
             self._search.answer(self._own_root == self._peer_root)
         return []
 
-    def own_root(self, size: int, root: bytes, log: OwnLog) -> list[Effect]:
+    def own_root(self, size: int, root: bytes, log: LocalLog) -> list[Effect]:
         """Take a root from this node's disk. One for another size is a late answer, and is ignored."""
         if size == self._search.next_size:
             self._own_root = root
         return self._compare(log)
 
-    def peer_root(self, size: int, root: bytes, log: OwnLog) -> list[Effect]:
+    def peer_root(self, size: int, root: bytes, log: LocalLog) -> list[Effect]:
         """Take a root from the peer. One for another size is a late answer, and is ignored."""
         if size == self._search.next_size:
             self._peer_root = root
         return self._compare(log)
 
-    def _compare(self, log: OwnLog) -> list[Effect]:
+    def _compare(self, log: LocalLog) -> list[Effect]:
         """Compare the roots once both are there, and ask for the next pair."""
         if self._own_root is None or self._peer_root is None:
             return []

@@ -168,7 +168,7 @@ class ReadContent:
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class Respond:
     """Answer a :class:`Submit`. Each gets one answer."""
 
     ticket: int
@@ -262,7 +262,7 @@ class StateChanged:
 
 
 @dataclass(frozen=True, slots=True)
-class Note:
+class LogEvent:
     """A line for the node's own log. There is one for each change of state, never one for each message."""
 
     level: str  # debug | info | warning | error
@@ -286,14 +286,14 @@ Effect = (
     | Send
     | Hangup
     | Read
-    | Answer
+    | Respond
     | Confirmed
     | SwitchoverEnded
     | Stop
     | Lead
     | Follow
     | StateChanged
-    | Note
+    | LogEvent
 )
 
 # --- events -----------------------------------------------------------------------------------------------------
@@ -301,7 +301,7 @@ Effect = (
 
 @dataclass(frozen=True, slots=True)
 class Submit:
-    """A client's post. The runtime's caller has validated it; answered by :class:`Answer`."""
+    """A client's post. The runtime's caller has validated it; answered by :class:`Respond`."""
 
     ticket: int
     messages: Messages
@@ -314,7 +314,7 @@ class Submit:
 
 @dataclass(frozen=True, slots=True)
 class Withdraw:
-    """The caller of these posts has left, so they need no :class:`Answer`."""
+    """The caller of these posts has left, so they need no :class:`Respond`."""
 
     tickets: Sequence[int]
 

@@ -7,12 +7,12 @@ restored log. A log's *tip* is its size with the records that are not on disk ye
 
 from __future__ import annotations
 
+from replicad.core.local_log import LocalLog
 from replicad.core.messages import Prepare, PreVote, PreVoteReply, Refused
-from replicad.core.ownlog import OwnLog
 from replicad.core.settings import CoreSettings
 
 
-def pre_vote(settings: CoreSettings, log: OwnLog, now: float) -> PreVote:
+def pre_vote(settings: CoreSettings, log: LocalLog, now: float) -> PreVote:
     """Return this node's PreVote."""
     return PreVote(
         cluster=settings.cluster,
@@ -24,7 +24,7 @@ def pre_vote(settings: CoreSettings, log: OwnLog, now: float) -> PreVote:
     )
 
 
-def pre_vote_reply(settings: CoreSettings, log: OwnLog, now: float, *, epoch: int, promised_to: str) -> PreVoteReply:
+def pre_vote_reply(settings: CoreSettings, log: LocalLog, now: float, *, epoch: int, promised_to: str) -> PreVoteReply:
     """Return the part of an answer to a PreVote that does not depend on the node's role."""
     return PreVoteReply(
         settings.node,
@@ -40,7 +40,7 @@ def pre_vote_reply(settings: CoreSettings, log: OwnLog, now: float, *, epoch: in
     )
 
 
-def caller_refusal(settings: CoreSettings, log: OwnLog, frame: PreVote | Prepare) -> Refused | None:
+def caller_refusal(settings: CoreSettings, log: LocalLog, frame: PreVote | Prepare) -> Refused | None:
     """Return the refusal of a node of another cluster or log, or of an unknown one; None to accept it.
 
     A node without records belongs to no log yet.

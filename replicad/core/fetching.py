@@ -26,7 +26,7 @@ from replicad.core.effects import (
     Effect,
     Event,
     FrameArrived,
-    Note,
+    LogEvent,
     RootRead,
     Send,
     StoreBatch,
@@ -146,7 +146,7 @@ class Fetcher:
             return []
         if agreed < log.commit_size:
             text = fork_text(search.peer, log.commit_size)
-            return [Note("error", "fork", text, {"peer": search.peer}), *self.interrupt(text)]
+            return [LogEvent("error", "fork", text, {"peer": search.peer}), *self.interrupt(text)]
         source.search = None
         if agreed == log.tip:
             return self.advance()
@@ -162,7 +162,7 @@ class Fetcher:
             for batch in batches:
                 effects += [self._append_fetched(batch)]
         except PeerError as exc:
-            effects.append(Note("error", "refused", str(exc), {"peer": peer, "reason": exc.reason}))
+            effects.append(LogEvent("error", "refused", str(exc), {"peer": peer, "reason": exc.reason}))
             effects += self.interrupt(exc.reason)
         return effects
 

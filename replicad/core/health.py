@@ -129,7 +129,7 @@ class Observed:
         return self.reports.get(node, _NO_FAULT).expired
 
     def differs(self, node: str) -> bool:
-        """Return whether ``node`` has other settings for a failover than this node (:mod:`replicad.core.spare`)."""
+        """Return whether ``node`` has other settings for a failover than this node (:mod:`replicad.core.fault_tolerance`)."""
         return self.reports.get(node, _NO_FAULT).differs
 
     def reached_by(self, node: str, others: Iterable[str]) -> list[str]:

@@ -16,9 +16,9 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from replicad.core import election_rules
-from replicad.core.effects import Effect, Event, FrameArrived, Hangup, Note, PeerDown, PeerUp, Send, Stop
+from replicad.core.effects import Effect, Event, FrameArrived, Hangup, LogEvent, PeerDown, PeerUp, Send, Stop
+from replicad.core.local_log import LocalLog
 from replicad.core.messages import Ping, PreVote, PreVoteReply, Refused
-from replicad.core.ownlog import OwnLog
 from replicad.core.settings import NEVER, CoreSettings
 
 PING_HEARTBEATS = 2  # how long the older process has to answer
@@ -73,7 +73,7 @@ class Instances:
         """Hang up all streams on which a node has introduced itself, and drop their further frames."""
         return self._close(list(self._processes), reason)
 
-    def step(self, event: Event, settings: CoreSettings, log: OwnLog, now: float) -> tuple[list[Effect], list[Event]]:
+    def step(self, event: Event, settings: CoreSettings, log: LocalLog, now: float) -> tuple[list[Effect], list[Event]]:
         """Return the effects to perform first, and the events for the machine."""
         effects: list[Effect] = []
         events = [event]
@@ -98,7 +98,7 @@ class Instances:
                 events += self._held.pop(peer)
         return effects, events
 
-    def _frame(self, event: FrameArrived, settings: CoreSettings, log: OwnLog, now: float) -> list[Effect]:
+    def _frame(self, event: FrameArrived, settings: CoreSettings, log: LocalLog, now: float) -> list[Effect]:
         """Handle the frames that concern instances: an introduction, a ping, its answer, and the order to stop."""
         peer = event.peer
         frame = event.frame
@@ -140,7 +140,7 @@ class Instances:
         )
         note = f"two instances of {older.node} are running; the younger one is told to stop"
         return [
-            Note("error", ANOTHER_INSTANCE, note, {"peer": older.node}),
+            LogEvent("error", ANOTHER_INSTANCE, note, {"peer": older.node}),
             *(Send(stream, Refused(ANOTHER_INSTANCE, text, promised_epoch=0)) for stream in streams),
             *self._close(streams, SECOND_INSTANCE),
         ]
@@ -175,7 +175,7 @@ class Instances:
         self._closing.discard(peer)
 
 
-def _identify(event: FrameArrived, settings: CoreSettings, log: OwnLog, now: float) -> _Process | None:
+def _identify(event: FrameArrived, settings: CoreSettings, log: LocalLog, now: float) -> _Process | None:
     """Return the process that introduces itself with this frame; None if it is no introduction of a known node."""
     frame = event.frame
     if not isinstance(frame, PreVote | PreVoteReply):

@@ -18,7 +18,7 @@ Two rules keep this safe:
 The epoch ends, and this machine with it, in one of these ways:
 
 * Another node has taken a higher epoch, perhaps because this master asked it to (:mod:`replicad.core.switchover`).
-* The master makes no progress (:mod:`replicad.core.watchdog`), or has a fault (:mod:`replicad.core.giving_way`).
+* The master makes no progress (:mod:`replicad.core.watchdog`), or has a fault (:mod:`replicad.core.step_down`).
 * The master needs a new epoch itself, for example to change the voters.
 
 A worker is *partial* from the creation or rollback of its disk until it is in sync, and counts in no majority. Then it
@@ -36,7 +36,6 @@ from dataclasses import replace
 from replicad.core import election_rules, switchover
 from replicad.core.admission import Posts
 from replicad.core.effects import (
-    Answer,
     BaseRead,
     BatchesRead,
     Confirm,
@@ -51,7 +50,7 @@ from replicad.core.effects import (
     Hangup,
     IdsFound,
     Lead,
-    Note,
+    LogEvent,
     Obstacle,
     PeerDown,
     PeerUp,
@@ -59,6 +58,7 @@ from replicad.core.effects import (
     Promote,
     ReadFailed,
     Reconfigured,
+    Respond,
     RolledBack,
     RootRead,
     Send,
@@ -75,8 +75,9 @@ from replicad.core.effects import (
     Unfit,
     Withdraw,
 )
-from replicad.core.giving_way import GivingWay
+from replicad.core.fault_tolerance import survivable_failures
 from replicad.core.health import DiskState, Observed
+from replicad.core.local_log import LocalLog
 from replicad.core.messages import (
     Prepare,
     PreVote,
@@ -84,13 +85,12 @@ from replicad.core.messages import (
     Refused,
 )
 from replicad.core.opening import Opening
-from replicad.core.ownlog import OwnLog
 from replicad.core.pending_writes import PendingWrites
 from replicad.core.progress import Lag, Phase, Progress
 from replicad.core.read_index import ReadIndex
 from replicad.core.replication import Replication
 from replicad.core.settings import NEVER, CoreSettings
-from replicad.core.spare import survivable_failures
+from replicad.core.step_down import StepDownPolicy
 from replicad.core.switchover import NO_TICKET, OngoingSwitchover
 from replicad.core.watchdog import Watchdog
 from replicad.errors import OutcomeUnknown, PeerError, ServiceError, StorageFull, Unavailable, invariant
@@ -128,7 +128,7 @@ class Master:
         self.state = State.OPENING
         self.detail = "starting"  # the status text
         self.epoch = max(start.promised_epoch, start.last_epoch, lead.above_epoch) + 1
-        self.log = OwnLog.restore(start, settings.cache_bytes)
+        self.log = LocalLog.restore(start, settings.cache_bytes)
         self.posts = Posts(
             next_offset=start.tree.size,
             recent_ids=settings.recent_ids,
@@ -149,7 +149,7 @@ class Master:
         self._writes = PendingWrites()
         self._watchdog = Watchdog(self._replication, self._writes)
         self._read_index = ReadIndex()
-        self._giving_way = GivingWay(lead.gave_way_at)
+        self._step_down_policy = StepDownPolicy(lead.gave_way_at)
         self._switchover: OngoingSwitchover | None = None
         self._observed = Observed()
         self._is_disk_full = False  # by the runtime's latest check, which may come before a write fails
@@ -255,7 +255,7 @@ class Master:
         if opening.must_restart:
             return effects + self._step_down("a voter with a new or restored disk has reconnected", opening.lead)
         if text := opening.cannot_fetch:
-            note = Note("error", "leadership_abandoned", text, {"epoch": self.epoch})
+            note = LogEvent("error", "leadership_abandoned", text, {"epoch": self.epoch})
             return [*effects, note, *self._resign(text, gave_up=True)]
         if not opening.is_open:
             return effects
@@ -300,7 +300,7 @@ class Master:
         if error is None and event.nodes > self.settings.voters:
             error = Unavailable(f"only {self.settings.voters} nodes have a vote until the new voters are in sync")
         if error is not None:
-            return [Answer(event.ticket, FrameResult(error=error))]
+            return [Respond(event.ticket, FrameResult(error=error))]
         self._gather_until = min(self._gather_until, event.more_until)
         return self.posts.submit(event, stored_size=self.log.stored_size, now=self._now)
 
@@ -508,7 +508,7 @@ class Master:
         self._hand_over_at = self._now + self.settings.failover_s
         if self.state is State.OPENING:
             text = f"epoch {self.epoch} waits for free space on this node's disk: {event.text}"
-            return [Note("error", "disk_full", text, {"epoch": self.epoch})]
+            return [LogEvent("error", "disk_full", text, {"epoch": self.epoch})]
         effects = self._refuse_queued(self._full_error())
         if self.state is State.OPEN:
             effects += self._set_state(State.READ_ONLY, event.text)
@@ -537,7 +537,7 @@ class Master:
         worker.fault = frame.text
         worker.unfit = frame.reason == "full"
         fields: dict[str, object] = {"peer": worker.name, "reason": frame.reason}
-        effects: list[Effect] = [Note("warning", "refused", f"{worker.name} refuses: {frame.text}", fields)]
+        effects: list[Effect] = [LogEvent("warning", "refused", f"{worker.name} refuses: {frame.text}", fields)]
         if frame.reason == "epoch" and frame.promised_epoch >= self.epoch:
             return effects + self._superseded(frame.promised_epoch, frame.promised_to)
         if self._switchover is not None and self._switchover.to == worker.name:
@@ -571,7 +571,7 @@ class Master:
         missed = self._watchdog.check(self._opening, self._now, detail=self.detail)
         if missed is None:
             return []
-        note = Note("warning", missed.event, missed.text, {"epoch": self.epoch})
+        note = LogEvent("warning", missed.event, missed.text, {"epoch": self.epoch})
         effects = self._resign(missed.text, gave_up=missed.gave_up)
         follow = effects.pop()  # it must stay the last effect
         if isinstance(event, _REQUESTS):
@@ -636,7 +636,7 @@ class Master:
         self._has_ended = True
         effects += self._set_state(state, text, level="warning")
         effects += [Hangup(worker.name, state.value) for worker in self.workers.values()]
-        return [*effects, replace(role_change, gave_way_at=self._giving_way.gave_way_at)]
+        return [*effects, replace(role_change, gave_way_at=self._step_down_policy.gave_way_at)]
 
     # --- switchover --------------------------------------------------------------------------------
 
@@ -658,12 +658,12 @@ class Master:
         if not to:
             return []
         text = f"switchover to {to}, because this node's disk is full"
-        note = Note("warning", "automatic_switchover", text, {"peer": to})
+        note = LogEvent("warning", "automatic_switchover", text, {"peer": to})
         return [note, *self._start_switchover(Switchover(NO_TICKET, to, self._now + self.settings.failover_s))]
 
     def _give_way(self) -> list[Effect]:
         """Hand over or step down, if this master has a fault that another node does not have."""
-        decision = self._giving_way.decide(self.settings, self._replication.voting, self._observed, self._now)
+        decision = self._step_down_policy.decide(self.settings, self._replication.voting, self._observed, self._now)
         if decision is None:
             return []
         if decision.to:
@@ -673,7 +673,7 @@ class Master:
         else:
             text = f"{self.settings.node} gives way, because {decision.why}"
             effects = self._resign(text, gave_up=True)
-        return [Note("warning", "giving_way", text, {"epoch": self.epoch}), *effects]
+        return [LogEvent("warning", "giving_way", text, {"epoch": self.epoch}), *effects]
 
     def _start_switchover(self, event: Switchover, *, gives_way: bool = False) -> list[Effect]:
         """Refuse posts from now on, until the target is the master or the switchover fails.
@@ -781,4 +781,4 @@ class Master:
         self.state = state
         self.detail = detail
         fields: dict[str, object] = {"epoch": self.epoch, "size": self.log.tip, "commit_size": self.log.commit_size}
-        return [StateChanged(state, detail), Note(level, state.value, detail, fields)]
+        return [StateChanged(state, detail), LogEvent(level, state.value, detail, fields)]

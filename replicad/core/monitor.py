@@ -7,7 +7,7 @@ Nothing here depends on posts, so an idle cluster finds its faults too, and no c
   fills a packet of any size, because some links pass only small packets.
 * The transport checks that each other node accepts new connections: most firewalls let established ones pass.
 * Each Ping and each answer carries the sender's :class:`Report`, its time, and digests of its settings.
-* They also carry the stamps by which a node notices that its disk went back in time (:mod:`replicad.core.stamps`).
+* They also carry the stamps by which a node notices that its disk went back in time (:mod:`replicad.core.rollback`).
 
 One :class:`Monitor` lasts as long as the process. The runtime passes each event through it to the machine (the Master
 or Worker), which also gets an :class:`Observed` when a report changes. The monitor does its periodic work in a *check*,
@@ -33,7 +33,7 @@ from replicad.core.effects import (
     Follow,
     FrameArrived,
     Hangup,
-    Note,
+    LogEvent,
     PeerDown,
     PeerUp,
     PortChecked,
@@ -42,13 +42,13 @@ from replicad.core.effects import (
     Tick,
     Unfit,
 )
+from replicad.core.fault_tolerance import FAILOVER_GROUPS
 from replicad.core.health import MAX_SKEW_S, SYNCHRONIZE, DiskState, Observed, Problem, Reason, Report
 from replicad.core.instances import Instances
+from replicad.core.local_log import LocalLog
 from replicad.core.messages import Ping
-from replicad.core.ownlog import OwnLog
+from replicad.core.rollback import RollbackDetector
 from replicad.core.settings import LONG_AGO, NEVER, CoreSettings
-from replicad.core.spare import FAILOVER_GROUPS
-from replicad.core.stamps import StampKeeper
 from replicad.log.state import NO_STAMPS, Membership, Stamps
 
 LINK_PING = 0  # the number of the monitor's pings; Instances numbers its own from 1 on
@@ -78,7 +78,7 @@ class _ClockWatch:
         self._offset_s = offset_s
         if abs(jump_s) >= settings.clock_jump_s:
             self._jumped_at = now
-            return [Note("warning", "clock_jumped", _jump_text(jump_s))]
+            return [LogEvent("warning", "clock_jumped", _jump_text(jump_s))]
         if now >= self._jumped_at + JUMP_CHECKS * settings.check_s:
             self._accepted_offset_s = offset_s
         return []
@@ -124,7 +124,7 @@ class Monitor:
         self._check_at = now + settings.check_s
 
         self._instances = Instances()
-        self._stamps = StampKeeper(settings.node, stamps)
+        self._stamps = RollbackDetector(settings.node, stamps)
         self._disk = DiskWatch()
         self._clock = _ClockWatch(now=now, wall_ms=wall_ms)
         self._peers = {name: _Peer(silent_since=now) for name in settings.workers}
@@ -165,7 +165,7 @@ class Monitor:
         return False
 
     def step(
-        self, event: Event, settings: CoreSettings, log: OwnLog, *, now: float, wall_ms: int, has_master: bool = False
+        self, event: Event, settings: CoreSettings, log: LocalLog, *, now: float, wall_ms: int, has_master: bool = False
     ) -> tuple[list[Effect], list[Event]]:
         """Look at an event before the machine does.
 
@@ -265,7 +265,7 @@ class Monitor:
         # With a stream, the other node forgets this one's promise and its vote.
         return self._instances.close_all(_ROLLED_BACK) + effects
 
-    def _stamps_stored(self, event: StampsStored, log: OwnLog) -> list[Effect]:
+    def _stamps_stored(self, event: StampsStored, log: LocalLog) -> list[Effect]:
         effects = self._stamps.written(event, log)
         if effects and isinstance(effects[-1], Follow):
             # No machine has answered the streams that were opened meanwhile, so their callers must begin again.
@@ -400,10 +400,10 @@ class Monitor:
         notes: list[Effect] = []
         for reason, problem in former.items():
             if reason not in self.problems:
-                notes.append(Note("info", "problem_ended", f"no longer: {problem.text}", {"reason": reason}))
+                notes.append(LogEvent("info", "problem_ended", f"no longer: {problem.text}", {"reason": reason}))
         for reason, problem in self.problems.items():
-            if reason not in former and reason != Reason.ROLLED_BACK:  # StampKeeper logs that one, as an error
-                notes.append(Note("warning", reason, f"{problem.text}; {problem.remedy}"))
+            if reason not in former and reason != Reason.ROLLED_BACK:  # RollbackDetector logs that one, as an error
+                notes.append(LogEvent("warning", reason, f"{problem.text}; {problem.remedy}"))
         return notes
 
     def _has_settled(self, problem: Problem) -> bool:

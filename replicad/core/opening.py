@@ -38,7 +38,7 @@ from replicad.core.effects import (
     Effect,
     Event,
     Lead,
-    Note,
+    LogEvent,
     PromiseStored,
     StoreBatch,
     StoreFailed,
@@ -249,7 +249,7 @@ class Opening:
         if self.detail == self._logged_detail:
             return []
         self._logged_detail = self.detail
-        return [Note("error", "unknown_voters", self.detail, {"epoch": self._replication.epoch})]
+        return [LogEvent("error", "unknown_voters", self.detail, {"epoch": self._replication.epoch})]
 
     # --- the most recent log -----------------------------------------------------------------------
 
@@ -274,7 +274,7 @@ class Opening:
             return effects
         name = promise.node
         self.detail = f"{name} has a more recent log: size {promise.size}, epoch {promise.last_epoch}; fetching it"
-        note = Note("info", "fetch", self.detail, {"peer": name, "size": self._log.tip, "peer_size": promise.size})
+        note = LogEvent("info", "fetch", self.detail, {"peer": name, "size": self._log.tip, "peer_size": promise.size})
         return [note, *effects, *self._fetcher.advance()]
 
     def _skip_stuck_source(self, now: float) -> list[Effect]:
@@ -292,7 +292,7 @@ class Opening:
         self._skipped.add(name)
         self.progress_at = now
         text = f"{name} has sent no records for {waited_s:.1f} s; a majority continues without it"
-        return [Note("warning", "fetch_abandoned", text, {"peer": name}), *self._fetcher.interrupt(text)]
+        return [LogEvent("warning", "fetch_abandoned", text, {"peer": name}), *self._fetcher.interrupt(text)]
 
     # --- the first record --------------------------------------------------------------------------
 
@@ -315,7 +315,7 @@ class Opening:
         effects = self._append_first(EpochLists(self._voters, prior, waived, history)) + replication.began()
         if at_risk and self.lead.accept_data_loss:
             text = voters_text.waived(at_risk, size=size, commit_size=log.commit_size)
-            effects.append(Note("error", "data_loss_accepted", text, {"epoch": replication.epoch, "size": size}))
+            effects.append(LogEvent("error", "data_loss_accepted", text, {"epoch": replication.epoch, "size": size}))
         return effects
 
     def _history(self, *, may_lose_records: bool) -> str:

@@ -27,10 +27,10 @@ from dataclasses import dataclass, field
 from enum import Enum, StrEnum
 
 from replicad.core.common_prefix import RootSearch, fork_text
-from replicad.core.effects import Effect, Hangup, Note, ReadBase, ReadBatches, Send
+from replicad.core.effects import Effect, Hangup, LogEvent, ReadBase, ReadBatches, Send
 from replicad.core.health import DiskState
+from replicad.core.local_log import LocalLog
 from replicad.core.messages import Ack, AppendBatch, Heartbeat, InstallBase, Promise, Refused, Truncate
-from replicad.core.ownlog import OwnLog
 from replicad.errors import InvariantError
 from replicad.log.batch import Batch
 
@@ -196,7 +196,7 @@ class Progress:
 
     # --- the common prefix -------------------------------------------------------------------------
 
-    def begin_search(self, log: OwnLog) -> list[Effect]:
+    def begin_search(self, log: LocalLog) -> list[Effect]:
         """Find the last size at which both logs agree, starting from the largest size that both have.
 
         The answers arrive in :meth:`own_root_read` and :meth:`peer_root_arrived`; for ReadBase, in :meth:`base_read`.
@@ -219,7 +219,7 @@ class Progress:
         self.search = RootSearch(self.name, self.session, promise, low=max(promise.commit_size, log.begin), high=high)
         return self.search.ask(log) + self._end_search(log)
 
-    def own_root_read(self, size: int, root: bytes, log: OwnLog) -> list[Effect]:
+    def own_root_read(self, size: int, root: bytes, log: LocalLog) -> list[Effect]:
         """Continue the search with a root from this node's disk. It is empty if retention was faster."""
         if not root:
             return [self.hang_up(DROPPED)]
@@ -227,13 +227,13 @@ class Progress:
             return []
         return self.search.own_root(size, root, log) + self._end_search(log)
 
-    def peer_root_arrived(self, size: int, root: bytes, log: OwnLog) -> list[Effect]:
+    def peer_root_arrived(self, size: int, root: bytes, log: LocalLog) -> list[Effect]:
         """Continue the search with a root of the worker's log."""
         if self.search is None:
             return []
         return self.search.peer_root(size, root, log) + self._end_search(log)
 
-    def _end_search(self, log: OwnLog) -> list[Effect]:
+    def _end_search(self, log: LocalLog) -> list[Effect]:
         """If the search has a result, tell the worker how to make its log a prefix of this one.
 
         The worker handles Truncate in replica.py, and its answer leads to :meth:`truncated`.
@@ -257,7 +257,7 @@ class Progress:
             return [Send(self.name, Truncate(agreed))]
         text = f"{self.name} has {surplus} records that are not known to be committed; it moves them to quarantine"
         fields = {"peer": self.name, "size": agreed, "peer_size": self.promise.size}
-        return [Note("warning", "truncation_requested", text, fields), Send(self.name, Truncate(agreed))]
+        return [LogEvent("warning", "truncation_requested", text, fields), Send(self.name, Truncate(agreed))]
 
     def base_read(self, frame: InstallBase) -> list[Effect]:
         """Send the base to a worker that lacks records below it. It gives up all that it has."""
@@ -265,28 +265,28 @@ class Progress:
         self.acked_size = 0
         self.next_offset = frame.batch.end
         text = f"{self.name} lacks records that are dropped here; it gets the log from offset {frame.base.begin} on"
-        return [Note("info", "base_sent", text, {"peer": self.name}), Send(self.name, frame)]
+        return [LogEvent("info", "base_sent", text, {"peer": self.name}), Send(self.name, frame)]
 
     def _fork(self) -> list[Effect]:
         """Refuse a worker that has other committed records. Only an operator can choose between the two logs."""
         committed = self.promise.commit_size if self.promise else 0
         self.fault = fork_text(self.name, committed)
-        note = Note("error", "fork", self.fault, {"peer": self.name})
+        note = LogEvent("error", "fork", self.fault, {"peer": self.name})
         return [note, Send(self.name, Refused("fork", self.fault, promised_epoch=0)), Hangup(self.name, "fork")]
 
-    def truncated(self, size: int, log: OwnLog) -> list[Effect]:
+    def truncated(self, size: int, log: LocalLog) -> list[Effect]:
         """Start to replicate: the worker's log ends at ``size``, and both logs agree up to there."""
         self.phase = Phase.REPLICATING
         self.acked_size = size
         self.next_offset = size
         behind = log.tip - size
         text = f"{self.name} replicates, {behind} records behind"
-        note = Note("info", "worker_replicating", text, {"peer": self.name, "size": size})
+        note = LogEvent("info", "worker_replicating", text, {"peer": self.name, "size": size})
         return [note, *self.feed(log)]
 
     # --- batches -----------------------------------------------------------------------------------
 
-    def feed(self, log: OwnLog) -> list[Effect]:
+    def feed(self, log: LocalLog) -> list[Effect]:
         """Send the next batches that fit in the window. Read them from disk if they are not in memory."""
         effects: list[Effect] = []
         while (
@@ -302,7 +302,7 @@ class Progress:
             effects.append(self._send(batch, log))
         return effects
 
-    def batches_read(self, batches: Sequence[Batch], log: OwnLog) -> list[Effect]:
+    def batches_read(self, batches: Sequence[Batch], log: LocalLog) -> list[Effect]:
         """Send batches that were read from disk. There are none if retention was faster."""
         if not batches:
             return [self.hang_up(DROPPED)]
@@ -314,7 +314,7 @@ class Progress:
             effects.append(self._send(batch, log))
         return effects + self.feed(log)
 
-    def _send(self, batch: Batch, log: OwnLog) -> Effect:
+    def _send(self, batch: Batch, log: LocalLog) -> Effect:
         self.next_offset = batch.end
         self.window.append((batch.end, len(batch.body)))
         self.in_flight_bytes += len(batch.body)
@@ -342,7 +342,7 @@ class Progress:
             self.window.popleft()
             self.in_flight_bytes -= size_bytes
 
-    def heartbeat(self, log: OwnLog, *, probe: int, now: float, cannot_commit: bool = False) -> Effect:
+    def heartbeat(self, log: LocalLog, *, probe: int, now: float, cannot_commit: bool = False) -> Effect:
         """Send a sign of life, with the commit size and what the master thinks of this worker."""
         self.last_sent = now
         self.commit_sent = log.commit_size if self.phase is Phase.REPLICATING else 0  # else the logs may still differ

@@ -33,7 +33,7 @@ from replicad.core.effects import (
     Effect,
     Expired,
     Hangup,
-    Note,
+    LogEvent,
     ReadBatches,
     ReadRoot,
     RootRead,
@@ -42,6 +42,7 @@ from replicad.core.effects import (
     StoreBatch,
     TailDropped,
 )
+from replicad.core.local_log import LocalLog
 from replicad.core.messages import (
     AppendBatch,
     Fetch,
@@ -52,7 +53,6 @@ from replicad.core.messages import (
     Truncate,
     Truncated,
 )
-from replicad.core.ownlog import OwnLog
 from replicad.core.progress import DROPPED
 from replicad.core.settings import CoreSettings
 from replicad.errors import PeerError, invariant
@@ -85,7 +85,7 @@ class MasterSession:
 class Replica:
     """Applies the master's requests to the log. The disk may finish a request when its session has already ended."""
 
-    def __init__(self, settings: CoreSettings, log: OwnLog, keyring: Keyring, session: MasterSession) -> None:
+    def __init__(self, settings: CoreSettings, log: LocalLog, keyring: Keyring, session: MasterSession) -> None:
         self.settings = settings
         self.keyring = keyring
         self.session = session
@@ -221,7 +221,7 @@ class Replica:
         dropped = log.tip - event.tree.size
         log.reset(event.tree, event.last_epoch, event.epoch_record)
         text = f"moved {dropped} records that are not known to be committed to quarantine, from offset {log.tip} on"
-        effects: list[Effect] = [Note("warning", "quarantined", text, {"size": log.tip, "epoch": session.epoch})]
+        effects: list[Effect] = [LogEvent("warning", "quarantined", text, {"size": log.tip, "epoch": session.epoch})]
         if session.stream and session.truncate_to == log.tip:
             effects += self._confirm_agreement()
         session.truncate_to = None
@@ -305,7 +305,7 @@ class Replica:
         log.commit(state.commit_size)
         log.dropped(state.begin)
         text = f"this node's log now begins at offset {log.begin}, as that of {session.master} does"
-        effects: list[Effect] = [Note("info", "base_stored", text, {"size": log.tip})]
+        effects: list[Effect] = [LogEvent("info", "base_stored", text, {"size": log.tip})]
         if session.stream and session.base is not None:
             effects += self._confirm_agreement()
         session.base = None

@@ -15,20 +15,20 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from replicad.core.effects import BaseRead, BatchesRead, Effect, Hangup, Note, PeerDown, PeerUp, RootRead, Send
-from replicad.core.growth import SizeHistory
+from replicad.core.effects import BaseRead, BatchesRead, Effect, Hangup, LogEvent, PeerDown, PeerUp, RootRead, Send
 from replicad.core.instances import SECOND_INSTANCE
+from replicad.core.local_log import LocalLog
 from replicad.core.messages import Ack, Prepare, Promise, RootAnswer, Truncated, WorkerFrame
-from replicad.core.ownlog import OwnLog
 from replicad.core.progress import Health, Lag, Phase, Progress
 from replicad.core.settings import NEVER, CoreSettings
+from replicad.core.size_history import SizeHistory
 from replicad.log.limits import FORMAT
 
 
 class Replication:
     """The sessions with all workers. No Prepare is sent before the master's own promise is on disk."""
 
-    def __init__(self, settings: CoreSettings, log: OwnLog, epoch: int, *, can_commit: Callable[[], bool]) -> None:
+    def __init__(self, settings: CoreSettings, log: LocalLog, epoch: int, *, can_commit: Callable[[], bool]) -> None:
         """``can_commit`` returns whether the master can commit posts now. Heartbeats tell the workers."""
         self.settings = settings
         self.log = log
@@ -99,9 +99,9 @@ class Replication:
         if worker.phase is not Phase.REPLICATING or is_stalled == was_stalled:
             return []
         if was_stalled:
-            return [Note("info", "worker_caught_up", f"{worker.name} has caught up", {"peer": worker.name})]
+            return [LogEvent("info", "worker_caught_up", f"{worker.name} has caught up", {"peer": worker.name})]
         text = f"{worker.name} is {lag_s:.0f} s behind, and counts for no majority; check its disk and its network"
-        return [Note("warning", "worker_behind", text, {"peer": worker.name, "size": worker.acked_size})]
+        return [LogEvent("warning", "worker_behind", text, {"peer": worker.name, "size": worker.acked_size})]
 
     # --- sessions ----------------------------------------------------------------------------------
 
@@ -151,7 +151,7 @@ class Replication:
             worker.acked_size = 0
             worker.probe_acked = 0
         text = f"lost {event.peer}: {event.reason}"
-        return [Note("warning", "peer_lost", text, {"peer": event.peer})] if was_up else []
+        return [LogEvent("warning", "peer_lost", text, {"peer": event.peer})] if was_up else []
 
     def frame(self, worker: Progress, frame: WorkerFrame) -> list[Effect]:
         """Handle a worker's answer. One that belongs to an earlier phase is ignored."""
@@ -171,11 +171,11 @@ class Replication:
         """Check and record a worker's promise to follow this master."""
         if promise.node != worker.name:
             worker.fault = f"node {promise.node} answers at the address of {worker.name}; correct nodes in the config"
-            note = Note("error", "wrong_peer_address", worker.fault, {"peer": worker.name})
+            note = LogEvent("error", "wrong_peer_address", worker.fault, {"peer": worker.name})
             return [note, Hangup(worker.name, "misplaced")]
         if promise.format < FORMAT:  # it would refuse this epoch's records as malformed
             worker.fault = f"{worker.name} runs release 0.3 or older; upgrade it one release at a time"
-            note = Note("error", "refused", worker.fault, {"peer": worker.name, "reason": "format"})
+            note = LogEvent("error", "refused", worker.fault, {"peer": worker.name, "reason": "format"})
             return [note, Hangup(worker.name, "format")]
         effects: list[Effect] = []
         has_lost_records = promise.size < worker.acked_size
@@ -185,7 +185,7 @@ class Replication:
                 "directory was emptied or replaced by an older copy"
             )
             level = "warning" if promise.partial else "error"  # only a partial node knows that it must not vote
-            effects.append(Note(level, "worker_lost_records", text, {"peer": worker.name}))
+            effects.append(LogEvent(level, "worker_lost_records", text, {"peer": worker.name}))
         if has_lost_records or worker.partial or promise.partial:
             worker.acked_size = 0  # the acknowledgements may be those of another disk
         worker.promise = promise
@@ -269,7 +269,9 @@ class Replication:
                 continue
             if silent_s >= settings.suspect_s and worker.health is Health.HEALTHY:
                 worker.health = Health.SUSPECTED
-                effects.append(Note("warning", "suspected", f"{worker.name} does not answer", {"peer": worker.name}))
+                effects.append(
+                    LogEvent("warning", "suspected", f"{worker.name} does not answer", {"peer": worker.name})
+                )
             outdated = announce and worker.phase is Phase.REPLICATING and worker.commit_sent < self.log.commit_size
             # This is the same sum as in wake_at(). A difference could round otherwise, and the tick would do nothing.
             if outdated or now >= worker.last_sent + settings.heartbeat_s:

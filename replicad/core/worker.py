@@ -26,7 +26,6 @@ from dataclasses import replace
 
 from replicad.core import election_rules
 from replicad.core.effects import (
-    Answer,
     BaseStored,
     BatchesRead,
     Confirm,
@@ -40,12 +39,13 @@ from replicad.core.effects import (
     FrameArrived,
     Hangup,
     Lead,
-    Note,
+    LogEvent,
     PeerDown,
     PeerUp,
     PromiseStored,
     Promote,
     Reconfigured,
+    Respond,
     RolledBack,
     RootRead,
     Send,
@@ -63,6 +63,7 @@ from replicad.core.effects import (
 )
 from replicad.core.election import Election
 from replicad.core.health import Observed
+from replicad.core.local_log import LocalLog
 from replicad.core.messages import (
     Ack,
     AppendBatch,
@@ -78,7 +79,6 @@ from replicad.core.messages import (
     TimeoutNow,
     Truncate,
 )
-from replicad.core.ownlog import OwnLog
 from replicad.core.replica import MasterSession, Replica
 from replicad.core.settings import NEVER, CoreSettings
 from replicad.errors import BadRequest, PeerError, ServiceError, Unavailable
@@ -105,7 +105,7 @@ class Worker:
         self.settings = settings
         self.state = State.WAITING
         self._detail = follow.detail if follow else "no master has connected yet"
-        self.log = OwnLog.restore(start, _CACHE_BYTES)
+        self.log = LocalLog.restore(start, _CACHE_BYTES)
         self.election = Election(settings, self.log, follow=follow)
         self._now = 0.0
 
@@ -138,7 +138,7 @@ class Worker:
             Promote: self._promote,
             Unfit: self._set_unfit,
             Observed: self._observe,
-            Submit: lambda event: [Answer(event.ticket, FrameResult(error=self._no_master()))],
+            Submit: lambda event: [Respond(event.ticket, FrameResult(error=self._no_master()))],
             Confirm: lambda event: [Confirmed(event.ticket, self._no_master())],
             Switchover: lambda event: [SwitchoverEnded(event.ticket, "", self._no_master())],
         }
@@ -281,12 +281,12 @@ class Worker:
         effects: list[Effect] = [StorePromise(self.epoch, self.master, membership)]
         if partial:
             text = "this node's disk is new or restored: it counts in no majority until it is in sync"
-            effects.append(Note("info", "partial", text, {"peer": self.master, "epoch": self.epoch}))
+            effects.append(LogEvent("info", "partial", text, {"peer": self.master, "epoch": self.epoch}))
         return effects
 
     def _refuse(self, peer: str, master: str, reason: str, text: str) -> list[Effect]:
         """Refuse a Prepare. The answer names this node's promise, so an outdated master learns of its successor."""
-        note = Note("warning", "refused", f"refused a master: {text}", {"peer": master, "reason": reason})
+        note = LogEvent("warning", "refused", f"refused a master: {text}", {"peer": master, "reason": reason})
         return [note, Send(peer, Refused(reason, text, self.epoch, self._promise_holder)), Hangup(peer, reason)]
 
     def _promise_stored(self, event: PromiseStored) -> list[Effect]:
@@ -296,7 +296,7 @@ class Worker:
         self.log.membership = event.membership
         if not has_become_whole:
             return self._send_promise()
-        note = Note("info", "whole", "this node is in sync, and counts from now on", {"size": self.log.stored_size})
+        note = LogEvent("info", "whole", "this node is in sync, and counts from now on", {"size": self.log.stored_size})
         if self._session.stream and self._session.promise_sent:
             return [note, self._ack()]
         return [note, *self._send_promise()]
@@ -334,7 +334,7 @@ class Worker:
         return [
             Send(self._session.stream, promise),
             StateChanged(self.state, self._detail),
-            Note("info", "following", self._detail, fields),
+            LogEvent("info", "following", self._detail, fields),
         ]
 
     def _end_session(self, reason: str, text: str) -> list[Effect]:
@@ -346,7 +346,7 @@ class Worker:
         self.state = State.WAITING
         self._detail = f"ended the stream of master {self.master}: {text}"
         return [
-            Note("error", "refused", self._detail, {"peer": self.master, "reason": reason, "size": self.log.tip}),
+            LogEvent("error", "refused", self._detail, {"peer": self.master, "reason": reason, "size": self.log.tip}),
             Send(peer, Refused(reason, text, self.epoch, self._promise_holder)),
             Hangup(peer, reason),
             StateChanged(self.state, self._detail),
@@ -367,7 +367,7 @@ class Worker:
         self.election.lost_master(self._now)
         self.state = State.WAITING
         self._detail = f"lost {self.master}: {event.reason}"
-        note = Note("warning", "peer_lost", self._detail, {"peer": self.master, "epoch": self.epoch})
+        note = LogEvent("warning", "peer_lost", self._detail, {"peer": self.master, "epoch": self.epoch})
         return [note, StateChanged(self.state, self._detail)]
 
     def _tick(self, _: Tick) -> list[Effect]:
@@ -460,7 +460,7 @@ class Worker:
             return self._end_session("unfit", error.message)
         self.election.requested(frame, self._now)
         fields: dict[str, object] = {"peer": self.master, "epoch": frame.epoch}
-        return [Note("info", "takeover_requested", f"switchover from {self.master} to this node", fields)]
+        return [LogEvent("info", "takeover_requested", f"switchover from {self.master} to this node", fields)]
 
     def promotion_error(self, *, accept_data_loss: bool) -> ServiceError | None:
         """Return why this node cannot be promoted to master; None if it can."""
@@ -477,7 +477,7 @@ class Worker:
     def _promote(self, event: Promote) -> list[Effect]:
         """Pass an operator's promotion to the election, which first asks the other nodes."""
         if (error := self.promotion_error(accept_data_loss=event.accept_data_loss)) is not None:
-            return [Note("warning", "cannot_become_master", error.message, {})]
+            return [LogEvent("warning", "cannot_become_master", error.message, {})]
         self.election.requested(event, self._now)
         return []
 

@@ -30,7 +30,7 @@ from replicad.daemon.reload import Reloader
 from replicad.daemon.services import Services
 from replicad.daemon.startup import NodeSetup
 from replicad.errors import (
-    DamagedError,
+    CorruptionError,
     ExcludedError,
     ExitCode,
     ReplicadError,
@@ -41,7 +41,7 @@ from replicad.log.batch import Batch
 from replicad.log.seal import Sealer
 from replicad.log.state import StoreState
 from replicad.net import listening
-from replicad.node.damage import Damage
+from replicad.node.corruption import KnownCorruption
 from replicad.node.fork import ForkMark
 from replicad.node.repair import with_remedy
 from replicad.node.runtime import Machine, RoleChange, Runtime, role_of
@@ -89,7 +89,7 @@ class Node:
         self._store = store
         #: Gets the error that stops the node, or None at a signal.
         self._ending: asyncio.Future[BaseException | None] = asyncio.get_running_loop().create_future()
-        self._damage = Damage(log=_log, changed=self._update_fitness)
+        self._damage = KnownCorruption(log=_log, changed=self._update_fitness)
         self._runtime = Runtime(
             machine,
             store,
@@ -307,7 +307,7 @@ class Node:
 
     def _fatal(self, fault: BaseException) -> None:
         """Report an error after which the node must not continue, and begin the stop."""
-        if isinstance(fault, DamagedError):
+        if isinstance(fault, CorruptionError):
             fault = with_remedy(fault)
         if isinstance(fault, ExcludedError):  # the other nodes refuse this one
             event = fault.event

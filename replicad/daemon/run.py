@@ -22,7 +22,7 @@ from replicad.daemon.services import same_log_fetcher
 from replicad.daemon.startup import NodeSetup, wait_for_ports
 from replicad.errors import (
     BusyError,
-    DamagedError,
+    CorruptionError,
     DirectoryInUseError,
 )
 from replicad.log.state import StoreState
@@ -121,5 +121,5 @@ def _open_store(config: Config) -> SqliteStore:
         )
     except DirectoryInUseError as exc:
         raise BusyError(str(exc)) from exc
-    except DamagedError as exc:
+    except CorruptionError as exc:
         raise with_remedy(exc) from exc

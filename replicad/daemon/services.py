@@ -7,7 +7,7 @@ from collections.abc import Callable
 from replicad.config.model import Config
 from replicad.daemon.metrics.service import Monitoring
 from replicad.daemon.reload import Reloader
-from replicad.node.damage import Damage
+from replicad.node.corruption import KnownCorruption
 from replicad.node.repair import Fetch
 from replicad.process.metric import Metric
 from replicad.security.signing_key import Signer
@@ -46,7 +46,7 @@ class Services:
         *,
         store: SqliteStore,
         signer: Signer,
-        damage: Damage,
+        damage: KnownCorruption,
         gate: Gate,
         forwarder: Forwarder,
         peers: Peers,

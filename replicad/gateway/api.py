@@ -2,7 +2,7 @@
 
 Most endpoints take the same steps: requests.py parses the request, ``TokenLimits.admitted`` verifies the token and
 reserves memory, cluster.py calls a node, and responses.py sends the answer. Work that takes much processor time runs in
-the token's *turn* (net/turns.py), which slows down a token that uses more than its share.
+the token's *turn* (net/fair_scheduling.py), which slows down a token that uses more than its share.
 
 ``peer`` is the client's address, written as gRPC names a peer.
 
@@ -26,7 +26,7 @@ from aiohttp import web
 
 from replicad import __version__
 from replicad.client.cursors import Search
-from replicad.client.notes import Explanation, explanation_json
+from replicad.client.hints import Explanation, explanation_json
 from replicad.client.reading import Explainer, record_with_id
 from replicad.config.role import Role
 from replicad.core.settings import READ_BYTES
@@ -39,15 +39,6 @@ from replicad.errors import (
     Unavailable,
 )
 from replicad.gateway import requests
-from replicad.gateway.answers import (
-    RecordFormat,
-    count_parts,
-    events_of,
-    explanation_headers,
-    fields_parts,
-    page_explanation,
-    record_format,
-)
 from replicad.gateway.body import Body
 from replicad.gateway.claims import CURRENT_PEER
 from replicad.gateway.cluster import ClusterClient
@@ -66,6 +57,15 @@ from replicad.gateway.problems import (
     service_error,
 )
 from replicad.gateway.responses import in_chunks, send, send_json, text_response, write, write_all
+from replicad.gateway.search_results import (
+    RecordFormat,
+    count_parts,
+    events_of,
+    explanation_headers,
+    fields_parts,
+    page_explanation,
+    record_format,
+)
 from replicad.gateway.settings import Settings
 from replicad.gateway.sources import OTHER, SOURCES, WEBHOOK
 from replicad.gateway.sources.entry import Entry, id_after_conflict, id_of

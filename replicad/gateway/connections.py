@@ -251,7 +251,7 @@ class _HttpConnection(web.RequestHandler):
             self._head_bytes += len(data)
         # This is aiohttp's private queue of parsed requests. Its public hooks, the handler and the request factory,
         # see a request only after all earlier ones are answered. Until then they can neither count it, nor tell its
-        # body from an endless head. tests/integration/test_gateway_limits.py covers these limits.
+        # body from an endless head. tests/integration/gateway/test_gateway_limits.py covers these limits.
         queued = self._messages
         queued_before = len(queued)
         super().data_received(data)

@@ -16,9 +16,9 @@ from replicad.errors import RateLimited
 from replicad.gateway.connections import while_connected
 from replicad.gateway.logins import Logins
 from replicad.gateway.tuning import TIMEOUT_S, GatewayTuning
+from replicad.net.fair_scheduling import FairScheduler, TimeSlice
 from replicad.net.guard import host_of
 from replicad.net.quota import Quota, Share
-from replicad.net.turns import Turn, Turns
 from replicad.process.logger import get_logger
 from replicad.security.roles import hash_of
 
@@ -84,9 +84,9 @@ class TokenLimits:
         self._token_counts = Quota(tuning.token_counts)
         self._requests = Shares()
         self._streams = Shares()
-        self._turns = Turns(_log_slowed)
+        self._turns = FairScheduler(_log_slowed)
 
-    def turn(self, token: str) -> Turn:
+    def turn(self, token: str) -> TimeSlice:
         """Return the turn of a verified token. Work in it is slowed down beyond a share of the processor."""
         return self._turns.of(hash_of(token))
 

@@ -25,7 +25,7 @@ from replicad.gateway.cluster import ClusterClient
 from replicad.gateway.tuning import ADDRESS_CONNECTIONS, TIMEOUT_S, GatewayTuning
 from replicad.net.guard import AUTH_DELAY_S, AUTH_FAILURES, AUTH_WAITING, Guard, host_of
 from replicad.process.logger import get_logger
-from replicad.security.roles import LoginRefused, hash_of
+from replicad.security.roles import LoginRejected, hash_of
 from replicad.wire.v1.log_pb2 import PrincipalResponse
 
 ADDRESS_CHECKS = 4  # concurrent token checks for one address
@@ -90,7 +90,7 @@ class Logins:
         except Unauthorized as exc:
             self._verified.pop(key, None)
             self._principals.pop(token_hash, None)
-            await self._guard.failed(peer, LoginRefused("wrong"))
+            await self._guard.failed(peer, LoginRejected("wrong"))
             raise Unauthorized(WRONG_TOKEN) from exc
         except Forbidden as exc:
             if exc.variant == ErrorVariant.LIMITED:  # the streams may have changed, and a retry needs the new ones

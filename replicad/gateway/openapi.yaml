@@ -1,4 +1,4 @@
-# The gateway serves this as /openapi.json. tests/integration/test_gateway_openapi.py compares it with the server.
+# The gateway serves this as /openapi.json. tests/integration/gateway/test_gateway_openapi.py compares it with the server.
 openapi: 3.0.3
 info:
   title: replicad gateway

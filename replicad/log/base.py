@@ -24,10 +24,10 @@ from replicad.log.record import RESERVED_ID_PREFIX, TYPE_HEADER, Messages, encod
 from replicad.log.tree import TILE_WIDTH, Tree, edge_start, tree_from_edge
 from replicad.log.voters import parse_lists
 
-RETAIN_PREFIX = f"{RESERVED_ID_PREFIX}retain:"
+RETENTION_PREFIX = f"{RESERVED_ID_PREFIX}retain:"
 
 
-class Retain(NamedTuple):
+class RetentionRecord(NamedTuple):
     """The content of a retain record. A batch begins at ``begin``, and 0 <= epoch_offset <= begin."""
 
     begin: int
@@ -45,7 +45,7 @@ class Retain(NamedTuple):
         """Return the message that the master posts to append this record."""
         payload = self.encode()
         headers = encode_headers({TYPE_HEADER: "retain"})
-        return Messages([retain_id(self.begin)], [payload], [headers], len(payload) + len(headers))
+        return Messages([retention_record_id(self.begin)], [payload], [headers], len(payload) + len(headers))
 
     @property
     def history(self) -> str:
@@ -54,16 +54,18 @@ class Retain(NamedTuple):
         return lists.history if lists else ""
 
 
-def retain_id(begin: int) -> str:
+def retention_record_id(begin: int) -> str:
     """Return the id of a retain record. These ids sort by their begins."""
-    return f"{RETAIN_PREFIX}{begin:020}"
+    return f"{RETENTION_PREFIX}{begin:020}"
 
 
-def parse_retain(payload: bytes) -> Retain:
+def parse_retention_record(payload: bytes) -> RetentionRecord:
     """Parse the payload of a retain record. Fields of later releases are ignored. Raises ValueError."""
     try:
         fields = json.loads(payload)
-        retain = Retain(fields["begin"], fields["epoch"], fields["epoch_offset"], fields["epoch_record"].encode())
+        retain = RetentionRecord(
+            fields["begin"], fields["epoch"], fields["epoch_offset"], fields["epoch_record"].encode()
+        )
     except (TypeError, KeyError, AttributeError, RecursionError) as exc:
         raise ValueError("it is not a retain record") from exc
     numbers = (retain.begin, retain.epoch, retain.epoch_offset)
@@ -77,7 +79,7 @@ def parse_retain(payload: bytes) -> Retain:
 class Base(NamedTuple):
     """What a log needs of its dropped records. The signed root of the first kept batch covers ``edge``."""
 
-    retain: Retain
+    retain: RetentionRecord
     edge: tuple[bytes, ...]  # of the tree at the begin, as from :func:`replicad.log.tree.edge_of`
 
     @property
@@ -97,7 +99,7 @@ class Base(NamedTuple):
         ]
 
 
-def begin_of(base: Base | None) -> int:
+def start_offset_of(base: Base | None) -> int:
     """Return the oldest kept offset of a log with this base, or without one."""
     return base.begin if base else 0
 

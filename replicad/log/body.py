@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 
-from replicad.errors import DamagedError, PeerError
+from replicad.errors import CorruptionError, PeerError
 from replicad.log.batch import Batch
 from replicad.log.parsing import malformed, parse_peer
 from replicad.log.record import SALT_BYTES, Records
@@ -52,20 +52,20 @@ def decode_records(body: bytes) -> Records:
 
 
 def decode_body(batch: Batch) -> Records:
-    """Return the records of a stored batch. It was checked before it was stored, so an error is DamagedError."""
+    """Return the records of a stored batch. It was checked before it was stored, so an error is CorruptionError."""
     try:
         records = decode_records(batch.body)
     except PeerError as exc:
         text = f"the batch at offset {batch.first_offset} cannot be decoded: {exc}"
-        raise DamagedError(text, offset=batch.first_offset) from exc
+        raise CorruptionError(text, offset=batch.first_offset) from exc
     if len(records) != batch.count:
         text = f"the batch at offset {batch.first_offset} has {len(records)} records, not {batch.count}"
-        raise DamagedError(text, offset=batch.first_offset)
+        raise CorruptionError(text, offset=batch.first_offset)
     return records
 
 
 def leaf_hashes_of(batch: Batch) -> list[bytes]:
-    """Return the hashes that a stored batch adds to the Merkle tree. Raises DamagedError."""
+    """Return the hashes that a stored batch adds to the Merkle tree. Raises CorruptionError."""
     return leaf_hashes(decode_body(batch).leaves)
 
 

@@ -35,7 +35,7 @@ NEW_MEMBER = Membership(partial=True)
 
 @dataclass(frozen=True, slots=True)
 class Stamps:
-    """What a node stores so that a disk that goes back in time is noticed. :mod:`replicad.core.stamps` has the rules.
+    """What a node stores so that a disk that goes back in time is noticed. :mod:`replicad.core.rollback` has the rules.
 
     The defaults are those of a new disk. They never cause an alarm, so they also replace stamps that are damaged.
     """

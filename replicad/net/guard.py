@@ -25,7 +25,7 @@ from urllib.parse import unquote
 from replicad.config.tuning import Tuning
 from replicad.errors import ErrorVariant, RateLimited
 from replicad.process.logger import Logger
-from replicad.security.roles import LoginRefused
+from replicad.security.roles import LoginRejected
 
 # The limits of an installed node. The gateway applies them too, and must stay within them.
 AUTH_FAILURES = Tuning().auth_failures
@@ -111,7 +111,7 @@ class Guard:
         if len(self.trusted) > TRUSTED:
             self.trusted.popitem(last=False)
 
-    async def failed(self, peer: str, refused: LoginRefused) -> None:
+    async def failed(self, peer: str, refused: LoginRejected) -> None:
         """Log a failure, and return when it may be answered."""
         self.refused[refused.reason] += 1
         self.trusted.pop(peer, None)

@@ -26,7 +26,7 @@ from typing import Any, TypeVar, cast
 from replicad.errors import DiskFullError
 from replicad.log.batch import Append
 from replicad.log.state import StoreState
-from replicad.net.turns import FairThreads, Turns
+from replicad.net.fair_scheduling import FairScheduler, FairThreads
 from replicad.process.histogram import Histogram
 from replicad.storage.store import READ_THREADS, Store
 
@@ -126,7 +126,7 @@ class Disk:
         self._fair_readers = FairThreads(self._readers)
         self._computers = ThreadPoolExecutor(COMPUTE_THREADS, thread_name_prefix="replicad-compute")
         self._fair_computers = FairThreads(self._computers)
-        self.turns = Turns()  # shares the node's time fairly between principals
+        self.turns = FairScheduler()  # shares the node's time fairly between principals
         self._writer = threading.Thread(target=self._run, name="replicad-write", daemon=True)
         self._writer.start()
 

@@ -28,7 +28,7 @@ from replicad.core.effects import (
 )
 from replicad.core.master import Master
 from replicad.core.worker import Worker
-from replicad.errors import DamagedError
+from replicad.errors import CorruptionError
 from replicad.node.host import Host, Machine
 from replicad.node.rate_limit import Bucket
 from replicad.node.reads import perform_read
@@ -40,7 +40,7 @@ DAMAGE_WAIT_S = 5.0  # longest wait of a post that must be compared with a damag
 class MachineReads:
     """Runs, delays and retries reads. It reports the damage that they find to ``damaged``."""
 
-    def __init__(self, host: Host, *, damaged: Callable[[DamagedError], None], retry_s: float) -> None:
+    def __init__(self, host: Host, *, damaged: Callable[[CorruptionError], None], retry_s: float) -> None:
         self._host = host
         self._damaged = damaged
         self._retry_s = retry_s
@@ -99,14 +99,14 @@ class MachineReads:
                         host.feed(event)
             elif host.is_current(machine):
                 host.feed(event)
-        except DamagedError as exc:
+        except CorruptionError as exc:
             self._damaged(exc)
             self._read_again(machine, effect, exc)
         except Exception as exc:
             if host.is_current(machine):
                 host.stop_with_error(exc)
 
-    def _read_again(self, machine: Machine, effect: Read, fault: DamagedError) -> None:
+    def _read_again(self, machine: Machine, effect: Read, fault: CorruptionError) -> None:
         """Retry a read of damaged records: for a stream while it exists, for a post up to DAMAGE_WAIT_S."""
         now = self._loop.time()
         if isinstance(effect, PeerRead):

@@ -14,15 +14,15 @@ import itertools
 from collections.abc import Callable, Sequence
 
 from replicad.core.effects import (
-    Answer,
     Confirmed,
+    Respond,
     SwitchoverEnded,
 )
 from replicad.errors import OutcomeUnknown
 from replicad.log.results import FrameResult
 
 
-class PendingAnswers:
+class PendingResponses:
     """Issues tickets, and passes each answer to the caller that holds its ticket."""
 
     def __init__(self) -> None:
@@ -37,7 +37,7 @@ class PendingAnswers:
         self._posts[ticket] = answered
         return ticket
 
-    def answer_post(self, effect: Answer) -> None:
+    def answer_post(self, effect: Respond) -> None:
         answered = self._posts.pop(effect.ticket, None)
         if answered is not None:  # else the caller has left, or drain() has answered it
             answered(effect.result)
@@ -66,7 +66,7 @@ class PendingAnswers:
             "the node stopped before the answer was known; ask for the outcome of the id, or post it again"
         )
         for ticket in list(self._posts):
-            self.answer_post(Answer(ticket, FrameResult(error=error)))
+            self.answer_post(Respond(ticket, FrameResult(error=error)))
 
     async def ask(self, send_request: Callable[[int], None]) -> str:
         """Call ``send_request`` with a new ticket, and wait for the answer.

@@ -26,12 +26,12 @@ from replicad.core.effects import (
     SaltedLeaf,
 )
 from replicad.core.messages import InstallBase
-from replicad.errors import DamagedError, OffsetExpired
+from replicad.errors import CorruptionError, OffsetExpired
 from replicad.storage.store import Store, batch_at
 
 
 def perform_read(store: Store, effect: Read) -> Event:
-    """Return the event that answers a read. Raises DamagedError."""
+    """Return the event that answers a read. Raises CorruptionError."""
     try:
         return _read(store, effect)
     except OffsetExpired as exc:
@@ -65,9 +65,9 @@ def _read(store: Store, effect: Read) -> Event:
 
 
 def read_base(store: Store) -> InstallBase:
-    """Return the base and the first batch of a log that begins after 0. Raises DamagedError, OffsetExpired."""
+    """Return the base and the first batch of a log that begins after 0. Raises CorruptionError, OffsetExpired."""
     if (base := store.base()) is None:
-        raise DamagedError("the base, which says where the log begins, is missing")
+        raise CorruptionError("the base, which says where the log begins, is missing")
     store.check_unedited(range(base.begin, base.begin + 1))
     return InstallBase(base, batch_at(store, base.begin))
 

@@ -17,7 +17,7 @@ from pathlib import Path
 
 from replicad.config.model import Config
 from replicad.core.messages import InstallBase
-from replicad.errors import DamagedError, OffsetExpired, PeerError, ServiceError
+from replicad.errors import CorruptionError, OffsetExpired, PeerError, ServiceError
 from replicad.log.base import Base
 from replicad.log.batch import Batch
 from replicad.log.keyring import Keyring
@@ -58,7 +58,7 @@ async def rebuild(
     The log keeps its own base. It takes another node's if that has dropped the records that are damaged here. If
     intact records would go with them, that needs ``drop_older``: other nodes must not decide what this one keeps.
 
-    Raises DamagedError if records are damaged here and no reachable node has them committed, and the errors of
+    Raises CorruptionError if records are damaged here and no reachable node has them committed, and the errors of
     :func:`replicad.storage.salvage.rebuilding`. Then nothing has changed.
     """
     with rebuilding(Path(config.data_dir), cluster=config.cluster, node=config.node) as (old, store):
@@ -172,7 +172,9 @@ class _Rebuild:
         elif not is_committed:
             why += "; start the other nodes, and promote one of them if this was the master"
         last = min(self._old.next_after(start), self._old.size) - 1
-        raise DamagedError(f"offsets {start} to {last} are damaged here, and no other node can supply them now: {why}")
+        raise CorruptionError(
+            f"offsets {start} to {last} are damaged here, and no other node can supply them now: {why}"
+        )
 
     async def _take_from_peers(self, start: int, end: int, reasons: list[str]) -> None:
         """Take batches from the first node that has any; add the other nodes' reasons to ``reasons``."""

@@ -13,7 +13,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 
 from replicad.config.model import Config
-from replicad.errors import DamagedError, PeerError, PromiseLostError, ServiceError
+from replicad.errors import CorruptionError, PeerError, PromiseLostError, ServiceError
 from replicad.log.batch import Append, Batch
 from replicad.log.chain import BatchChain
 from replicad.log.keyring import Keyring
@@ -67,11 +67,11 @@ def _verified(
     return appends, chain.tree
 
 
-def with_remedy(error: DamagedError) -> DamagedError:
+def with_remedy(error: CorruptionError) -> CorruptionError:
     """Add the remedy to the error of a log that cannot be opened."""
     if isinstance(error, PromiseLostError):  # its text has its own remedy
         return error
-    return DamagedError(
+    return CorruptionError(
         f"{error}; run `replicad-cli rebuild`: it rebuilds the log from its intact records; damaged records need "
         "another node that has them, or else a backup"
     )
@@ -89,13 +89,13 @@ async def repair_and_load(
     """Return the state to start from, as ``load`` reads it from the store.
 
     A damaged end of the log is repaired first: a node must know where its log ends to be a master or a worker.
-    Raises DamagedError if no other node can help now.
+    Raises CorruptionError if no other node can help now.
     """
     repaired: set[int] = set()
     while True:
         try:
             return await load()
-        except DamagedError as exc:
+        except CorruptionError as exc:
             if exc.offset is None:  # not in a record, so no copy of records can mend it
                 raise with_remedy(exc) from exc
             if exc.offset in repaired:  # the copy is damaged, too
@@ -109,18 +109,18 @@ async def repair_and_load(
         try:
             gap = await asyncio.to_thread(store.gap_at, offset)
             if gap.start >= gap.end:
-                raise DamagedError("the batches are out of order")
+                raise CorruptionError("the batches are out of order")
             tree = await asyncio.to_thread(store.tree_at, gap.start)
-        except DamagedError as exc:  # the structure of the file is damaged
-            raise with_remedy(DamagedError(f"{fault}; {exc}")) from exc
+        except CorruptionError as exc:  # the structure of the file is damaged
+            raise with_remedy(CorruptionError(f"{fault}; {exc}")) from exc
         try:
             source, appends = await fetch_copy(gap, tree, config=config, keyring=keyring, fetch=fetch)
             await asyncio.to_thread(store.replace, gap, appends)
-        except (PeerError, DamagedError) as exc:
+        except (PeerError, CorruptionError) as exc:
             text = f"{fault}; no other node can supply a copy now: {exc}"
             if isinstance(exc, PeerError) and len(config.nodes) > 1:
                 remedy = "start the other nodes first, and then this one; if they all run, run `replicad-cli rebuild`"
-                raise DamagedError(f"{text}; {remedy}") from exc
-            raise with_remedy(DamagedError(text, offset=offset)) from exc
+                raise CorruptionError(f"{text}; {remedy}") from exc
+            raise with_remedy(CorruptionError(text, offset=offset)) from exc
         text = f"offsets {gap.start} to {gap.end - 1} are repaired from {source}"
         journal.warning("repaired", text, offset=gap.start, records=gap.end - gap.start)

@@ -12,11 +12,11 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from replicad.config.live import LiveConfig
-from replicad.errors import DamagedError, DiskFullError, IdIndexDamagedError, PeerError, ReplicadError
+from replicad.errors import CorruptionError, DiskFullError, IdIndexCorruptionError, PeerError, ReplicadError
 from replicad.log.batch import Append
 from replicad.log.body import decode_records
 from replicad.log.tree import TILE_WIDTH, Tree, edge_start, leaf_hashes
-from replicad.node.damage import Damage
+from replicad.node.corruption import KnownCorruption
 from replicad.node.repair import Fetch, fetch_copy
 from replicad.node.runtime import Runtime
 from replicad.process.logger import Logger
@@ -28,7 +28,14 @@ class Repairer:
     """Replaces damaged records, and clears them from ``damage``. The scrub decides when."""
 
     def __init__(
-        self, live: LiveConfig, runtime: Runtime, store: RepairableStore, damage: Damage, *, fetch: Fetch, log: Logger
+        self,
+        live: LiveConfig,
+        runtime: Runtime,
+        store: RepairableStore,
+        damage: KnownCorruption,
+        *,
+        fetch: Fetch,
+        log: Logger,
     ) -> None:
         self._live = live
         self._runtime = runtime
@@ -43,7 +50,7 @@ class Repairer:
 
         Return the tree to continue from; None if the scrub cannot continue.
         """
-        self._damage.found(DamagedError(fault.reason, offset=fault.offset))
+        self._damage.found(CorruptionError(fault.reason, offset=fault.offset))
         if fault.append is not None:
             # The batch is intact, and only data derived from it is damaged. Writing it again rebuilds that data.
             batch = fault.append.batch
@@ -67,7 +74,7 @@ class Repairer:
         while True:
             try:
                 return self._store.tree_at(size)
-            except DamagedError as exc:
+            except CorruptionError as exc:
                 if exc.offset is None:
                     return None
             last_of_tile = edge_start(size, 0) + TILE_WIDTH - 1
@@ -88,20 +95,22 @@ class Repairer:
     async def repair_ids(self) -> bool:
         """Check all buckets of the index of ids, and rebuild the damaged ones. Return whether all are intact then.
 
-        Raises DamagedError if a record that this needs is damaged.
+        Raises CorruptionError if a record that this needs is damaged.
         """
         rebuilt: set[int] = set()
         while True:
             repair = await self._read(self._store.id_repair)
             while await self._read(repair.step):
                 if not self._damage.in_ids and repair.rows:
-                    self._damage.found(IdIndexDamagedError(repair.rows[0]))
+                    self._damage.found(IdIndexCorruptionError(repair.rows[0]))
             if not repair.rows:
                 break
             if rebuilt.isdisjoint(repair.rows):
                 fault = await self._write(repair.write)
             else:
-                fault = DamagedError("a rebuilt bucket is damaged again; stop the node and run `replicad-cli rebuild`")
+                fault = CorruptionError(
+                    "a rebuilt bucket is damaged again; stop the node and run `replicad-cli rebuild`"
+                )
             if fault is not None:
                 self._log.warning("not_repaired", f"the index of ids is damaged and not repaired yet: {fault}")
                 return False
@@ -125,7 +134,7 @@ class Repairer:
             if gap.end > await self._runtime.visible_size("committed"):
                 raise PeerError("gap", f"offsets {gap.start} to {gap.end - 1} are not committed yet")
             tree = before if before is not None else await self._read(lambda: self._store.tree_at(gap.start))
-        except (DamagedError, PeerError) as exc:
+        except (CorruptionError, PeerError) as exc:
             self._log_failure(gap, str(exc))
             return False
         try:
@@ -170,10 +179,10 @@ class Repairer:
     async def _write(self, change: Callable[[], None]) -> ReplicadError | None:
         """Make a change in the writing thread. Return why it has failed, if it has."""
 
-        def write() -> DamagedError | None:
+        def write() -> CorruptionError | None:
             try:
                 change()
-            except DamagedError as exc:
+            except CorruptionError as exc:
                 # The structure of the file is damaged. Raised in the writing thread, this would stop the node.
                 return exc
             return None

@@ -26,7 +26,6 @@ from typing import TypeVar, cast
 
 from replicad.core.admission import Posts
 from replicad.core.effects import (
-    Answer,
     Confirm,
     Confirmed,
     DiskProbed,
@@ -40,7 +39,7 @@ from replicad.core.effects import (
     FrameArrived,
     Hangup,
     Lead,
-    Note,
+    LogEvent,
     PeerDown,
     PeerUp,
     ProbeDisk,
@@ -49,6 +48,7 @@ from replicad.core.effects import (
     ReadBatches,
     ReadContent,
     ReadRoot,
+    Respond,
     RolledBack,
     Send,
     State,
@@ -67,12 +67,12 @@ from replicad.core.effects import (
     Withdraw,
 )
 from replicad.core.health import Problem, Reason
+from replicad.core.local_log import LocalLog
 from replicad.core.master import Master
 from replicad.core.messages import MasterFrame, WorkerFrame
 from replicad.core.monitor import Monitor
-from replicad.core.ownlog import OwnLog
 from replicad.core.worker import Worker
-from replicad.errors import DamagedError, DiskFullError, ExcludedError, Unavailable
+from replicad.errors import CorruptionError, DiskFullError, ExcludedError, Unavailable
 from replicad.log.checkpoint import origin_of
 from replicad.log.record import RESERVED_ID_PREFIX, Messages
 from replicad.log.results import FrameResult
@@ -83,7 +83,7 @@ from replicad.node.fork import ForkMark
 from replicad.node.host import Link, Machine
 from replicad.node.machine_reads import MachineReads
 from replicad.node.machine_writes import MachineWrites
-from replicad.node.pending import PendingAnswers
+from replicad.node.pending import PendingResponses
 from replicad.node.problems import LocalProblems
 from replicad.node.sizes import DurableCommit, SizeWatch
 from replicad.node.timer import TickTimer
@@ -174,7 +174,7 @@ class Runtime:
         quarantine: Callable[[int, str], None],
         probe_disk: Callable[[], str],
         fork: ForkMark,
-        damaged: Callable[[DamagedError], None],
+        damaged: Callable[[CorruptionError], None],
         next_machine: Callable[[RoleChange, StoreState], Machine],
         role_changed: Callable[[], None],
         rolled_back: Callable[[], None],
@@ -231,7 +231,7 @@ class Runtime:
         self._handover = _Handover()
         self._master_changes = MasterChanges(machine.log.last_epoch)
         self._problems = LocalProblems(fork, self.disk, log=log)
-        self._pending = PendingAnswers()
+        self._pending = PendingResponses()
         self._commit = DurableCommit(self)
         self._timer = TickTimer(self, self._wake_at, log=log)
         self._reads = MachineReads(self, damaged=damaged, retry_s=retry_s)
@@ -257,10 +257,10 @@ class Runtime:
             ReadContent: self._reads.read,
             Send: self._send,
             Hangup: self._hang_up,
-            Answer: self._pending.answer_post,
+            Respond: self._pending.answer_post,
             Confirmed: self._pending.answer_request,
             SwitchoverEnded: self._pending.answer_request,
-            Note: self._note,
+            LogEvent: self._note,
             Forked: self._problems.begin_fork,
             StateChanged: self._change_state,
             Stop: lambda effect: self.stop_with_error(ExcludedError(effect.event, effect.text)),
@@ -269,7 +269,7 @@ class Runtime:
         }
 
     @property
-    def log(self) -> OwnLog:
+    def log(self) -> LocalLog:
         """The sizes and the state of this node's log, as the current machine knows them."""
         return self.machine.log
 
@@ -305,7 +305,7 @@ class Runtime:
         elif isinstance(event, Submit | Confirm):  # not held: the next machine may be waiting for a hung disk
             error = Unavailable(f"{self.machine.settings.node} is changing its role", retry_after_s=ROLE_CHANGE_RETRY_S)
             if isinstance(event, Submit):
-                self._pending.answer_post(Answer(event.ticket, FrameResult(error=error)))
+                self._pending.answer_post(Respond(event.ticket, FrameResult(error=error)))
             else:
                 self._pending.answer_request(Confirmed(event.ticket, error))
         elif waits_for_next_machine(event, self.machine):
@@ -536,10 +536,10 @@ class Runtime:
         """Read from the store in a thread. Raises Unavailable if the records are damaged; other nodes may have them."""
         try:
             return await self.disk.read(function, principal)
-        except DamagedError as exc:
+        except CorruptionError as exc:
             raise self.damaged(exc) from exc
 
-    def damaged(self, fault: DamagedError) -> Unavailable:
+    def damaged(self, fault: CorruptionError) -> Unavailable:
         """Record damage that a reader found, and return an error that makes the client library try another node."""
         self._damaged(fault)
         return Unavailable(f"this node's copy is damaged: {fault}")
@@ -611,7 +611,7 @@ class Runtime:
         if link is not None:
             link.hang_up(effect.reason)
 
-    def _note(self, effect: Note) -> None:
+    def _note(self, effect: LogEvent) -> None:
         """Write a line of the machine to the log of the process."""
         text = effect.text
         if effect.event == "campaign_started" and self._master_changes.are_frequent(self._loop.time()):

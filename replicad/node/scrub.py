@@ -15,10 +15,10 @@ from contextlib import suppress
 from functools import partial
 
 from replicad.config.live import LiveConfig
-from replicad.errors import DamagedError, IdIndexDamagedError, OffsetExpired
+from replicad.errors import CorruptionError, IdIndexCorruptionError, OffsetExpired
 from replicad.log.base import tree_of
 from replicad.log.tree import Tree
-from replicad.node.damage import Damage
+from replicad.node.corruption import KnownCorruption
 from replicad.node.repair import Fetch
 from replicad.node.repairer import Repairer
 from replicad.node.runtime import Runtime
@@ -42,7 +42,7 @@ class Scrubber:
         live: LiveConfig,
         runtime: Runtime,
         store: RepairableStore,
-        damage: Damage,
+        damage: KnownCorruption,
         *,
         fetch: Fetch,
         log: Logger,
@@ -102,7 +102,7 @@ class Scrubber:
         """Await ``work``, and record damage to the structure of the file, which can hide the end of a damaged range."""
         try:
             await work
-        except DamagedError as exc:
+        except CorruptionError as exc:
             self._damage.found(exc)
         except OffsetExpired:  # retention has dropped the records that were being read, so the scrub begins again
             self._damage.scrubs_needed = max(1, self._damage.scrubs_needed)
@@ -166,10 +166,10 @@ class Scrubber:
         )
 
     async def _scrub_step(self, tree: Tree, until: int) -> ScrubStep:
-        """Return the next step. Raises DamagedError if it needs a damaged bucket that cannot be rebuilt now."""
+        """Return the next step. Raises CorruptionError if it needs a damaged bucket that cannot be rebuilt now."""
         step = partial(self._store.scrub_step, tree, until=until, max_bytes=STEP_BYTES)
         try:
             return await self._read(step)
-        except IdIndexDamagedError:
+        except IdIndexCorruptionError:
             await self._repairer.repair_ids()
             return await self._read(step)

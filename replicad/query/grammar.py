@@ -7,7 +7,7 @@ from functools import cache
 from typing import TYPE_CHECKING, Any
 
 from replicad.errors import BadRequest
-from replicad.query.refusals import check_token
+from replicad.query.ambiguity import check_token
 from replicad.query.tokens import Token, excerpt, invalid_query
 
 if TYPE_CHECKING:

@@ -11,11 +11,11 @@ from functools import lru_cache
 from itertools import pairwise, takewhile
 from typing import NamedTuple
 
+from replicad.query.ambiguity import check_field, check_field_name, check_word, check_words_after_value, misplaced_minus
 from replicad.query.conditions import Condition, Not, Or, all_of
 from replicad.query.event import FLAGS, TIME_FIELDS
 from replicad.query.grammar import Node, syntax_tree
 from replicad.query.ranges import range_condition
-from replicad.query.refusals import check_field, check_field_name, check_word, check_words_after_value, misplaced_minus
 from replicad.query.terms import (
     check_no_flag,
     field_condition,

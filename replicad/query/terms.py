@@ -5,11 +5,11 @@ from __future__ import annotations
 from ipaddress import ip_network
 
 from replicad.query.addresses import Network, parse_address, parse_network
+from replicad.query.ambiguity import check_network, check_quoted_text, check_text, check_value
 from replicad.query.canonical import in_quotes, quote_field, quote_pattern
 from replicad.query.conditions import EVERYTHING, Condition, HasField, HasId, HasText, HasValue, Or
 from replicad.query.event import EVENT_TIME, FLAGS, ID, TIME, TIME_FIELDS, UNDATED
 from replicad.query.ranges import at_time
-from replicad.query.refusals import check_network, check_quoted_text, check_text, check_value
 from replicad.query.text import pattern_test, quoted_test
 from replicad.query.times import is_date, time_ns
 from replicad.query.tokens import Token, excerpt, invalid_query, is_capitalized_boolean

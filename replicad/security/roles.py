@@ -47,7 +47,7 @@ NODE_REFUSAL = "this call requires the certificate of a node; use tls.mutual_lis
 REASONS = ("missing", "wrong", "unknown", "expired")
 
 
-class LoginRefused(Unauthorized):
+class LoginRejected(Unauthorized):
     """A caller's token or certificate is not accepted (401). The caller gets only ``text``.
 
     Attributes:
@@ -130,7 +130,7 @@ class Principals:
         elif not self.is_open:
             current = None
         if current is None or current.name != principal.name:
-            raise LoginRefused("revoked", principal.name)
+            raise LoginRejected("revoked", principal.name)
         authorize(current, roles, now_s=now_s, secure=secure)
         if current.streams != principal.streams:  # the call's handler works with the former ones
             raise Unavailable(f"the streams of {principal.name} have changed; call again")
@@ -145,7 +145,7 @@ def authorize(principal: Principal, roles: tuple[Role, ...], *, now_s: float, se
     ``secure``: the call came over TLS, where only a certificate identifies a node.
     """
     if principal.expired(now_s):
-        raise LoginRefused("expired", principal.name)
+        raise LoginRejected("expired", principal.name)
     if principal.roles.isdisjoint(roles):
         raise Forbidden(f"{principal.name} lacks the role {' or '.join(roles)}, which this call requires")
     if roles == NODES and secure and not principal.certificate:

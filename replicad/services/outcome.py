@@ -15,7 +15,7 @@ from replicad.config.role import Role
 from replicad.core.master import Master
 from replicad.errors import (
     BadRequest,
-    DamagedError,
+    CorruptionError,
     ErrorVariant,
     NotFound,
     OffsetExpired,
@@ -149,7 +149,7 @@ class OutcomeService(Service):
         runtime = self._runtime
         try:
             [record] = await runtime.disk.read(lambda: list(runtime.store.records([offset])), principal)
-        except DamagedError as exc:
+        except CorruptionError as exc:
             if offset >= runtime.log.stored_size:  # it is missing for a good reason
                 raise self._truncated(message_id) from None
             raise runtime.damaged(exc) from exc

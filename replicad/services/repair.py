@@ -29,7 +29,7 @@ from replicad.log.batch import Batch
 from replicad.log.checkpoint import Checkpoint, parse_checkpoint
 from replicad.log.parsing import parse_peer, parse_request
 from replicad.net.calls import next_message
-from replicad.node.damage import Damage
+from replicad.node.corruption import KnownCorruption
 from replicad.node.reads import read_base
 from replicad.node.repair import Fetch
 from replicad.node.scrub import Scrubber
@@ -61,7 +61,7 @@ class RepairService(Service):
         Metric("scrub_interval_seconds", "The value of timeouts.scrub_interval. Absent if the scrub is turned off."),
     )
 
-    def __init__(self, node: NodeContext, store: RepairableStore, damage: Damage, *, fetch: Fetch) -> None:
+    def __init__(self, node: NodeContext, store: RepairableStore, damage: KnownCorruption, *, fetch: Fetch) -> None:
         """``damage`` is what all reads of this node have found, and ``fetch`` gets batches from another node."""
         self._node = node
         self._runtime = node.runtime

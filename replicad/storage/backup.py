@@ -24,9 +24,9 @@ from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from replicad.errors import DamagedError, DataDirectoryError, OffsetExpired, PeerError, Unavailable
+from replicad.errors import CorruptionError, DataDirectoryError, OffsetExpired, PeerError, Unavailable
 from replicad.files import sync_directory
-from replicad.log.base import retain_id
+from replicad.log.base import retention_record_id
 from replicad.log.checkpoint import Checkpoint, cluster_of, origin_of
 from replicad.log.keyring import Keyring
 from replicad.log.limits import MAX_INT64
@@ -87,7 +87,7 @@ def back_up(
 
     Raises:
         DataDirectoryError: There is no log, it is of another cluster, or ``target`` exists or cannot be created.
-        DamagedError: A batch is not valid, or the log contradicts the checkpoint or was truncated meanwhile.
+        CorruptionError: A batch is not valid, or the log contradicts the checkpoint or was truncated meanwhile.
         OffsetExpired: The node has dropped records meanwhile.
         Unavailable: The node has not caught up since it got its base.
         StorageError: A disk is full or has failed.
@@ -110,7 +110,7 @@ def back_up(
             if size_now < size or reader.root_at(size) != root:
                 raise _truncation_error(size)
             if checkpoint and checkpoint.root != root:
-                raise DamagedError(
+                raise CorruptionError(
                     f"the first {size} records of this node contradict the cluster's checkpoint, so they were not"
                     " backed up: run `replicad-cli status`, and back up another node"
                 )
@@ -180,7 +180,7 @@ def _copy_base(reader: LogReader, copy: LogCopy, *, size: int) -> None:
     if base is None:
         return
     # Such a backup is valid only if its `size` records include the retain record that allowed the drop.
-    retain = reader.last_id(retain_id(base.begin), retain_id(base.begin + 1), size=MAX_INT64)
+    retain = reader.last_id(retention_record_id(base.begin), retention_record_id(base.begin + 1), size=MAX_INT64)
     if retain is None:
         raise Unavailable("this node has not caught up since it got the base of the log; back up another node")
     _record_id, offset = retain
@@ -199,7 +199,7 @@ def _copy_batches(reader: LogReader, copy: LogCopy, *, size: int, read_bytes: in
             batches = reader.read(copy.tree.size, max_bytes=read_bytes, until_offset=size)
             for batch in batches:
                 copy.add(batch)
-        except (PeerError, DamagedError) as exc:
+        except (PeerError, CorruptionError) as exc:
             if _was_truncated(reader, copy.tree):  # then newer batches do not fit the copy, but are not damaged
                 raise _truncation_error(size) from exc
             raise _invalid_log_error(copy.tree.size, exc) from exc
@@ -208,9 +208,9 @@ def _copy_batches(reader: LogReader, copy: LogCopy, *, size: int, read_bytes: in
     copy.flush()
 
 
-def _invalid_log_error(offset: int, exc: PeerError | DamagedError) -> DamagedError:
+def _invalid_log_error(offset: int, exc: PeerError | CorruptionError) -> CorruptionError:
     reason = f"{exc.reason}: {exc}" if isinstance(exc, PeerError) else str(exc)
-    return DamagedError(
+    return CorruptionError(
         f"the log is not valid at offset {offset} ({reason}), so it was not backed up: run `replicad-cli verify` on a "
         "copy, and back up another node"
     )
@@ -218,14 +218,14 @@ def _invalid_log_error(offset: int, exc: PeerError | DamagedError) -> DamagedErr
 
 def _was_truncated(reader: LogReader, tree: Tree) -> bool:
     """Return whether the log no longer has the records of ``tree``."""
-    with contextlib.suppress(DamagedError):
+    with contextlib.suppress(CorruptionError):
         return reader.size() < tree.size or reader.root_at(tree.size) != tree.root()
     return False
 
 
-def _truncation_error(size: int) -> DamagedError:
+def _truncation_error(size: int) -> CorruptionError:
     text = f"the log had {size} records but was truncated meanwhile, as happens when a former master rejoins: try again"
-    return DamagedError(text)
+    return CorruptionError(text)
 
 
 def _publish(finished: Path, target: Path) -> None:

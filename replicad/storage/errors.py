@@ -1,6 +1,6 @@
 """Translate errors of SQLite and the kernel into replicad's own.
 
-The class decides what the node does. After DiskFullError it goes on, and refuses posts. After DamagedError it tries a
+The class decides what the node does. After DiskFullError it goes on, and refuses posts. After CorruptionError it tries a
 repair. After DiskFailedError, or InvariantError for a bug, it stops.
 """
 
@@ -14,7 +14,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from replicad.errors import (
-    DamagedError,
+    CorruptionError,
     DataDirectoryError,
     DiskFailedError,
     DiskFullError,
@@ -49,16 +49,16 @@ def from_sqlite(exc: sqlite3.Error, action: str) -> ReplicadError:
     code = getattr(exc, "sqlite_errorcode", None)
     text = f"{action}: {exc}"
     if code is None:
-        return DamagedError(text) if str(exc).startswith(_NOT_UTF8) else InvariantError(text)
+        return CorruptionError(text) if str(exc).startswith(_NOT_UTF8) else InvariantError(text)
     primary = code & _PRIMARY
     # SQLITE_IOERR_SHMSIZE: the disk is full, so the shared index of the WAL cannot grow.
     if primary == sqlite3.SQLITE_FULL or code == sqlite3.SQLITE_IOERR_SHMSIZE:
         return DiskFullError(text)
-    if is_damage(exc):
-        return DamagedError(text)
+    if is_corruption(exc):
+        return CorruptionError(text)
     # The store checks what it writes. So a constraint fails only for a stored row with a damaged key or type.
     if primary == sqlite3.SQLITE_CONSTRAINT or str(exc).startswith(_DAMAGED_SCHEMA):
-        return DamagedError(text)
+        return CorruptionError(text)
     if primary in {sqlite3.SQLITE_MISUSE, sqlite3.SQLITE_ERROR, sqlite3.SQLITE_RANGE, sqlite3.SQLITE_MISMATCH}:
         return InvariantError(text)
     if primary in {sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED}:
@@ -67,7 +67,7 @@ def from_sqlite(exc: sqlite3.Error, action: str) -> ReplicadError:
     return DiskFailedError(text)
 
 
-def is_damage(exc: sqlite3.Error) -> bool:
+def is_corruption(exc: sqlite3.Error) -> bool:
     """Return whether SQLite found invalid data in the file."""
     return getattr(exc, "sqlite_errorcode", 0) & _PRIMARY in {sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB}
 
@@ -123,7 +123,7 @@ def translated(action: str) -> Iterator[None]:
     except sqlite3.Error as exc:
         raise from_sqlite(exc, action) from exc
     except UnicodeDecodeError as exc:  # in a message of SQLite that quotes a damaged schema
-        raise DamagedError(f"{action}: the file contains text that is not UTF-8") from exc
+        raise CorruptionError(f"{action}: the file contains text that is not UTF-8") from exc
     except OverflowError as exc:  # SQLite's integers end at 2**63 - 1
         raise InvariantError(f"{action}: {exc}") from exc
     except OSError as exc:

@@ -6,7 +6,7 @@ name. A rebuild keeps the node's *promise*, the highest epoch that it has accept
 An operator empties a log with ``replicad-cli reset --follow``: after a *fork*, in which this node has committed other
 records than the cluster, or to use a copy of a node in place of the original. That discards the promise. It is safe
 because the node then counts as one with a new disk: it has no vote until the master has sent it the log. The stamps
-(:mod:`replicad.core.stamps`) go too: the nodes that it joins may remember higher ones of another node with its name.
+(:mod:`replicad.core.rollback`) go too: the nodes that it joins may remember higher ones of another node with its name.
 
 An *epoch* is the number of a master's term. The *commit size* is the number of records that a majority is known to
 have. The *membership* says to which log the node belongs, and whether its vote counts.
@@ -20,7 +20,7 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 
-from replicad.errors import DamagedError, PromiseLostError
+from replicad.errors import CorruptionError, PromiseLostError
 from replicad.files import sync_directory
 from replicad.storage.data_dir import open_log
 from replicad.storage.draft import draft_directory
@@ -68,7 +68,7 @@ def rebuilding(data_dir: Path, *, cluster: str, node: str) -> Iterator[tuple[Sal
 def emptying(data_dir: Path, *, cluster: str, node: str) -> Iterator[OldLog]:
     """Open the log for reading. After the block, replace it with an empty one, and allow the node to start.
 
-    If the block fails, the log is unchanged. Raises DataDirectoryError as :func:`rebuilding` does; DamagedError;
+    If the block fails, the log is unchanged. Raises DataDirectoryError as :func:`rebuilding` does; CorruptionError;
     DiskFullError; DiskFailedError.
     """
     path = database.existing_database(data_dir)
@@ -112,7 +112,7 @@ def _finish(old: Salvaged, store: SqliteStore) -> None:
     state = store.load()
     # The node may have acknowledged every record that it had.
     if state.size < old.size and not old.is_superseded(size=state.size, last_epoch=state.last_epoch):
-        raise DamagedError(f"only {state.size} of {old.size} records could be recovered")
+        raise CorruptionError(f"only {state.size} of {old.size} records could be recovered")
     if state.last_epoch > old.promised_epoch:
         # Other nodes supplied records of a later epoch, and a promise must not be lower than the epoch of a record. If
         # this node signed them, the promise names nobody (""). With a promise to itself, the node would start as the

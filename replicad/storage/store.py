@@ -21,7 +21,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol, TypeVar
 
-from replicad.errors import DamagedError, invariant
+from replicad.errors import CorruptionError, invariant
 from replicad.log.base import Base
 from replicad.log.batch import Append, Batch
 from replicad.log.block import EncodedBlock, next_border
@@ -90,7 +90,7 @@ class Readable(Protocol):
             at the end of the log, and before damaged or dropped records if it has a block by then.
 
         Raises:
-            DamagedError: The first record is damaged.
+            CorruptionError: The first record is damaged.
             OffsetExpired: The first record was dropped.
         """
 
@@ -101,18 +101,18 @@ class Readable(Protocol):
         early, and must iterate in a thread that may block.
 
         Raises:
-            DamagedError: A record is damaged, or the log ends before its offset.
+            CorruptionError: A record is damaged, or the log ends before its offset.
             OffsetExpired: A record was dropped.
         """
 
     def find_ids(self, ids: Sequence[str]) -> dict[str, int]:
-        """Return the offsets of those ids that are in the log. Raises DamagedError if it cannot tell for one."""
+        """Return the offsets of those ids that are in the log. Raises CorruptionError if it cannot tell for one."""
 
     def offsets_with_key(self, key: str, *, limit: int, streams: Streams = ALL_STREAMS) -> list[int]:
         """Return offsets of records that may be a source's events with this key (:mod:`replicad.log.source_ids`).
 
         They ascend. If they are fewer than ``limit``, which is at most MAX_KEY_OFFSETS, no other record of ``streams``
-        has the key. Rarely one has another key or stream, so the caller must look at the records. Raises DamagedError.
+        has the key. Rarely one has another key or stream, so the caller must look at the records. Raises CorruptionError.
         """
 
     def last_id(self, start: str, stop: str, *, size: int) -> tuple[str, int] | None:
@@ -137,7 +137,7 @@ class Store(Readable, Protocol):
     """
 
     def load(self) -> StoreState:
-        """Return the state from which the node starts. Raises DamagedError if the end of the log is damaged."""
+        """Return the state from which the node starts. Raises CorruptionError if the end of the log is damaged."""
 
     def drop(self, base: Base) -> None:
         """Make the log begin at this base, unless it begins there or later. :meth:`sweep` then frees the space.
@@ -259,7 +259,7 @@ class IdRepair(Protocol):
         """The damaged buckets that were found so far."""
 
     def step(self) -> bool:
-        """Read for a few milliseconds. Return whether more steps are needed. Raises DamagedError for a record."""
+        """Read for a few milliseconds. Return whether more steps are needed. Raises CorruptionError for a record."""
 
     def write(self) -> None:
         """Write the rebuilt buckets, after the last step. This is a writing call."""
@@ -275,13 +275,13 @@ class RepairableStore(Store, Protocol):
     def scrub_step(self, tree: Tree, *, until: int, max_bytes: int) -> ScrubStep:
         """Check the batches that follow ``tree``. Stop at offset ``until``, after ``max_bytes``, or at damage.
 
-        Raises IdIndexDamagedError if a bucket must be repaired first.
+        Raises IdIndexCorruptionError if a bucket must be repaired first.
         """
 
     def repair_state(self) -> None:
         """Write the promise and the sizes again from memory, after a read has raised PromiseLostError.
 
-        This is a writing call. Raises DamagedError if the structure of the file is damaged.
+        This is a writing call. Raises CorruptionError if the structure of the file is damaged.
         """
 
     def id_repair(self) -> IdRepair:
@@ -291,12 +291,12 @@ class RepairableStore(Store, Protocol):
         """Return the damaged range around the batch with ``offset``, which counts as damaged."""
 
     def tree_at(self, size: int) -> Tree:
-        """Return the tree over the first ``size`` records. Raises DamagedError if it lacks the signed root."""
+        """Return the tree over the first ``size`` records. Raises CorruptionError if it lacks the signed root."""
 
     def replace(self, gap: Gap, appends: Sequence[Append]) -> None:
         """Replace a damaged range by verified batches, with their entries in the indexes and tiles.
 
-        Raises InvariantError if the batches do not fill the gap exactly. Raises DamagedError if the structure of the
+        Raises InvariantError if the batches do not fill the gap exactly. Raises CorruptionError if the structure of the
         file is damaged, or if the damaged records may not have been committed, because then they may differ from other
         nodes'. Raises DiskFullError, DiskFailedError.
         """
@@ -311,7 +311,7 @@ def head_at(log: Readable, offset: int) -> Batch:
 
 
 def batch_at(log: Readable, offset: int) -> Batch:
-    """Return the batch that contains this offset. Raises DamagedError if there is none; OffsetExpired."""
+    """Return the batch that contains this offset. Raises CorruptionError if there is none; OffsetExpired."""
     batches = log.read(offset, max_bytes=1)
     if not batches:
         raise _missing_batch(offset)
@@ -336,22 +336,22 @@ def records_from_blocks(log: Readable, offsets: Sequence[int]) -> Iterator[Store
             start = stop
 
 
-def damaged_block(offset: int, why: ValueError) -> DamagedError:
+def corrupt_block(offset: int, why: ValueError) -> CorruptionError:
     """Return the error for the block with this offset."""
-    return DamagedError(f"the block with offset {offset} is damaged: {why}", offset=offset)
+    return CorruptionError(f"the block with offset {offset} is damaged: {why}", offset=offset)
 
 
 @contextmanager
 def parsing_block(offset: int) -> Iterator[None]:
-    """Raise DamagedError if the code inside finds that the stored block with this offset is malformed."""
+    """Raise CorruptionError if the code inside finds that the stored block with this offset is malformed."""
     try:
         yield
     except ValueError as exc:
-        raise damaged_block(offset, exc) from exc
+        raise corrupt_block(offset, exc) from exc
 
 
-def _missing_batch(offset: int) -> DamagedError:
-    return DamagedError(f"no batch holds offset {offset}", offset=offset)
+def _missing_batch(offset: int) -> CorruptionError:
+    return CorruptionError(f"no batch holds offset {offset}", offset=offset)
 
 
 def check_appends(appends: Sequence[Append], *, size: int, commit_size: int) -> int:

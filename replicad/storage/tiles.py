@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
-from replicad.errors import TreeDamagedError
+from replicad.errors import TreeCorruptionError
 from replicad.log.base import Base
 from replicad.log.tree import (
     HASH_BYTES,
@@ -65,7 +65,7 @@ def dropped_hashes(base: Base | None, start: int, stop: int) -> list[bytes]:
 
 
 def restore_tree(size: int, *, tile: StoredTile, leaf_hashes: LeafHashes) -> Tree:
-    """Return the tree of a log of ``size`` records. Raises DamagedError if a tile is missing or has a wrong length."""
+    """Return the tree of a log of ``size`` records. Raises CorruptionError if a tile is missing or has a wrong length."""
     edge = []
     for level, index, length in partial_tiles(size):
         if level == 0:
@@ -76,7 +76,7 @@ def restore_tree(size: int, *, tile: StoredTile, leaf_hashes: LeafHashes) -> Tre
             continue
         hashes = tile(level, index) or b""
         if len(hashes) != length * HASH_BYTES:
-            raise TreeDamagedError(f"tile ({level}, {index}) is damaged or missing")
+            raise TreeCorruptionError(f"tile ({level}, {index}) is damaged or missing")
         edge.append(single_hashes(hashes))
     return Tree.restore(size, edge)
 
@@ -84,7 +84,7 @@ def restore_tree(size: int, *, tile: StoredTile, leaf_hashes: LeafHashes) -> Tre
 def stored_hashes(log_size: int, *, tile: StoredTile, leaf_hashes: LeafHashes) -> Hashes:
     """Return the function that looks up a hash in the tree of ``log_size`` records.
 
-    That function raises DamagedError if a tile is missing.
+    That function raises CorruptionError if a tile is missing.
     """
     tiles: dict[tuple[int, int], bytes] = {}  # a cache: successive nodes are mostly in the same tile
 
@@ -102,6 +102,6 @@ def stored_hashes(log_size: int, *, tile: StoredTile, leaf_hashes: LeafHashes) -
         try:
             return tile_node(tiles[place], level, index)
         except LookupError as exc:
-            raise TreeDamagedError(f"tile {place} of the stored tree is damaged or missing") from exc
+            raise TreeCorruptionError(f"tile {place} of the stored tree is damaged or missing") from exc
 
     return hashes

@@ -28,7 +28,7 @@ from replicad.errors import (
     StorageError,
     VerificationError,
 )
-from replicad.log.base import parse_retain, retain_id, tree_of
+from replicad.log.base import parse_retention_record, retention_record_id, tree_of
 from replicad.log.batch import Append, Batch
 from replicad.log.check import check_batch
 from replicad.log.keyring import Keyring
@@ -107,7 +107,7 @@ def verify_directory(
     Raises:
         DataDirectoryError: There is no log, a daemon uses it, it is of another cluster or schema version, or it cannot
             be opened.
-        DamagedError: Nothing can be read.
+        CorruptionError: Nothing can be read.
     """
     path = database.existing_database(data_dir)
     if path == data_dir:  # a backup, which no daemon can be using
@@ -123,7 +123,7 @@ def _verify_file(path: Path, cluster: str, keyring: Keyring, evidence: Evidence)
         verification = _Verification(stored, cluster, keyring)
         try:
             with translated(f"read {path}"):
-                verification.check_undamaged()
+                verification.check_intact()
                 verification.prove(evidence)
         except VerificationError as exc:
             return verification.report(Violation(None, str(exc), check=exc.check))
@@ -157,7 +157,7 @@ class _Verification:
         """The offset of the first record that is not verified."""
         return self._tree.size
 
-    def check_undamaged(self) -> None:
+    def check_intact(self) -> None:
         """Verify the log. Raises InvalidLogError for the first fault."""
         stored = self._stored
         stored.start()
@@ -232,11 +232,11 @@ class _Verification:
     def _look_for_retain_record(self, append: Append) -> None:
         """Note the offset if the batch has the retain record of which the base, which is not signed, has a copy."""
         base = self._stored.base
-        if base is None or retain_id(base.begin) not in append.ids:
+        if base is None or retention_record_id(base.begin) not in append.ids:
             return
-        index = append.ids.index(retain_id(base.begin))
+        index = append.ids.index(retention_record_id(base.begin))
         with suppress(ValueError):  # an invalid retain record allows nothing
-            if parse_retain(append.records.payloads[index]) == base.retain:
+            if parse_retention_record(append.records.payloads[index]) == base.retain:
                 self._retain_offset = append.batch.first_offset + index
 
     def _check_state(self) -> None:

@@ -14,7 +14,7 @@ from replicad.config.live import LiveConfig
 from replicad.config.principals import Principal
 from replicad.config.role import Role
 from replicad.security.certificates import names_in
-from replicad.security.roles import ANONYMOUS, NO_CREDENTIAL, NODE_REFUSAL, NODES, LoginRefused, Principals
+from replicad.security.roles import ANONYMOUS, NO_CREDENTIAL, NODE_REFUSAL, NODES, LoginRejected, Principals
 
 Context = Any  # grpc.aio.ServicerContext; its type arguments add nothing here
 
@@ -56,7 +56,7 @@ class Access:
         self.writers = max(1, len(self.principals.names_with(Role.WRITER)))
 
     def identify(self, context: Context, roles: tuple[Role, ...]) -> Caller:
-        """Return who calls a method that needs one of ``roles``. It is not authorized yet. Raises LoginRefused."""
+        """Return who calls a method that needs one of ``roles``. It is not authorized yet. Raises LoginRejected."""
         auth = context.auth_context()
         secure = is_secure(auth)
         certificate = peer_pem(auth)
@@ -67,37 +67,37 @@ class Access:
             principal = self._by_token(context) or self._by_certificate(certificate)
         if principal is None:
             if secure or not self.principals.is_open:
-                raise LoginRefused("missing", text=NO_CREDENTIAL)
+                raise LoginRejected("missing", text=NO_CREDENTIAL)
             principal = ANONYMOUS
         return Caller(principal, secure, certificate)
 
     def _by_token(self, context: Context) -> Principal | None:
-        """Return the principal of the call's token; None if the call or this node has none. Raises LoginRefused."""
+        """Return the principal of the call's token; None if the call or this node has none. Raises LoginRejected."""
         metadata = context.invocation_metadata() or ()
         headers = [value for key, value in metadata if key == "authorization"]
         if not headers or self.principals.is_open:
             return None
         principal = self.principals.by_token(headers[0].removeprefix(_BEARER))
         if principal is None or len(headers) > 1 or not headers[0].startswith(_BEARER):
-            raise LoginRefused("wrong")
+            raise LoginRejected("wrong")
         return principal
 
     def _by_certificate(self, certificate: bytes) -> Principal | None:
-        """Return the principal of the certificate; None if there is no name in it. Raises LoginRefused."""
+        """Return the principal of the certificate; None if there is no name in it. Raises LoginRejected."""
         names = names_in(certificate)  # gRPC's own list mixes all kinds of names
         if not names:
             return None
         principal = self.principals.by_certificate(names)
         if principal is None:
-            raise LoginRefused("unknown", _names_text(names))
+            raise LoginRejected("unknown", _names_text(names))
         return principal
 
     def _node_by_certificate(self, certificate: bytes) -> Principal:
-        """Return the node of the certificate. Raises LoginRefused, also for one that is only valid for clients."""
+        """Return the node of the certificate. Raises LoginRejected, also for one that is only valid for clients."""
         principal = self.principals.by_certificate(names_in(certificate, of_server=True))
         if principal is None:
             reason = "unknown" if certificate else "missing"
-            raise LoginRefused(reason, _names_text(names_in(certificate)), text=NODE_REFUSAL)
+            raise LoginRejected(reason, _names_text(names_in(certificate)), text=NODE_REFUSAL)
         return principal
 
     def recheck(self, caller: Caller, roles: tuple[Role, ...]) -> None:

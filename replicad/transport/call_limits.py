@@ -23,8 +23,8 @@ from typing import Any, NamedTuple
 from replicad.config.live import LiveConfig
 from replicad.config.role import Role
 from replicad.core.shares import Shares
+from replicad.net.fair_scheduling import FairScheduler
 from replicad.net.guard import host_of
-from replicad.net.turns import Turns
 from replicad.transport.call import Call
 from replicad.transport.limit_log import Limit, LimitLog
 
@@ -40,7 +40,7 @@ class _ReachedLimit(NamedTuple):
 class CallLimits:
     """Counts the open calls, and refuses those beyond a limit."""
 
-    def __init__(self, live: LiveConfig, turns: Turns, limit_log: LimitLog) -> None:
+    def __init__(self, live: LiveConfig, turns: FairScheduler, limit_log: LimitLog) -> None:
         self._live = live
         self._turns = turns
         self._limit_log = limit_log

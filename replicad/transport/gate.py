@@ -28,11 +28,11 @@ from typing import Any, TypeVar
 from replicad.config.live import LiveConfig
 from replicad.config.role import Role
 from replicad.errors import BadRequest, Forbidden, InternalError, ServiceError, TooLarge
+from replicad.net.fair_scheduling import FairScheduler
 from replicad.net.guard import Guard, host_of
 from replicad.net.quota import Quota
-from replicad.net.turns import Turns
 from replicad.process.logger import Logger
-from replicad.security.roles import ANONYMOUS, NODES, LoginRefused, authorize, outside_of_streams
+from replicad.security.roles import ANONYMOUS, NODES, LoginRejected, authorize, outside_of_streams
 from replicad.transport.access import Access, Caller, Context, peer_pem
 from replicad.transport.call import Call, StreamHandler, UnaryHandler
 from replicad.transport.call_limits import CallLimits, is_admin_call
@@ -64,7 +64,7 @@ SEND_ERROR_S = 1.0  # for a client that reads nothing to receive an error; then 
 class Gate:
     """Wraps handlers, so that they run only for accepted calls."""
 
-    def __init__(self, live: LiveConfig, turns: Turns, *, tls: NodeTls | None, logger: Logger) -> None:
+    def __init__(self, live: LiveConfig, turns: FairScheduler, *, tls: NodeTls | None, logger: Logger) -> None:
         self._live = live
         self._turns = turns
         self._tls = tls
@@ -113,7 +113,7 @@ class Gate:
         try:
             caller = self.access.identify(context, roles)
             self._authorize(caller, context, roles, method=method)
-        except LoginRefused as refusal:
+        except LoginRejected as refusal:
             if shows_node_certificate:
                 self._guard.check(peer)
             await self._guard.failed(peer, refusal)
@@ -122,7 +122,7 @@ class Gate:
         return caller
 
     def _authorize(self, caller: Caller, context: Context, roles: tuple[Role, ...], *, method: str) -> None:
-        """Raise LoginRefused if the caller has expired. Report and raise Forbidden if it has none of the roles."""
+        """Raise LoginRejected if the caller has expired. Report and raise Forbidden if it has none of the roles."""
         try:
             authorize(caller.principal, roles, now_s=time.time(), secure=caller.secure)
         except Forbidden as refusal:

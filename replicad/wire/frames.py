@@ -39,7 +39,7 @@ from replicad.core.messages import (
     Truncated,
     WorkerFrame,
 )
-from replicad.log.base import Base, parse_retain
+from replicad.log.base import Base, parse_retention_record
 from replicad.log.batch import Batch
 from replicad.log.limits import MAX_INT64
 from replicad.log.parsing import malformed, parse_peer
@@ -196,7 +196,7 @@ def _batches_from(messages: Iterable[pb.Batch]) -> tuple[Batch, ...]:
 def _base_from(message: pb.Base) -> Base:
     """Return the base: what a log keeps in place of the records that retention has dropped."""
     try:
-        base = Base(parse_retain(message.retain), tuple(message.edge))
+        base = Base(parse_retention_record(message.retain), tuple(message.edge))
         base.tree()  # raises ValueError if the hashes do not fit
     except ValueError as exc:
         raise malformed(f"the base is invalid: {exc}") from exc

@@ -33,7 +33,7 @@ async def _last(nemesis: Nemesis, *reasons: str) -> str:
 
 
 @asynccontextmanager
-async def _giving_way(nemesis: Nemesis) -> AsyncIterator[str]:
+async def _step_down_policy(nemesis: Nemesis) -> AsyncIterator[str]:
     """Yield the master. By the end of the block, another one must commit posts."""
     loop, name = asyncio.get_running_loop(), nemesis.master
     await asyncio.sleep(nemesis.gave_way_at.get(name, -GIVE_WAY_S) + GIVE_WAY_S - loop.time())
@@ -66,14 +66,14 @@ async def nothing(nemesis: Nemesis) -> str:
 
 
 async def master_not_callable(nemesis: Nemesis) -> str:
-    async with _giving_way(nemesis) as name:
+    async with _step_down_policy(nemesis) as name:
         await nemesis.call(nemesis.cluster.network.close_ports, name, [PORT, MUTUAL_PORT])
         return await _last(nemesis, "node_unreachable")
 
 
 async def master_takes_no_new_calls(nemesis: Nemesis) -> str:
     """Close the master's ports as most firewalls do: established connections continue."""
-    async with _giving_way(nemesis) as name:
+    async with _step_down_policy(nemesis) as name:
         await nemesis.call(lambda: nemesis.cluster.network.close_ports(name, [PORT, MUTUAL_PORT], only_new=True))
         return await _last(nemesis, "not_callable", "node_unreachable")
 
@@ -90,7 +90,7 @@ async def master_takes_no_new_clients(nemesis: Nemesis) -> str:
 
 
 async def master_sends_small_packets(nemesis: Nemesis) -> str:
-    async with _giving_way(nemesis) as name:
+    async with _step_down_policy(nemesis) as name:
         for worker in nemesis.workers():
             await nemesis.call(nemesis.cluster.network.drop_large, name, worker)
         return await _last(nemesis, "link_down")
@@ -98,7 +98,7 @@ async def master_sends_small_packets(nemesis: Nemesis) -> str:
 
 async def master_syncs_slowly(nemesis: Nemesis) -> str:
     delay_s = nemesis.rng.uniform(2.0, 5.5)
-    async with _giving_way(nemesis) as name:
+    async with _step_down_policy(nemesis) as name:
         with syncs_changed(nemesis.cluster, name, f"delay_enter={int(delay_s * 1e6)}"):
             return f"{delay_s:.1f} s: {await _last(nemesis, 'disk_slow', 'disk_stalled')}"
 

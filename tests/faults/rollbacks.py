@@ -1,4 +1,4 @@
-"""Faults that restore a node's disk from a snapshot, within what replicad/core/stamps.py promises.
+"""Faults that restore a node's disk from a snapshot, within what replicad/core/rollback.py promises.
 
 The snapshot has heard from all other nodes, and they have seen the node run after it. The faults read the stamps to
 wait for just that, so they try the shortest rollback that must be noticed.

@@ -6,11 +6,11 @@ import shutil
 
 import pytest
 
-from tests.archive.minio import BUCKET, ENGINES, PASSWORD, TARGET, USER
 from tests.packaging.cluster import PYTHON, start_one_node
 from tests.packaging.lab import Host, ReleaseLab
 from tests.packaging.user import readme_command
 from tests.support.waiting import eventually_true
+from tests.third_party.archive.minio import BUCKET, ENGINES, PASSWORD, TARGET, USER
 
 pytestmark = [pytest.mark.packaging, pytest.mark.timeout(600)]
 

@@ -21,7 +21,7 @@ from replicad.archive.reading import ArchiveReader, verify
 from replicad.archive.receipt import receipt_of
 from replicad.archive.target import Directory
 from replicad.archive.verify import VerifyOptions
-from replicad.errors import CommandRefused
+from replicad.errors import CommandRejected
 from replicad.log.receipt import verify_receipt
 from replicad.log.record import ENCRYPTION_HEADER
 from replicad.log.seal import Part
@@ -95,5 +95,5 @@ def test_a_receipt_for_the_id_of_a_sender_is_refused_with_the_ids_of_its_records
     log = LogBuilder()
     log.add_messages(messages(f"ev-1~{'a' * 24}", f"ev-10~{'b' * 24}", "ev-1~other"))
     write_file(tmp_path, log, 0)
-    with pytest.raises(CommandRefused, match=r"stored as ev-1~a{24}$"):
+    with pytest.raises(CommandRejected, match=r"stored as ev-1~a{24}$"):
         receipt_of(ArchiveReader(Directory(tmp_path), VerifyOptions(trusting())), "ev-1", pytest.fail)

@@ -16,8 +16,8 @@ import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from replicad.errors import DamagedError, ReplicadError
-from replicad.log.base import Base, Retain
+from replicad.errors import CorruptionError, ReplicadError
+from replicad.log.base import Base, RetentionRecord
 from replicad.log.batch import Append
 from replicad.log.body import decode_records
 from replicad.log.limits import MAX_INT64
@@ -27,9 +27,9 @@ from replicad.storage.sqlite import SqliteStore
 from replicad.storage.sqlite.ids import schedule
 from replicad.storage.store import batch_at
 from replicad.storage.verify import verify_directory
-from tests.storage_log import CLUSTER, NODE, SMALL_SCHEDULE, LogMaker, repair_ids
 from tests.support import directories
 from tests.support.memory_store import MemoryStore, tile_in
+from tests.support.storage_log import CLUSTER, NODE, SMALL_SCHEDULE, LogMaker, repair_ids
 
 COUNTS = st.lists(st.sampled_from([1, 2, 3, 63, 64, 100, 255, 256, 257, 600]), min_size=1, max_size=4)
 MANY = st.integers(33, 70).map(lambda batches: [1] * batches)  # more than one statement's worth
@@ -107,7 +107,7 @@ class TwoStores(RuleBasedStateMachine):
     def retain(self, first: Append) -> tuple[Base, Append]:
         """Return the base of a log that begins with this batch, and the next batch, which has its retain record."""
         begin = first.batch.first_offset
-        retain = Retain(begin, first.batch.epoch, 0, b"")
+        retain = RetentionRecord(begin, first.batch.epoch, 0, b"")
         return Base(retain, self.trees[begin].edge()), self.noted(self.log.append_messages(retain.message()))
 
     @precondition(lambda self: self.appends and self.appends[-1].batch.first_offset > self.memory.begin)
@@ -163,7 +163,7 @@ class TwoStores(RuleBasedStateMachine):
         if restarts:
             self.restart()
         for record_id in sorted(self.used_ids)[:: 1 + len(self.used_ids) // 50]:
-            with suppress(DamagedError):
+            with suppress(CorruptionError):
                 assert self.sqlite.find_ids([record_id]) == self.memory.find_ids([record_id])
         self.repair_records()
         repair_ids(self.sqlite)
@@ -178,7 +178,7 @@ class TwoStores(RuleBasedStateMachine):
                 return
             try:
                 batch_at(self.sqlite, offset)
-            except DamagedError:
+            except CorruptionError:
                 gap = self.sqlite.gap_at(offset)
                 assert self.sqlite.tree_at(gap.start).root() == self.trees[gap.start].root()
                 self.sqlite.replace(

@@ -27,21 +27,21 @@ from replicad.core.common_prefix import PrefixSearch
 from replicad.core.effects import Effect, Send
 from replicad.core.election import Election
 from replicad.core.fetching import Fetcher
-from replicad.core.giving_way import GivingWay
 from replicad.core.health import Observed
 from replicad.core.instances import Instances
+from replicad.core.local_log import LocalLog
 from replicad.core.master import Master
 from replicad.core.messages import Ack, AppendBatch, Prepare, TimeoutNow, Truncate
 from replicad.core.monitor import Monitor
 from replicad.core.opening import Opening
-from replicad.core.ownlog import OwnLog
 from replicad.core.poll import Poll
 from replicad.core.progress import Progress
 from replicad.core.recent_ids import RecentIds
 from replicad.core.replica import Replica
 from replicad.core.replication import Replication
+from replicad.core.rollback import RollbackDetector
 from replicad.core.settings import CoreSettings
-from replicad.core.stamps import StampKeeper
+from replicad.core.step_down import StepDownPolicy
 from replicad.core.switchover import OngoingSwitchover
 from replicad.core.watchdog import Watchdog
 from replicad.core.worker import Worker
@@ -330,15 +330,15 @@ def a_worker_checks_only_the_leaves_of_a_batch() -> list[Replacement]:
 
 @breakage(within_seeds=20, seed=15, fault_mix="new-nodes")
 def a_new_list_of_voters_is_all_that_counts() -> list[Replacement]:
-    return [(OwnLog, "lists_in_force", lambda self, configured: (configured,))]
+    return [(LocalLog, "lists_in_force", lambda self, configured: (configured,))]
 
 
 @breakage(within_seeds=150, seed=3, fault_mix="new-nodes")
 def lists_before_the_last_are_forgotten_though_it_never_took_effect() -> list[Replacement]:
-    def lists(self: OwnLog, configured: VoterList) -> tuple[VoterList, ...]:
+    def lists(self: LocalLog, configured: VoterList) -> tuple[VoterList, ...]:
         return lists_in_force(self.lists, committed=True, configured=configured)
 
-    return [(OwnLog, "lists_in_force", lists)]
+    return [(LocalLog, "lists_in_force", lists)]
 
 
 @breakage(within_seeds=150, seed=2, fault_mix="new-nodes")
@@ -348,14 +348,14 @@ def an_epoch_opens_without_the_commit_quorum_of_the_list_before() -> list[Replac
 
 @breakage(within_seeds=150, seed=3, fault_mix="new-nodes")
 def records_that_were_put_aside_still_say_who_votes() -> list[Replacement]:
-    original = OwnLog.reset
+    original = LocalLog.reset
 
-    def reset(self: OwnLog, tree: Tree, last_epoch: int, epoch_record: EpochRecord | None) -> None:
+    def reset(self: LocalLog, tree: Tree, last_epoch: int, epoch_record: EpochRecord | None) -> None:
         said = self.epoch_offset, self.lists
         original(self, tree, last_epoch, epoch_record)
         self.epoch_offset, self.lists = said
 
-    return [(OwnLog, "reset", reset)]
+    return [(LocalLog, "reset", reset)]
 
 
 @breakage(within_seeds=20, fault_mix="new-nodes")
@@ -460,7 +460,7 @@ def a_promise_for_a_lower_epoch_counts_for_a_higher() -> list[Replacement]:
 def a_root_is_asked_for_beyond_what_is_on_disk() -> list[Replacement]:
     original = Progress.begin_search
 
-    def begin_search(self: Progress, log: OwnLog) -> list[Effect]:
+    def begin_search(self: Progress, log: LocalLog) -> list[Effect]:
         stored, log.stored_size = log.stored_size, log.tip
         try:
             return original(self, log)
@@ -535,7 +535,7 @@ def a_master_without_a_majority_keeps_its_role() -> list[Replacement]:
 
 @breakage(within_seeds=200, fault_mix="hung-disk")
 def a_master_whose_disk_hangs_keeps_its_role() -> list[Replacement]:
-    return [(watchdog, "HUNG_DISK_TIMEOUTS", 1000), (GivingWay, "decide", lambda *_: None)]
+    return [(watchdog, "HUNG_DISK_TIMEOUTS", 1000), (StepDownPolicy, "decide", lambda *_: None)]
 
 
 @breakage(within_seeds=200, fault_mix="firewall")
@@ -643,17 +643,17 @@ def the_instance_that_was_met_first_wins() -> list[Replacement]:
 
 @breakage(within_seeds=5, fault_mix="restored-worker")
 def stamps_are_ignored() -> list[Replacement]:
-    return [(StampKeeper, "ping_arrived", lambda *_, **__: [])]
+    return [(RollbackDetector, "ping_arrived", lambda *_, **__: [])]
 
 
 @breakage(within_seeds=20)
 def a_stamp_is_sent_before_it_is_on_disk() -> list[Replacement]:
-    return [edited(StampKeeper, "stamped", "self._stored.own", "self._latest.own")]
+    return [edited(RollbackDetector, "stamped", "self._stored.own", "self._latest.own")]
 
 
 @breakage(within_seeds=20, fault_mix="restored-with-wrong-clocks")
 def a_stamp_falls_with_the_clock() -> list[Replacement]:
-    return [edited(StampKeeper, "ping_arrived", "max(self._latest.own, passed + 1, checked_ms)", "checked_ms")]
+    return [edited(RollbackDetector, "ping_arrived", "max(self._latest.own, passed + 1, checked_ms)", "checked_ms")]
 
 
 @breakage(within_seeds=20, fault_mix="restored-worker")
@@ -670,7 +670,7 @@ def a_stamp_rises_while_the_node_is_alone() -> list[Replacement]:
 
 @breakage(within_seeds=20, fault_mix="emptied-while-a-witness-is-down", nodes=5)
 def the_stamps_of_a_former_disk_are_not_excused() -> list[Replacement]:
-    return [edited(StampKeeper, "_excuse", "max(ping.receiver_stamp, wall_ms)", "0")]
+    return [edited(RollbackDetector, "_excuse", "max(ping.receiver_stamp, wall_ms)", "0")]
 
 
 @breakage(within_seeds=20, fault_mix="restored-in-a-role-change", nodes=3)
@@ -680,12 +680,12 @@ def a_new_stream_gets_no_ping_at_once() -> list[Replacement]:
 
 @breakage(within_seeds=5, fault_mix="restored-behind-a-firewall")
 def only_a_ping_shows_a_rollback_and_no_answer() -> list[Replacement]:
-    return [edited(StampKeeper, "ping_arrived", "if is_behind and", "if is_behind and not ping.is_answer and")]
+    return [edited(RollbackDetector, "ping_arrived", "if is_behind and", "if is_behind and not ping.is_answer and")]
 
 
 @breakage(within_seeds=20, seed=2, fault_mix="restored-to-a-full-disk")
 def the_machine_goes_on_until_the_rollback_is_stored() -> list[Replacement]:
-    return [edited(StampKeeper, "_roll_back", "RolledBack(text), ", "")]
+    return [edited(RollbackDetector, "_roll_back", "RolledBack(text), ", "")]
 
 
 @breakage(within_seeds=20, fault_mix="restored-in-a-role-change")
@@ -695,7 +695,7 @@ def a_rollback_cancels_no_role_change() -> list[Replacement]:
 
 @breakage(within_seeds=20, seed=2, fault_mix="restored-to-a-full-disk")
 def the_next_machine_starts_although_the_rollback_found_no_space() -> list[Replacement]:
-    return [edited(StampKeeper, "written", " or event.no_space", "")]
+    return [edited(RollbackDetector, "written", " or event.no_space", "")]
 
 
 @breakage(within_seeds=20, fault_mix="resumed-master-writes-on")
@@ -718,13 +718,13 @@ def a_master_gives_way_to_a_node_with_the_same_fault() -> list[Replacement]:
 
 @breakage(within_seeds=5, fault_mix="fault-returns-to-the-same-master")
 def a_master_gives_way_again_at_once() -> list[Replacement]:
-    return [edited(GivingWay, "decide", "self.gave_way_at + settings.give_way_s", "0.0")]
+    return [edited(StepDownPolicy, "decide", "self.gave_way_at + settings.give_way_s", "0.0")]
 
 
 @breakage(within_seeds=5, fault_mix="manual-master-only-reports")
 def a_master_gives_way_although_failover_is_manual() -> list[Replacement]:
     return [
-        edited(GivingWay, "decide", "if not settings.elects:", "if False:"),
+        edited(StepDownPolicy, "decide", "if not settings.elects:", "if False:"),
         edited(switchover, "successor", ' if settings.elects else ""', ""),
     ]
 

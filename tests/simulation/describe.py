@@ -6,7 +6,7 @@ from dataclasses import fields, is_dataclass
 
 from replicad.core.effects import (
     BaseStored,
-    Note,
+    LogEvent,
     Reconfigured,
     Send,
     StateChanged,
@@ -50,7 +50,7 @@ def describe(thing: object) -> str:
             errors = [f"[{index}] {error.name} {error}" for index, error in thing.errors]
             whole = f" {thing.error.name}: {thing.error}" if thing.error else ""
             return f"{describe(tuple(thing.runs))} {errors}{whole} nodes={thing.nodes}"
-        case Note():
+        case LogEvent():
             return f"Note({thing.event}: {thing.text})"
         case StateChanged():
             return f"State({thing.state.value}: {thing.detail})"

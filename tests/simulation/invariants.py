@@ -18,7 +18,7 @@ from replicad.core.effects import (
     BaseStored,
     Event,
     FrameArrived,
-    Note,
+    LogEvent,
     RolledBack,
     State,
     Stop,
@@ -43,7 +43,7 @@ from replicad.core.messages import (
 )
 from replicad.core.progress import Phase
 from replicad.errors import Applied, IdConflict, ServiceError, WriteConcernTimeout
-from replicad.log.base import RETAIN_PREFIX, Retain, parse_retain
+from replicad.log.base import RETENTION_PREFIX, RetentionRecord, parse_retention_record
 from replicad.log.batch import Append, Batch
 from replicad.log.body import decode_records
 from replicad.log.record import RESERVED_ID_PREFIX, parse_leaf
@@ -115,7 +115,7 @@ class Checker:
         self.committed = DurableLog()
         self.committed_in: list[int] = []  # the epoch of the master that committed it, by batch
         self.committed_ids: dict[str, int] = {}
-        self.retains: dict[int, Retain] = {}  # the committed ones, by their begins
+        self.retains: dict[int, RetentionRecord] = {}  # the committed ones, by their begins
         self.sealed: dict[Key, Batch] = {}
         self._sealed_at: dict[tuple[int, int, str], Batch] = {}  # by epoch, first offset and signer
         self.contents: dict[Key, list[Content]] = {}
@@ -293,8 +293,8 @@ class Checker:
         committed.size = batch.end
         for offset, content in enumerate(self.contents[key], batch.first_offset):
             message_id = content[0]
-            if message_id.startswith(RETAIN_PREFIX):
-                retain = parse_retain(content[1])
+            if message_id.startswith(RETENTION_PREFIX):
+                retain = parse_retention_record(content[1])
                 self.retains[retain.begin] = retain
             if self.committed_ids.get(message_id, -1) >= self.begin:
                 earlier = self.committed_ids[message_id]
@@ -371,7 +371,7 @@ class Checker:
         self.moved = True
         self.may_open.add(name)
 
-    def noted(self, node: Node, note: Note) -> None:
+    def noted(self, node: Node, note: LogEvent) -> None:
         """A master gives way only with automatic failover (8), and not twice in a short time (26)."""
         if note.event != "giving_way":
             return

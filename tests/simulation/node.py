@@ -12,7 +12,6 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from replicad.core.effects import (
-    Answer,
     BaseRead,
     BaseStored,
     BatchesRead,
@@ -28,7 +27,7 @@ from replicad.core.effects import (
     Hangup,
     IdsFound,
     Lead,
-    Note,
+    LogEvent,
     PeerDown,
     PeerUp,
     ProbeDisk,
@@ -39,6 +38,7 @@ from replicad.core.effects import (
     ReadFailed,
     ReadRoot,
     Reconfigured,
+    Respond,
     RolledBack,
     RootRead,
     Send,
@@ -341,7 +341,7 @@ class Node:
             return
         if self._held is not None:
             if isinstance(event, Submit):
-                self._answer(Answer(event.ticket, FrameResult(error=Unavailable("changing its role"))))
+                self._answer(Respond(event.ticket, FrameResult(error=Unavailable("changing its role"))))
             elif isinstance(event, Confirm):
                 self._read_index.pop(event.ticket)(False)
             elif waits_for_next_machine(event, machine):
@@ -372,7 +372,7 @@ class Node:
                     self._on_disk.write(effect)
                 case ReadBatches() | ReadRoot() | ReadBase() | FindIds() | ReadContent():
                     self._on_disk.read(effect)
-                case Answer():
+                case Respond():
                     self._answer(effect)
                 case Hangup():
                     self._hang_up(effect)
@@ -394,7 +394,7 @@ class Node:
                     self._on_disk.probe()
                 case Forked():
                     self.checker.fail(2, f"{self.name} is told of a fork")
-                case Note():
+                case LogEvent():
                     self.checker.noted(self, effect)
 
     @property
@@ -492,7 +492,7 @@ class Node:
         self._attempts[submit.ticket] = (submit, attempt, told)
         self.happen(submit)
 
-    def _answer(self, effect: Answer) -> None:
+    def _answer(self, effect: Respond) -> None:
         if effect.ticket not in self._attempts:
             self.world.fail(f"{self.name} answers frame {effect.ticket}, which is answered already or never was")
         submit, attempt, told = self._attempts.pop(effect.ticket)

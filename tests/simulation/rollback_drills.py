@@ -1,4 +1,4 @@
-"""Drills in which nodes are restored from snapshots (replicad/core/stamps.py).
+"""Drills in which nodes are restored from snapshots (replicad/core/rollback.py).
 
 A *witness* is a node that has stored a later stamp of the restored node than the snapshot has. Most drills vary one
 story: a minority stops, the rest commits more records and fails, and one of them returns from a snapshot. With the

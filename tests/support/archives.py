@@ -23,7 +23,7 @@ from replicad.archive import parquet
 from replicad.archive.archiver import Archiver, RecordedFile
 from replicad.archive.keys import BatchKeys
 from replicad.archive.layout import FileName, Footer, day_of, directory_of, name_of
-from replicad.archive.notes import FileNote
+from replicad.archive.manifest import ManifestEntry
 from replicad.archive.reading import ArchiveReader
 from replicad.archive.restore import history_to_restore, write_backup
 from replicad.archive.target import Directory, StoredFile, Target, sha256_of
@@ -80,7 +80,7 @@ def write_file(
     cosigners: Sequence[str] = VOTERS,
     group_records: int = parquet.GROUP_RECORDS,
     chunk_bytes: int = parquet.CHUNK_BYTES,
-) -> FileNote:
+) -> ManifestEntry:
     """Archive the batches from ``first`` up to ``end``, by default all, with a checkpoint of the whole log."""
     end, hashes, content = end or log.size, _hashes(log), BytesIO()
     batches = [each.batch for each in log.appends if first <= each.batch.first_offset < end]
@@ -92,10 +92,10 @@ def write_file(
     name = FileName(first, directory_of(origin), day_of(batches[0].time_ms))
     (root / name.path).parent.mkdir(parents=True, exist_ok=True)
     (root / name.path).write_bytes(content.getvalue())
-    return FileNote(name, sha256_of(content), end)
+    return ManifestEntry(name, sha256_of(content), end)
 
 
-def add_position(log: LogBuilder, note: FileNote, *, name: str = "archive") -> None:
+def add_position(log: LogBuilder, note: ManifestEntry, *, name: str = "archive") -> None:
     """Append the archiver's position record for a file that ends at the end of the log."""
     log.add_messages(Position(name, log.size, COMMIT, ORIGIN, log.size, "", 1, note.encode()).message())
 

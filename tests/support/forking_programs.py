@@ -1,4 +1,4 @@
-"""Programs that fork, for tests/integration/test_forking.py: ``python -m tests.support.forking_programs NAME``.
+"""Programs that fork, for tests/integration/clients/test_forking.py: ``python -m tests.support.forking_programs NAME``.
 
 They run in processes of their own, because pytest has imported and used gRPC. Each prints the id of every message that
 it has posted, and fails with a traceback.

@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import TypeVar
 
 from replicad.errors import InvariantError, invariant
-from replicad.log.base import RETAIN_PREFIX, Base, begin_of, check_kept
+from replicad.log.base import RETENTION_PREFIX, Base, check_kept, start_offset_of
 from replicad.log.batch import Append, Batch, Tile
 from replicad.log.block import EncodedBlock, block_of, next_border
 from replicad.log.limits import MAX_INT64
@@ -96,7 +96,7 @@ class MemoryStore:
 
     @property
     def begin(self) -> int:
-        return begin_of(self._base)
+        return start_offset_of(self._base)
 
     def base(self) -> Base | None:
         return self._base
@@ -149,8 +149,8 @@ class MemoryStore:
         self._commit_size = max(self._commit_size, commit_size)
 
     def _id_bound(self, added: dict[str, int], size: int) -> int:
-        retains = [each for each, at in (self._ids | added).items() if each.startswith(RETAIN_PREFIX) and at < size]
-        return max([self.begin, *(int(each.removeprefix(RETAIN_PREFIX)) for each in retains)])
+        retains = [each for each, at in (self._ids | added).items() if each.startswith(RETENTION_PREFIX) and at < size]
+        return max([self.begin, *(int(each.removeprefix(RETENTION_PREFIX)) for each in retains)])
 
     def _add(self, appends: Sequence[Append]) -> None:
         self._batches += [append.batch for append in appends]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from replicad.core.admission import Posts
-from replicad.core.effects import Answer, Effect, FindIds, ReadContent, SaltedLeaf, Submit
+from replicad.core.effects import Effect, FindIds, ReadContent, Respond, SaltedLeaf, Submit
 from replicad.log.body import decode_records
 from replicad.log.results import FrameResult
 from tests.support.builders import LogBuilder, messages
@@ -52,7 +52,7 @@ class PostStage:
             if isinstance(effect, FindIds | ReadContent):
                 self.asked.append(effect)
                 self.snapshots[effect.ticket] = self.stored
-            if isinstance(effect, Answer):
+            if isinstance(effect, Respond):
                 assert effect.ticket not in self.answers, "a frame is answered once"
                 self.answers[effect.ticket] = effect.result
         return show_all(effects)

@@ -24,7 +24,7 @@ from replicad.core.effects import (
     Hangup,
     IdsFound,
     Lead,
-    Note,
+    LogEvent,
     PeerDown,
     PeerUp,
     PromiseStored,
@@ -86,7 +86,7 @@ class Script:
         self.machine, self.store = machine, store
         self.now = 100.0
         self.pending: deque[Effect] = deque()
-        self.notes: list[Note] = []
+        self.notes: list[LogEvent] = []
         self.outbox: list[Send | Hangup] = []
         self.full = False  # the disk has no room
         self.dropped: list[tuple[int, int]] = []  # truncated: from, until
@@ -174,7 +174,7 @@ class Script:
 
     def _out(self, effects: Sequence[Effect]) -> list[str]:
         self.pending += [effect for effect in effects if isinstance(effect, DISK_EFFECTS)]
-        self.notes += [effect for effect in effects if isinstance(effect, Note)]
+        self.notes += [effect for effect in effects if isinstance(effect, LogEvent)]
         self.outbox += [effect for effect in effects if isinstance(effect, Send | Hangup)]
         return show_all(effects)
 

@@ -11,7 +11,7 @@ from typing import Any, TypeVar, cast
 
 from replicad.config.model import SearchSettings
 from replicad.config.tuning import Tuning
-from replicad.errors import DamagedError, Unavailable
+from replicad.errors import CorruptionError, Unavailable
 from replicad.log.record import Messages, encode_headers
 from replicad.log.seal import Part, Sealer
 from replicad.log.tree import Tree
@@ -44,7 +44,7 @@ class SearchedLog:
         self.index = SearchIndex(data_dir, self.store, self.index_limits, SearchSettings())
         self.records = list[Record]()
         self.tuning = Tuning()
-        self.damage = list[DamagedError]()  # that searches have reported
+        self.damage = list[CorruptionError]()  # that searches have reported
         self._answers: dict[object, Answers] = {}
         self._tree = Tree()
         self._sealer = Sealer("test", "n1", lambda _: bytes(64), bytes)
@@ -165,7 +165,7 @@ class SearchedLog:
     async def visible_size(self, level: str) -> int:
         return len(self.records)
 
-    def damaged(self, fault: DamagedError) -> Unavailable:
+    def damaged(self, fault: CorruptionError) -> Unavailable:
         self.damage.append(fault)
         return Unavailable(str(fault))
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from replicad.core.effects import (
-    Answer,
     Confirmed,
     DropTail,
     Effect,
@@ -14,10 +13,11 @@ from replicad.core.effects import (
     Forked,
     Hangup,
     Lead,
-    Note,
+    LogEvent,
     ReadBatches,
     ReadContent,
     ReadRoot,
+    Respond,
     Send,
     StateChanged,
     Stop,
@@ -52,7 +52,7 @@ from replicad.log.results import FrameResult
 
 def show_all(effects: Sequence[Effect]) -> list[str]:
     """Return a line for each effect except notes."""
-    return [show(effect) for effect in effects if not isinstance(effect, Note)]
+    return [show(effect) for effect in effects if not isinstance(effect, LogEvent)]
 
 
 def show(effect: Effect) -> str:
@@ -123,7 +123,7 @@ _EFFECTS: dict[type, Callable[..., str]] = {
     ReadContent: lambda e: f"disk: content of {','.join(map(str, e.offsets))} for #{e.ticket}",
     Send: lambda e: f"{e.peer} < {show_frame(e.frame)}",
     Hangup: lambda e: f"hang up {e.peer}: {e.reason}",
-    Answer: lambda e: f"answer #{e.ticket}: {show_result(e.result)}",
+    Respond: lambda e: f"answer #{e.ticket}: {show_result(e.result)}",
     Confirmed: _show_confirmed,
     SwitchoverEnded: _show_switchover_ended,
     Stop: lambda e: f"stop: {e.event}",
@@ -131,7 +131,7 @@ _EFFECTS: dict[type, Callable[..., str]] = {
     Forked: lambda e: f"fork with {e.master}",
     Follow: lambda e: f"become worker, {e.epoch} to {e.master or 'nobody'}",
     StateChanged: lambda e: f"state {e.state.value}",
-    Note: lambda e: f"note {e.level} {e.event}",
+    LogEvent: lambda e: f"note {e.level} {e.event}",
 }
 
 _FRAMES: dict[type, Callable[..., str]] = {

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from replicad.core.effects import Lead
 from replicad.core.master import Master
 from replicad.core.worker import Worker
-from replicad.errors import DamagedError
+from replicad.errors import CorruptionError
 from replicad.log.state import StoreState
 from replicad.node.fork import ForkMark
 from replicad.node.runtime import RETRY_S, RoleChange, Runtime
@@ -20,7 +20,7 @@ def worker_runtime(
     store: MemoryStore,
     *,
     fatal: Callable[[BaseException], None],
-    damaged: Callable[[DamagedError], None] = lambda _: None,
+    damaged: Callable[[CorruptionError], None] = lambda _: None,
     retry_s: float = RETRY_S,
 ) -> Runtime:
     """Return the runtime of worker node n2."""

@@ -11,7 +11,7 @@ from replicad.errors import (
     SERVICE_ERRORS,
     Applied,
     ConfigError,
-    DamagedError,
+    CorruptionError,
     KeyFileError,
     PeerError,
     PromiseLostError,
@@ -23,7 +23,7 @@ ERRORS = [
     PeerError("gap", "the next record is 5"),
     ConfigError(["ca: no such file", "key: no such file"]),
     KeyFileError("no key"),
-    DamagedError("torn", offset=3),
+    CorruptionError("torn", offset=3),
     PromiseLostError("no promise"),
 ]
 

@@ -9,14 +9,14 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 
-from replicad.admin.doctor.answers import Answers
 from replicad.admin.doctor.finding import Finding, failed, ok, skipped, warning
+from replicad.admin.doctor.probe_results import ProbeResults
 from replicad.admin.status import Condition, failover_text, open_master, rows_of, verdict_of
 from replicad.client import Status
 from replicad.core.health import Reason
 
 
-def check_peers(answers: Answers) -> Iterator[Finding]:
+def check_peers(answers: ProbeResults) -> Iterator[Finding]:
     """Yield every problem that another node reports. The verdict names only the most serious one."""
     local_name = answers.config.node
     for probe in answers.peers:
@@ -42,7 +42,7 @@ def check_peers(answers: Answers) -> Iterator[Finding]:
                 yield failed("peers", text, problem.remedy)
 
 
-def check_cluster(answers: Answers) -> Iterator[Finding]:
+def check_cluster(answers: ProbeResults) -> Iterator[Finding]:
     """Yield the verdict of ``replicad-cli status``, and a failure if the nodes do not have the same log."""
     if answers.statuses:
         yield _verdict(answers.statuses)

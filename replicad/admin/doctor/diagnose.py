@@ -14,13 +14,13 @@ from threading import Thread
 from typing import TypeVar
 
 from replicad.admin.doctor import host
-from replicad.admin.doctor.answers import Answers
 from replicad.admin.doctor.cluster import check_cluster, check_peers
 from replicad.admin.doctor.files import Site, check_files
 from replicad.admin.doctor.finding import Finding, Result, failed, skipped
 from replicad.admin.doctor.local_node import check_local_node
 from replicad.admin.doctor.outbound import check_outbound
 from replicad.admin.doctor.probe import Prober
+from replicad.admin.doctor.probe_results import ProbeResults
 from replicad.config.model import Config
 
 T = TypeVar("T")
@@ -41,7 +41,7 @@ async def diagnose(config_file: Path, *, timeout_s: float) -> list[Finding]:
     return [*files, *service, *network, host.check_time_sync()]
 
 
-def check_answers(site: Site, answers: Answers) -> list[Finding]:
+def check_answers(site: Site, answers: ProbeResults) -> list[Finding]:
     """Return the findings that follow from the answers of the nodes. Does no I/O."""
     return [
         *check_local_node(site, answers),
@@ -90,7 +90,7 @@ async def _check_network(site: Site, config: Config, timeout_s: float) -> list[F
         port_findings = [skipped("listen", "the data directory does not answer")]
     prober = Prober(site, config, targets, timeout_s=timeout_s)
     probes = await asyncio.gather(*(prober.probe(node) for node in config.nodes))
-    return [*name_findings, *port_findings, *check_answers(site, Answers(config, probes, runs=runs))]
+    return [*name_findings, *port_findings, *check_answers(site, ProbeResults(config, probes, runs=runs))]
 
 
 async def _in_thread(work: Callable[[], T], timeout_s: float) -> T:

@@ -16,7 +16,7 @@ from replicad.admin.text import count_text
 from replicad.config.file import CREDENTIAL_STORES, load_as_unit
 from replicad.config.model import Config, Tls
 from replicad.config.units import period_text
-from replicad.errors import ConfigError, DamagedError, DataDirectoryError, DiskFullError, KeyFileError, StorageError
+from replicad.errors import ConfigError, CorruptionError, DataDirectoryError, DiskFullError, KeyFileError, StorageError
 from replicad.files import exists, has_dev_cluster, our_user, unit_of
 from replicad.node.missing_keys import missing_keys
 from replicad.security import certificates, signing_key, tokens_file
@@ -254,7 +254,7 @@ def _log(config: Config) -> list[Finding]:
         check_owner(path, cluster=config.cluster, node=config.node)
     except (DataDirectoryError, DiskFullError) as exc:
         return [from_error("log", str(exc))]
-    except DamagedError as exc:
+    except CorruptionError as exc:
         return [failed("log", str(exc), "stop the node, and repair its log: replicad-cli rebuild")]
     except StorageError as exc:
         return [failed("log", str(exc), "check the free space, and look for disk errors: journalctl -k")]

@@ -14,9 +14,9 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from replicad import __version__
-from replicad.admin.doctor.answers import Answers
 from replicad.admin.doctor.files import Site
 from replicad.admin.doctor.finding import Finding, failed, ok, warning
+from replicad.admin.doctor.probe_results import ProbeResults
 from replicad.admin.status import NORMAL_STATES, Row, rows_of
 from replicad.client import NodeStatus, Status
 from replicad.config.model import Config, NodeEntry
@@ -32,7 +32,7 @@ _FAILURES = (Reason.FORK, Reason.DISK_STALLED, Reason.DISK_FULL, Reason.NOT_CALL
 _CHECKED_ELSEWHERE = (Reason.LINK_DOWN, Reason.MISSING_KEY, Reason.CERTIFICATE_EXPIRY, Reason.NOT_LISTED)
 
 
-def check_local_node(site: Site, answers: Answers) -> Iterator[Finding]:
+def check_local_node(site: Site, answers: ProbeResults) -> Iterator[Finding]:
     """Yield the state of the local node, and then each difference between this host and what runs."""
     name = answers.config.node
     if status := answers.local_status:
@@ -47,7 +47,7 @@ def check_local_node(site: Site, answers: Answers) -> Iterator[Finding]:
     yield from _differences_from_peers(answers)
 
 
-def _local_row(answers: Answers, status: Status) -> Row:
+def _local_row(answers: ProbeResults, status: Status) -> Row:
     """Return the local node's row in the table of ``replicad-cli status``, which includes the master's view of it."""
     rows = {row.name: row for row in rows_of(answers.statuses)}
     return rows[status.node]
@@ -86,7 +86,7 @@ def _unapplied_changes(site: Site, config: Config, status: Status) -> Iterator[F
         yield warning("node", difference, "restart it; for keys, a reload is enough")
 
 
-def _differences_from_peers(answers: Answers) -> Iterator[Finding]:
+def _differences_from_peers(answers: ProbeResults) -> Iterator[Finding]:
     """Warn if this host's release, `nodes` or clock differs from that of another node."""
     skews = []
     for probe in answers.peers:

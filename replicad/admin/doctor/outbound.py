@@ -8,15 +8,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from replicad.admin.doctor.answers import Answers
 from replicad.admin.doctor.files import Site
 from replicad.admin.doctor.finding import Finding, failed, ok, skipped, warning
 from replicad.admin.doctor.probe import Probe
+from replicad.admin.doctor.probe_results import ProbeResults
 from replicad.core.voters_text import not_listed
 from replicad.transport.listeners import host_and_port
 
 
-def check_outbound(site: Site, answers: Answers) -> Iterator[Finding]:
+def check_outbound(site: Site, answers: ProbeResults) -> Iterator[Finding]:
     """Yield at least one finding for each other node, and for the local one unless it is stopped."""
     if not answers.is_stopped:
         yield from _connections_to(answers.local, site, answers)
@@ -24,7 +24,7 @@ def check_outbound(site: Site, answers: Answers) -> Iterator[Finding]:
         yield from _connections_to(probe, site, answers)
 
 
-def _connections_to(probe: Probe, site: Site, answers: Answers) -> Iterator[Finding]:
+def _connections_to(probe: Probe, site: Site, answers: ProbeResults) -> Iterator[Finding]:
     """Yield the findings for one node. There can be several, because its two ports can fail in different ways."""
     name = probe.node.name
     if probe.unresolved:  # the check "names" has reported the failure
@@ -43,7 +43,7 @@ def _connections_to(probe: Probe, site: Site, answers: Answers) -> Iterator[Find
         yield _reached(probe, site, answers)
 
 
-def _reached(probe: Probe, site: Site, answers: Answers) -> Finding:
+def _reached(probe: Probe, site: Site, answers: ProbeResults) -> Finding:
     """Return the finding for a node that this command reaches. The local node may still fail to."""
     name = probe.node.name
     local_name = answers.config.node
@@ -68,7 +68,7 @@ def _rejected(probe: Probe) -> Finding:
     return failed("outbound", f"{name} accepts connections at {address}, but does not answer", remedy)
 
 
-def _closed(probe: Probe, answers: Answers) -> Finding:
+def _closed(probe: Probe, answers: ProbeResults) -> Finding:
     """Return the finding for a node with a port that accepts no TCP connection from this host."""
     name = probe.node.name
     closed = [address for address in probe.addresses if address in probe.closed]

@@ -6,12 +6,12 @@
 4. :func:`node_fields` gives a row its form in JSON (fields.py).
 """
 
-from replicad.admin.status.asking import Answer, Ask, ask_all, reaches_size, survey
 from replicad.admin.status.checks import verdict_of
-from replicad.admin.status.failover import failover_text, spare_of
+from replicad.admin.status.failover import failover_text, fault_tolerance_of
 from replicad.admin.status.fields import node_fields
 from replicad.admin.status.retention import retention_text
 from replicad.admin.status.rows import NORMAL_STATES, UNKNOWN_NAME, Condition, Row, open_master, rows_of, statuses_of
+from replicad.admin.status.survey import Answer, Ask, ask_all, reaches_size, survey
 from replicad.admin.status.verdict import Verdict
 
 __all__ = [
@@ -24,12 +24,12 @@ __all__ = [
     "Verdict",
     "ask_all",
     "failover_text",
+    "fault_tolerance_of",
     "node_fields",
     "open_master",
     "reaches_size",
     "retention_text",
     "rows_of",
-    "spare_of",
     "statuses_of",
     "survey",
     "verdict_of",

@@ -83,7 +83,7 @@ def _remedy_for_fork(rows: Sequence[Row]) -> str:
     """Return what to do if posts have stopped and the log has forked, which no wait or promotion ends; else ""."""
     if len({status.root for status in statuses_of(rows) if status.size}) < 2:
         return ""  # the chosen node still reports the fork after the others were reset
-    fault = _worst_problem(rows, with_chores=False)
+    fault = _worst_problem(rows, with_warnings=False)
     if fault is None or fault.reason != Reason.FORK:
         return ""
     remedy = f"the log has forked: {fault.remedy}"
@@ -226,10 +226,10 @@ def _nodes_differ(master: Status, rows: Sequence[Row]) -> Verdict | None:
 
 def _node_has_fault(_: Status, rows: Sequence[Row]) -> Verdict | None:
     """Report a node's problem that may be the cause of what the later checks find."""
-    return _worst_problem(rows, with_chores=False)
+    return _worst_problem(rows, with_warnings=False)
 
 
-def _worst_problem(rows: Sequence[Row], *, with_chores: bool) -> Verdict | None:
+def _worst_problem(rows: Sequence[Row], *, with_warnings: bool) -> Verdict | None:
     """Return the warning for the most serious problem that a node has found. See :func:`is_chore`."""
     warnings = []
     for row in rows:
@@ -240,7 +240,7 @@ def _worst_problem(rows: Sequence[Row], *, with_chores: bool) -> Verdict | None:
                 continue  # it has its own check, after those of the consumers that may cause it
             if problem.reason == Reason.ROLLED_BACK and row.has_problem(*_OBSTACLES_TO_CATCHING_UP):
                 continue  # its remedy is to wait, which may never end
-            if with_chores or not is_chore(problem.reason):
+            if with_warnings or not is_chore(problem.reason):
                 summary = f"{row.name} needs attention: {problem.text}"
                 warnings.append(Verdict(Condition.WARNING, problem.reason, summary, problem.remedy))
     return min(warnings, key=lambda warning: rank_of(warning.reason), default=None)
@@ -269,7 +269,7 @@ def _node_has_chore(_: Status, rows: Sequence[Row]) -> Verdict | None:
     """Report any other problem of a node, unless that would hide a node that is not healthy."""
     if any(row.health != "HEALTHY" for row in rows):
         return None
-    return _worst_problem(rows, with_chores=True)
+    return _worst_problem(rows, with_warnings=True)
 
 
 def _node_needs_attention(_: Status, rows: Sequence[Row]) -> Verdict | None:
@@ -330,7 +330,7 @@ def _remedy(rows: Sequence[Row], *, otherwise: str = "") -> str:
         remedies.append(f"other nodes hear {hidden}: check the address in `nodes`, the firewalls and the certificate")
     if remedies:
         return "; ".join(remedies)
-    fault = _worst_problem(rows, with_chores=False)
+    fault = _worst_problem(rows, with_warnings=False)
     return fault.remedy if fault else otherwise
 
 

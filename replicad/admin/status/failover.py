@@ -17,8 +17,8 @@ from typing import NamedTuple
 from replicad.admin.status.rows import Row, open_master, statuses_of
 from replicad.client.types import Status
 from replicad.core.effects import Obstacle
+from replicad.core.fault_tolerance import survivable_failures
 from replicad.core.health import Reason
-from replicad.core.spare import survivable_failures
 
 MIN_VOTERS = 3  # with fewer, the voters that remain after a failure are no majority
 
@@ -55,7 +55,7 @@ def failover_of(rows: Sequence[Row]) -> Failover:
     return _automatic_failover(master, [row for row in voters if row is not master_row])
 
 
-def spare_of(rows: Sequence[Row]) -> int | None:
+def fault_tolerance_of(rows: Sequence[Row]) -> int | None:
     """Return how many more voters may fail; None if no master reports it."""
     master_row = open_master(rows)
     if master_row is None or master_row.status is None:

@@ -13,7 +13,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
-from replicad.admin.status.asking import Answer, OutOfReach, statuses_in
+from replicad.admin.status.survey import Answer, OutOfReach, statuses_in
 from replicad.client.types import NodeStatus, Problem, Status
 from replicad.core.health import Reason
 from replicad.errors import ServiceError

@@ -10,7 +10,7 @@ Messages travel in groups, called frames. A message is "applied" if the master h
    delay one that waits for one.
 3. **Send.** One task, :meth:`Poster._send_loop`, takes the next frame and writes it to a gRPC stream to the master.
    There is one stream at a time. :class:`replicad.client.retry.Route` chooses the address. If the master
-   takes no connection, the stream goes through a worker (:mod:`replicad.client.post.detour`).
+   takes no connection, the stream goes through a worker (:mod:`replicad.client.post.via_worker`).
 4. **Wait.** Many frames are in flight on the stream, each known by its sequence number. :meth:`Poster._read` reads the
    results and settles the futures of the callers (:mod:`replicad.client.post.frames`).
 5. **Retry.** If the stream breaks, or the server refuses a frame for a temporary reason, the frame is queued again
@@ -38,11 +38,11 @@ import grpc.aio
 from replicad.client.availability import Availability
 from replicad.client.connection import Connections, first_ready, read_response
 from replicad.client.post.batching import WINDOW_BYTES, Lane, Lanes
-from replicad.client.post.detour import Detour
 from replicad.client.post.frames import BulkFrame, LaneKey, PendingFrame, timeout_error
 from replicad.client.post.liveness import epoch_of, wait_for_newer_master
 from replicad.client.post.messages import Content
 from replicad.client.post.stream import PostStream
+from replicad.client.post.via_worker import ViaWorker
 from replicad.client.results import outcomes_of
 from replicad.client.retry import Route, expects_master, may_retry, next_delay
 from replicad.client.types import Posted, PostResult
@@ -98,7 +98,7 @@ class Poster:
         self._connections = connections
         self._availability = availability
         self._rng = rng
-        self._detour = Detour()
+        self._detour = ViaWorker()
         self._lanes = Lanes(self._loop, self._start_timer_and_wake)
         self._work = asyncio.Event()  # set when a frame may be ready to go
         self._stream: PostStream | None = None  # for new frames
@@ -212,10 +212,10 @@ class Poster:
             self._reopen_at = self._loop.time() + wait_s
             return None
         self._route.current = connection.address
-        is_detour = self._detour.is_needed(self._last_error, connection.address, self._loop.time())
-        rpc = rpcs.POST_STREAM if is_detour else rpcs.POST_FRAMES
+        is_via_worker = self._detour.is_needed(self._last_error, connection.address, self._loop.time())
+        rpc = rpcs.POST_STREAM if is_via_worker else rpcs.POST_FRAMES
         call = connection.duplex(rpc.path)
-        stream = PostStream(connection.address, call, is_detour=is_detour)
+        stream = PostStream(connection.address, call, is_via_worker=is_via_worker)
         self._streams.add(stream)
         stream.reader = self._start_task(self._read(stream))
         # If a frame is written before a refusal of the stream arrives, grpc.aio loses the reason of the refusal
@@ -255,7 +255,7 @@ class Poster:
         self._lanes.of(frame.key).in_flight_bytes += frame.size_bytes
         try:
             encoded = frame.encode(now=frame.sent_at)
-            await stream.call.write(public_request(encoded) if stream.is_detour else encoded)
+            await stream.call.write(public_request(encoded) if stream.is_via_worker else encoded)
             written = True
         except asyncio.InvalidStateError:  # the call had ended before, so the frame was not sent
             if frame.sequence in stream.in_flight:
@@ -274,12 +274,12 @@ class Poster:
         """Handle the stream's responses until it ends."""
         try:
             while (data := await read_response(stream.call, stream.address)) is not None:
-                if not stream.greeted_or_ended.is_set() and not stream.is_detour:
+                if not stream.greeted_or_ended.is_set() and not stream.is_via_worker:
                     stream.epoch = epoch_of(data)
                 stream.heard_at = self._loop.time()
                 stream.unanswered_since = inf
                 stream.greeted_or_ended.set()
-                results = public_results(data) if stream.is_detour else decode_post_results(data)
+                results = public_results(data) if stream.is_via_worker else decode_post_results(data)
                 for result in results:
                     self._settle(stream, result)
             error: ServiceError = Unavailable(f"{stream.address} ended the stream")

@@ -21,9 +21,9 @@ class PostStream:
 
     reader: asyncio.Task[None]  # the task that reads its responses
 
-    def __init__(self, address: str, call: DuplexStream, *, is_detour: bool) -> None:
+    def __init__(self, address: str, call: DuplexStream, *, is_via_worker: bool) -> None:
         self.address = address
-        self.is_detour = is_detour  # it goes through a worker, and carries the messages of the public API
+        self.is_via_worker = is_via_worker  # it goes through a worker, and carries the messages of the public API
         self.call = call
         self.in_flight: dict[int, PendingFrame] = {}  # by sequence number, the oldest first
         self.greeted_or_ended = asyncio.Event()  # set by the first response, or by the end of the stream

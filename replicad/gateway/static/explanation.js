@@ -9,11 +9,11 @@ const CONTEXT_CHARS = 60; // of a query, on each side of its fault
 const METADATA_TERM = /(?:^|\s)(?:author|id)=/;
 const METADATA_TERM_REMEDY = ". For the record's own author or id, write @author: or @id:";
 
-// A note on a field that the newest records lack (client/notes.py). Each answer may have checked more of them.
+// A note on a field that the newest records lack (client/hints.py). Each answer may have checked more of them.
 const DOUBT = /^the field .*? (?:has no value|is compared as .*?) in the newest /;
 const OTHER_CLOCK = /^there are matches .* use the clock '(event|arrival)'$/;
 
-// The rows and the count each have a note on retention (gateway/answers.py).
+// The rows and the count each have a note on retention (gateway/search_results.py).
 const DROPPED = /^older records were dropped/;
 
 const subjectOf = (note) => (note.match(DOUBT) ?? note.match(DROPPED))?.[0] ?? note;

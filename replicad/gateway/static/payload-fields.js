@@ -1,7 +1,7 @@
 // Find the fields of a payload, so that a proof also covers the fields that the gateway has sent with it.
 //
 // For each field that replicad/query/event.py finds, this must find the same values in the same order. It may find more
-// fields only in a payload that is @unparsed. tests/integration/test_proof_in_browser.py compares the two.
+// fields only in a payload that is @unparsed. tests/integration/web_ui/test_proof_in_browser.py compares the two.
 
 // event.py has the reasons for these.
 const MAX_JSON_BYTES = 1 << 20;

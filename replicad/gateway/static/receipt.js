@@ -3,7 +3,7 @@
 // The policy's keys have signed a checkpoint, which has the root of a Merkle tree. The receipt's hashes lead to that
 // root from the record's leaf. The leaf has the record's id, author and time, and digests of its payload and headers.
 //
-// This must decide exactly as replicad/log/receipt.py does: tests/integration/test_browser_verifier.py compares them.
+// This must decide exactly as replicad/log/receipt.py does: tests/integration/web_ui/test_browser_verifier.py compares them.
 // Numbers of 64 bits are BigInt. Sources: C2SP tlog-proof, and RFC 9162 for the tree.
 
 import { areEqual, fromBase64, fromUtf8, joined, sha256, toBigInt, toHex, toUtf8 } from "./bytes.js";

@@ -10,7 +10,7 @@ from __future__ import annotations
 from functools import lru_cache
 from typing import NamedTuple
 
-from replicad.errors import DamagedError
+from replicad.errors import CorruptionError
 from replicad.log.limits import MAX_INT64
 from replicad.log.position import CHANGE, POSITION_PREFIX, REMOVE, Position, parse_position, position_id
 from replicad.storage.store import Readable, head_at
@@ -35,7 +35,7 @@ class _Lag(NamedTuple):
 
 
 class Positions:
-    """Reads position records. Any thread may call it; all calls block, and raise DamagedError.
+    """Reads position records. Any thread may call it; all calls block, and raise CorruptionError.
 
     ``size`` is a number of committed records, which never change, so results are cached.
     """
@@ -110,4 +110,4 @@ class Positions:
         try:
             return parse_position(record_id, record.payload)
         except ValueError as exc:
-            raise DamagedError(f"the record at offset {offset} is invalid: {exc}", offset=offset) from exc
+            raise CorruptionError(f"the record at offset {offset} is invalid: {exc}", offset=offset) from exc

@@ -36,7 +36,7 @@ from replicad.security.roles import ANONYMOUS
 from replicad.services.context import NodeContext
 from replicad.services.post.conflicts import ConflictThrottle
 from replicad.services.post.counts import PostCounts
-from replicad.services.post.refusals import refusal_of
+from replicad.services.post.rejections import refusal_of
 from replicad.services.post.results import STREAM_FRAMES, PostResults
 from replicad.transport.call import Call
 from replicad.transport.gate import Gate

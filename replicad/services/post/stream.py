@@ -3,7 +3,7 @@
 A stream carries many frames at a time. One task reads and submits them, so they get their offsets in the order of
 their arrival. The call's own task sends the results, in the order in which they are done.
 
-Decoding and encoding take processor time, so they run in the principal's *turn* (:mod:`replicad.net.turns`).
+Decoding and encoding take processor time, so they run in the principal's *turn* (:mod:`replicad.net.fair_scheduling`).
 
 A *frame* is the messages of one request, and its *ticket* is the number by which the master knows it. The *intake*
 checks frames against the limits, and gives them to the master.

@@ -15,7 +15,7 @@ import time
 
 from replicad.errors import (
     BadRequest,
-    TreeDamagedError,
+    TreeCorruptionError,
     Unavailable,
 )
 from replicad.log.checkpoint import Checkpoint, cosigner_key
@@ -83,11 +83,11 @@ class Cosigner:
 
 
 def _root_at(store: Store, size: int) -> bytes:
-    """Return the root at the end of a batch. Raises BadRequest, or DamagedError if the batch and the tiles differ."""
+    """Return the root at the end of a batch. Raises BadRequest, or CorruptionError if the batch and the tiles differ."""
     batch = store.find_batch(size - 1) if size else None
     if batch is None or batch.end != size:
         raise BadRequest(f"no batch ends at size {size}")
     if store.root_at(size) != batch.root:
         store.check_unedited(range(size - 1, size))  # the better error: it names a batch to repair
-        raise TreeDamagedError(f"the stored tree does not have the signed root at size {size}")
+        raise TreeCorruptionError(f"the stored tree does not have the signed root at size {size}")
     return batch.root

@@ -15,7 +15,7 @@ from functools import partial
 from typing import Any, NamedTuple, TypeVar
 from weakref import WeakValueDictionary
 
-from replicad.errors import DamagedError
+from replicad.errors import CorruptionError
 from replicad.node.runtime import Runtime
 
 T = TypeVar("T")
@@ -54,7 +54,7 @@ class GroupedReads:
                     queue.group = self._runtime.disk.read(partial(_run_group, queue.reads), principal)
                 await asyncio.shield(queue.group)  # a caller that gives up must not cancel the reads of others
             return result.result()
-        except DamagedError as exc:
+        except CorruptionError as exc:
             raise self._runtime.damaged(exc) from exc
         finally:
             result.cancel()  # if the caller has given up before its read began

@@ -19,7 +19,7 @@ from replicad.errors import (
     BadRequest,
     Forbidden,
     NotFound,
-    TreeDamagedError,
+    TreeCorruptionError,
     Unavailable,
 )
 from replicad.log.checkpoint import Checkpoint
@@ -61,7 +61,7 @@ DEFAULT_TIMEOUT_S = 5.0
 MAX_TIMEOUT_S = 60.0
 
 
-class _ProvedRecord(NamedTuple):
+class _VerifiedRecord(NamedTuple):
     proof: RecordProof
     record: Record
 
@@ -210,32 +210,32 @@ def _required_cosigners(master: Master, requested: int) -> int:
     return requested or master.settings.commit_quorum
 
 
-def _prove_record(store: Store, offset: int, checkpoint: Checkpoint) -> _ProvedRecord:
-    """Return a committed record with its inclusion proof (RFC 9162, 2.1.3). Raises DamagedError."""
+def _prove_record(store: Store, offset: int, checkpoint: Checkpoint) -> _VerifiedRecord:
+    """Return a committed record with its inclusion proof (RFC 9162, 2.1.3). Raises CorruptionError."""
     [stored] = store.records([offset])
     size = checkpoint.size
     hashes = store.with_tree(offset, lambda tree: inclusion_proof(tree, offset, size))
     if not is_included(stored.leaf, hashes, index=offset, size=size, root=checkpoint.root):
         _blame_edited_batch(store, offset, size)
-        raise TreeDamagedError(f"the stored tree gives a wrong proof for offset {offset} at size {size}")
+        raise TreeCorruptionError(f"the stored tree gives a wrong proof for offset {offset} at size {size}")
     record = committed_record(stored)
-    return _ProvedRecord(RecordProof(stored.leaf, stored.salt, offset, tuple(hashes), checkpoint), record)
+    return _VerifiedRecord(RecordProof(stored.leaf, stored.salt, offset, tuple(hashes), checkpoint), record)
 
 
 def _prove_growth(store: Store, old_size: int, checkpoint: Checkpoint) -> list[bytes]:
-    """Return the proof that the log has only grown since ``old_size`` (RFC 9162, 2.1.4). Raises DamagedError."""
+    """Return the proof that the log has only grown since ``old_size`` (RFC 9162, 2.1.4). Raises CorruptionError."""
     size = checkpoint.size
 
     def prove(tree: Hashes) -> list[bytes]:
         proof = consistency_proof(tree, old_size, size)
         old_root = root_at(tree, old_size)
         if not is_consistent(proof, old_size=old_size, old_root=old_root, size=size, root=checkpoint.root):
-            raise TreeDamagedError(f"the stored tree gives a wrong proof from size {old_size} to size {size}")
+            raise TreeCorruptionError(f"the stored tree gives a wrong proof from size {old_size} to size {size}")
         return proof
 
     try:
         return store.with_tree(old_size, prove)  # which fails if that size was dropped meanwhile
-    except TreeDamagedError:
+    except TreeCorruptionError:
         _blame_edited_batch(store, old_size - 1, size)
         raise
 

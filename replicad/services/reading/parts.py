@@ -49,7 +49,7 @@ def next_part(log: Readable, offsets: range, *, times: range, limit: int, max_by
         max_bytes: The read ends once the blocks have so many bytes.
 
     Raises:
-        DamagedError: A record is damaged.
+        CorruptionError: A record is damaged.
         OffsetExpired: The first record was dropped.
     """
     start = offsets.start

@@ -20,7 +20,7 @@ from typing import TypeVar
 
 from replicad.errors import (
     BadRequest,
-    DamagedError,
+    CorruptionError,
     OffsetExpired,
     StorageError,
     Unavailable,
@@ -125,7 +125,7 @@ class LogReader:
         await share.take(max_bytes)  # an estimate, which is corrected below
         try:
             result = await self._runtime.disk.read(partial(read, max_bytes=max_bytes), share.principal)
-        except DamagedError as error:
+        except CorruptionError as error:
             raise await self.damage_error(offset, error) from error
         except OffsetExpired as error:
             raise await self._with_hint(error) from None
@@ -147,9 +147,11 @@ class LogReader:
             return Unavailable(
                 f"{self._node.config.node} has truncated uncommitted records during the read; read again"
             )
-        return await self.damage_error(offset, DamagedError(f"the record at offset {offset} is missing", offset=offset))
+        return await self.damage_error(
+            offset, CorruptionError(f"the record at offset {offset} is missing", offset=offset)
+        )
 
-    async def damage_error(self, offset: int, fault: DamagedError) -> Unavailable:
+    async def damage_error(self, offset: int, fault: CorruptionError) -> Unavailable:
         """Report the damage at ``offset``, and return an error that tells the client where it can continue."""
         runtime = self._runtime
         error = runtime.damaged(fault)

@@ -9,7 +9,7 @@
   position counts instead.
 * The *origin* names a history of the log. It changes when the log is restored or loses data.
 
-All calls block. They raise DamagedError, and OffsetExpired if the begin moves meanwhile.
+All calls block. They raise CorruptionError, and OffsetExpired if the begin moves meanwhile.
 """
 
 from __future__ import annotations
@@ -19,16 +19,16 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from replicad.errors import DamagedError, TreeDamagedError
+from replicad.errors import CorruptionError, TreeCorruptionError
 from replicad.files import replace_atomically
-from replicad.log.base import RETAIN_PREFIX, Base, Retain, parse_retain, retain_id
+from replicad.log.base import RETENTION_PREFIX, Base, RetentionRecord, parse_retention_record, retention_record_id
 from replicad.log.body import leaf_hashes_of
 from replicad.log.limits import MAX_INT64
 from replicad.log.position import REMOVE, Position
 from replicad.log.record import epoch_record_id
 from replicad.log.tree import edge_of
 from replicad.services.consumers.positions import Positions
-from replicad.services.retention.waits import Wait, WaitKind
+from replicad.services.retention.blockers import Wait, WaitKind
 from replicad.storage.store import Readable, batch_at, head_at
 
 MARKS_NAME = "marks"
@@ -160,17 +160,17 @@ def _consent(size: int, name: str, why: str, kind: WaitKind = WaitKind.CONSUMER)
     return Consent(size, Wait(kind, f"the consumer {name}, {why}", consumer=name))
 
 
-def last_retain(store: Readable, *, size: int, at_most: int = MAX_INT64 - 1) -> Retain | None:
+def last_retain(store: Readable, *, size: int, at_most: int = MAX_INT64 - 1) -> RetentionRecord | None:
     """Return the retain record with the greatest begin up to ``at_most``, among the first ``size`` records."""
-    if (entry := store.last_id(RETAIN_PREFIX, retain_id(at_most + 1), size=size)) is None:
+    if (entry := store.last_id(RETENTION_PREFIX, retention_record_id(at_most + 1), size=size)) is None:
         return None
     record_id, offset = entry
     try:
-        retain = parse_retain(_payload(store, record_id, offset))
+        retain = parse_retention_record(_payload(store, record_id, offset))
     except ValueError as exc:
-        raise DamagedError(f"the record at offset {offset} is invalid: {exc}", offset=offset) from exc
-    if retain_id(retain.begin) != record_id or retain.begin >= offset:
-        raise DamagedError(f"the retain record at offset {offset} has a wrong begin", offset=offset)
+        raise CorruptionError(f"the record at offset {offset} is invalid: {exc}", offset=offset) from exc
+    if retention_record_id(retain.begin) != record_id or retain.begin >= offset:
+        raise CorruptionError(f"the retain record at offset {offset} has a wrong begin", offset=offset)
     return retain
 
 
@@ -194,7 +194,7 @@ def base_to_drop(store: Readable, allowed: int, *, size: int) -> Base | None:
     return base_for(store, retain)
 
 
-def next_retain(store: Readable, allowed: int, *, size: int) -> Retain | None:
+def next_retain(store: Readable, allowed: int, *, size: int) -> RetentionRecord | None:
     """Return the retain record that drops at most ``allowed`` records; None if the last one has dropped as many.
 
     ``size`` is the commit size.
@@ -212,11 +212,11 @@ def next_retain(store: Readable, allowed: int, *, size: int) -> Retain | None:
         return last._replace(begin=batch.first_offset)
     record_id = epoch_record_id(batch.epoch)
     if (offset := store.find_ids([record_id]).get(record_id)) is None:
-        raise DamagedError(f"the index of ids lacks the first record of epoch {batch.epoch}")
-    return Retain(batch.first_offset, batch.epoch, offset, _payload(store, record_id, offset))
+        raise CorruptionError(f"the index of ids lacks the first record of epoch {batch.epoch}")
+    return RetentionRecord(batch.first_offset, batch.epoch, offset, _payload(store, record_id, offset))
 
 
-def base_for(store: Readable, retain: Retain) -> Base:
+def base_for(store: Readable, retain: RetentionRecord) -> Base:
     """Return the base for a retain record, after a check that the signed root of the batch at its begin covers it.
 
     The base keeps the tree's *edge*: the hashes from which it continues at the begin. After the drop, a damaged edge
@@ -225,12 +225,12 @@ def base_for(store: Readable, retain: Retain) -> Base:
     begin = retain.begin
     batch = batch_at(store, begin)
     if (batch.first_offset, batch.epoch) != (begin, retain.epoch):
-        raise DamagedError(f"no batch of epoch {retain.epoch} begins at offset {begin}, as a retain record says")
+        raise CorruptionError(f"no batch of epoch {retain.epoch} begins at offset {begin}, as a retain record says")
     base = Base(retain, tuple(store.with_tree(begin, lambda hashes: edge_of(hashes, begin))))
     tree = base.tree()
     tree.append(leaf_hashes_of(batch))
     if tree.root() != batch.root:
-        raise TreeDamagedError(f"the stored tree does not have the signed root at size {batch.end}")
+        raise TreeCorruptionError(f"the stored tree does not have the signed root at size {batch.end}")
     return base
 
 
@@ -238,7 +238,7 @@ def _payload(store: Readable, record_id: str, offset: int) -> bytes:
     """Return the payload of a record that the index of ids has at this offset."""
     [record] = store.records([offset])
     if record.id != record_id:
-        raise DamagedError(f"the index of ids has {record_id!r} at offset {offset}, which has another id")
+        raise CorruptionError(f"the index of ids has {record_id!r} at offset {offset}, which has another id")
     return record.payload
 
 

@@ -22,8 +22,8 @@ from replicad.log.record import Messages
 from replicad.services.consumers.positions import Positions
 from replicad.services.retention import expiry
 from replicad.services.retention.ages import ReadInThread
+from replicad.services.retention.blockers import Wait, WaitKind
 from replicad.services.retention.expiry import Consent
-from replicad.services.retention.waits import Wait, WaitKind
 from replicad.storage.store import Readable
 
 

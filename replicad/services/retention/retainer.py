@@ -27,7 +27,7 @@ from replicad.config.model import Retention
 from replicad.core.effects import Dropped, State
 from replicad.core.master import Master
 from replicad.errors import (
-    DamagedError,
+    CorruptionError,
     DiskFullError,
     ServiceError,
 )
@@ -38,11 +38,11 @@ from replicad.process.logger import Logger
 from replicad.services.consumers.positions import Positions
 from replicad.services.retention import expiry
 from replicad.services.retention.ages import Ages, MarkKeeper
+from replicad.services.retention.blockers import Wait, WaitKind
 from replicad.services.retention.clock_watch import ClockWatch
 from replicad.services.retention.dropper import Dropper
 from replicad.services.retention.expiry import Mark
 from replicad.services.retention.proposer import Proposer
-from replicad.services.retention.waits import Wait, WaitKind
 
 
 class Retainer:
@@ -118,7 +118,7 @@ class Retainer:
         while True:
             try:
                 await self.step()
-            except DamagedError as exc:
+            except CorruptionError as exc:
                 self._runtime.damaged(exc)
             except (ServiceError, DiskFullError):
                 pass  # the begin has moved, the master has changed, or the disk is full; the next step tries again

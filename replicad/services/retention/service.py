@@ -13,10 +13,10 @@ from replicad.log.parsing import parse_peer
 from replicad.process.metric import Metric, Values
 from replicad.services.context import NodeContext
 from replicad.services.retention.ages import keep_ms_of
+from replicad.services.retention.blockers import Wait, WaitKind
 from replicad.services.retention.expiry import last_retain
 from replicad.services.retention.retainer import Retainer
 from replicad.services.retention.sweeper import Sweeper
-from replicad.services.retention.waits import Wait, WaitKind
 from replicad.services.service import Service, run_together
 from replicad.transport.peers.calls import call_node
 from replicad.wire import problems, rpcs

@@ -18,7 +18,7 @@ from typing import TypeVar
 from replicad.config.tuning import Tuning
 from replicad.config.units import DAY_S
 from replicad.errors import (
-    DamagedError,
+    CorruptionError,
     DiskFullError,
 )
 from replicad.node.runtime import Runtime
@@ -49,7 +49,7 @@ class Sweeper:
                 begin = self._store.begin
                 await self._sweep_records(begin)
                 await self._sweep_ids(begin)
-            except DamagedError as exc:
+            except CorruptionError as exc:
                 self._runtime.damaged(exc)
                 await asyncio.sleep(self._tuning.retention_propose_s)  # an early attempt would meet the same damage
             except DiskFullError:
@@ -80,16 +80,16 @@ class Sweeper:
     async def _step(self, work: Callable[[], T]) -> T:
         """Run ``work`` in the writing thread, rest to leave the disk to posts, and return its result."""
 
-        def timed() -> tuple[T, float] | DamagedError:
+        def timed() -> tuple[T, float] | CorruptionError:
             started_at = time.monotonic()
             try:
                 return work(), time.monotonic() - started_at
-            except DamagedError as exc:
+            except CorruptionError as exc:
                 return exc  # raised in the writing thread, it would stop the node
 
         tip_before = self._runtime.machine.log.tip
         outcome = await self._runtime.disk.written(timed)
-        if isinstance(outcome, DamagedError):
+        if isinstance(outcome, CorruptionError):
             raise outcome
         result, took_s = outcome
         await asyncio.sleep(IDLE_REST * took_s)

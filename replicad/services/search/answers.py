@@ -33,8 +33,8 @@ from replicad.query.conditions import (
 )
 from replicad.query.event import EVENT_TIME, FLAGS, OWN_FIELDS, STREAM, TIME, UNDATED
 from replicad.query.filters import CLOCK_FIELDS, condition_of, notes_on_filter, notes_on_streams, streams_condition
-from replicad.query.needs import Need, need_of_value, needs_of, note_on_kind
 from replicad.query.parser import MAX_QUERY_CHARS, parse_query
+from replicad.query.preconditions import Need, need_of_value, needs_of, note_on_kind
 from replicad.query.tokens import excerpt
 from replicad.query.values import Equals, Pattern
 from replicad.security.roles import ANONYMOUS, authorize_id, authorized_streams, outside_of_streams

@@ -170,7 +170,7 @@ class IndexBlock(NamedTuple):
 def blocks_of(
     stored: Sequence[EncodedBlock], limits: IndexLimits, *, with_words: bool, may_grow: bool
 ) -> Iterator[IndexBlock]:
-    """Yield the index's blocks for consecutive blocks of the store. Raises DamagedError.
+    """Yield the index's blocks for consecutive blocks of the store. Raises CorruptionError.
 
     ``may_grow`` says that future records can still fill the last block. It is then left out unless it is full.
     """

@@ -32,7 +32,7 @@ from pathlib import Path
 from typing import Any
 
 from replicad.config.model import SearchSettings
-from replicad.errors import DamagedError
+from replicad.errors import CorruptionError
 from replicad.files import exists
 from replicad.log.limits import MAX_INT64
 from replicad.log.streams import ALL_STREAMS, Streams
@@ -203,7 +203,7 @@ class SearchIndex:
                     file = self._read_description(int(name["number"]), path, commit_size)
                 else:
                     damage = "its SHA-256 is wrong"
-            except (OSError, sqlite3.Error, DamagedError) as exc:
+            except (OSError, sqlite3.Error, CorruptionError) as exc:
                 damage = str(exc)
         if file is not None and (file.is_final or abs(time.time() - file.begun_s) < max_age_s):
             in_use = self._files.setdefault(file.number, file)
@@ -255,7 +255,7 @@ class SearchIndex:
         pieces = cut_at_multiples(range(start, stop), self._limits.block_records)
         stored = self._store.blocks(pieces, max_bytes=self._limits.step_bytes)
         if not stored:
-            raise DamagedError(f"the record at offset {start} is missing", offset=start)
+            raise CorruptionError(f"the record at offset {start} is missing", offset=start)
         all_records_exist = commit_size >= file_end
         # At the end of the log, a block that is not full waits for more records: blocks never change once written.
         may_grow = stored[-1].end >= commit_size and not all_records_exist
@@ -325,7 +325,7 @@ class SearchIndex:
 
     def _fill_groups(self, open_file: _OpenFile, blocks: Sequence[IndexBlock]) -> list[StoredGroup]:
         """Add the blocks to the file's last group, and return the groups that become full."""
-        # All records are decoded first: after a DamagedError, the same blocks are added again.
+        # All records are decoded first: after a CorruptionError, the same blocks are added again.
         decoded = []
         for block in blocks:
             with parsing_block(block.start):

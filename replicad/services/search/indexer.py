@@ -21,7 +21,7 @@ from replicad.config.live import LiveConfig
 from replicad.config.tuning import Tuning
 from replicad.config.units import DAY_S
 from replicad.core.health import Problem
-from replicad.errors import DamagedError, OffsetExpired
+from replicad.errors import CorruptionError, OffsetExpired
 from replicad.node.runtime import Runtime
 from replicad.process.logger import Logger
 from replicad.services.search.index import SearchIndex
@@ -158,7 +158,7 @@ class Indexer:
                 await self._check()
             await self._delete_dropped()
             await self._catch_up()
-        except DamagedError as exc:
+        except CorruptionError as exc:
             self._runtime.damaged(exc)
             return RETRY_S
         except OffsetExpired:  # retention has dropped records while they were indexed

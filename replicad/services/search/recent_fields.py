@@ -21,7 +21,7 @@ from replicad.net.quota import Share
 from replicad.node.runtime import Runtime
 from replicad.query.conditions import EVERYTHING, HasField, Or
 from replicad.query.event import HEADER_PREFIX, OWN_FIELDS
-from replicad.query.needs import Need, need_of_value
+from replicad.query.preconditions import Need, need_of_value
 from replicad.services.search.collectors import AnyMatch, FieldSummary, FirstMatch
 from replicad.services.search.searching import Searching
 from replicad.services.search.threads import in_thread

@@ -24,7 +24,7 @@ from contextlib import closing, suppress
 from dataclasses import dataclass
 from functools import partial
 
-from replicad.errors import BadRequest, DamagedError, OffsetExpired, Unavailable
+from replicad.errors import BadRequest, CorruptionError, OffsetExpired, Unavailable
 from replicad.log.block import BLOCK_RECORDS, EncodedBlock
 from replicad.log.source_ids import KEY_CHARS, has_key, is_cut
 from replicad.log.streams import Streams, without_stream
@@ -200,7 +200,7 @@ class Searching:
                     await in_thread(self._runtime, partial(search.test_block, block_bytes), share.principal)
                 else:
                     search.test_block(block_bytes)
-            except DamagedError as error:
+            except CorruptionError as error:
                 raise await self._reader.damage_error(block.first_offset, error) from error
             if search.is_paused:  # the next read lets other work run
                 break
@@ -326,7 +326,7 @@ class _Search:
         """Remove the first candidates as far as they are in this block, and collect their matches.
 
         This ends early if the collector is full, or at the pause. At least one record is handled before a pause, so a
-        search always advances. Raises DamagedError or BadRequest.
+        search always advances. Raises CorruptionError or BadRequest.
         """
         began_s = time.thread_time()
         first = self.candidates[0]
@@ -351,7 +351,7 @@ class _Search:
         self.work += SECOND_WORK * (time.thread_time() - began_s)
 
     def _decode(self, block: BlockBytes, candidates: Candidates) -> list[Record]:
-        """Return those of the candidates that pass the prefilter, in their order. Raises DamagedError."""
+        """Return those of the candidates that pass the prefilter, in their order. Raises CorruptionError."""
         step = candidates.offsets.step
         offsets = candidates.offsets[::step]
         first_offset = block.block.first_offset

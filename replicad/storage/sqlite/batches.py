@@ -5,7 +5,7 @@ The table ``batches`` has the *head* of each batch: all but its body. That is en
 The disk may have changed any byte, so no row is trusted. A batch is *intact* if its head has the right types and ranges
 and matches its checksum, and if all blocks with its records match theirs. The readers differ in what they do otherwise:
 
-- :func:`batches_from` and :func:`heads_from` raise DamagedError. They are for normal reads.
+- :func:`batches_from` and :func:`heads_from` raise CorruptionError. They are for normal reads.
 - :func:`stored_heads` yields the head with a flag, for callers that can do without it.
 - :func:`intact_before` and :func:`intact_after` skip the batch, to find the borders of a damaged range.
 
@@ -23,8 +23,8 @@ from contextlib import closing
 from itertools import chain
 from typing import NamedTuple
 
-from replicad.errors import DamagedError
-from replicad.log.base import begin_of
+from replicad.errors import CorruptionError
+from replicad.log.base import start_offset_of
 from replicad.log.batch import Batch
 from replicad.log.block import Block, join_blocks
 from replicad.log.body import encode_records
@@ -85,7 +85,7 @@ def stored_heads(
 ) -> Generator[tuple[Batch, bool], None, None]:
     """Read the heads from that of the batch that contains ``start`` up to ``until``, one at a time.
 
-    Yields each with whether it is intact. Raises DamagedError at a row that is no batch at all.
+    Yields each with whether it is intact. Raises CorruptionError at a row that is no batch at all.
     """
     offset = start  # of the next record, for errors
     with closing(connection.execute(_BATCHES_FROM, {"start": start, "until": until})) as rows:
@@ -96,13 +96,13 @@ def stored_heads(
                     return
                 *values, checksum = row
                 batch = Batch(*check_types(tuple(values), COLUMN_TYPES, "batches"))
-            except DamagedError as exc:
-                raise DamagedError(str(exc), offset=offset) from exc
+            except CorruptionError as exc:
+                raise CorruptionError(str(exc), offset=offset) from exc
             except sqlite3.OperationalError as exc:
                 if getattr(exc, "sqlite_errorcode", None) is not None:
                     raise
                 # An error without a code is from Python's module: a text is not UTF-8.
-                raise DamagedError(f"the batch at offset {offset} is damaged: {exc}", offset=offset) from exc
+                raise CorruptionError(f"the batch at offset {offset} is damaged: {exc}", offset=offset) from exc
             if batch.end > start:  # otherwise `start` is beyond the log's last batch
                 intact = has_valid_ranges(batch) and checksum == checksum_of(batch)
                 yield batch, intact
@@ -110,25 +110,25 @@ def stored_heads(
 
 
 def heads_from(connection: sqlite3.Connection, start: int, *, until: int = MAX_INT64) -> Generator[Batch, None, None]:
-    """Like :func:`stored_heads`, but raise DamagedError at a damaged or missing head."""
+    """Like :func:`stored_heads`, but raise CorruptionError at a damaged or missing head."""
     expected = start
     with closing(stored_heads(connection, start, until=until)) as batches:
         for batch, intact in batches:
             offset = max(start, batch.first_offset)  # `start` may be in the middle of the first batch
             if offset != expected:
-                raise DamagedError(f"the batch with offset {expected} is missing", offset=expected)
+                raise CorruptionError(f"the batch with offset {expected} is missing", offset=expected)
             if not intact:
-                raise DamagedError(
+                raise CorruptionError(
                     f"the batch at offset {batch.first_offset} is damaged: its checksum is wrong", offset=offset
                 )
             yield batch
             expected = batch.end
     if expected < until and expected < intact_state(connection).size:
-        raise DamagedError(f"the batch with offset {expected} is missing", offset=expected)
+        raise CorruptionError(f"the batch with offset {expected} is missing", offset=expected)
 
 
 def batches_from(connection: sqlite3.Connection, start: int, *, until: int = MAX_INT64) -> Generator[Batch, None, None]:
-    """Like :func:`heads_from`, but with the bodies. Raises DamagedError at a damaged or missing block, too."""
+    """Like :func:`heads_from`, but with the bodies. Raises CorruptionError at a damaged or missing block, too."""
     with closing(records_by_batch(connection, start, until=until)) as batches:
         for head, records in batches:
             yield with_body(head, records.records())
@@ -159,7 +159,7 @@ def records_by_batch(
                     size_bytes += block.size_bytes + len(block.salts)
                     if size_bytes > _MAX_BATCH_BYTES:
                         text = f"the batch at offset {head.first_offset} is damaged: it has too many records"
-                        raise DamagedError(text, offset=head.first_offset)
+                        raise CorruptionError(text, offset=head.first_offset)
                 yield head, join_blocks(parts)
 
 
@@ -168,7 +168,7 @@ def intact_batch(connection: sqlite3.Connection, first_offset: int) -> Batch | N
     try:
         with closing(batches_from(connection, first_offset, until=min(first_offset + 1, MAX_INT64))) as batches:
             batch = next(batches)
-    except (sqlite3.DatabaseError, DamagedError, StopIteration):
+    except (sqlite3.DatabaseError, CorruptionError, StopIteration):
         return None
     return batch if batch.first_offset == first_offset else None
 
@@ -186,7 +186,7 @@ def intact_after(connection: sqlite3.Connection, offset: int) -> Iterator[Batch]
 def _intact_batches(connection: sqlite3.Connection, offset: int, *, ascending: bool) -> Iterator[Batch]:
     """Walk from row to row with a query for each, so that an unreadable row does not end the walk.
 
-    Raises DamagedError if the keys are out of order, because the walk could then go in a circle.
+    Raises CorruptionError if the keys are out of order, because the walk could then go in a circle.
     """
     while True:
         (neighbor,) = connection.execute(_NEXT_BATCH if ascending else _PREVIOUS_BATCH, (offset,)).fetchone()
@@ -194,7 +194,7 @@ def _intact_batches(connection: sqlite3.Connection, offset: int, *, ascending: b
             return
         is_further = neighbor > offset if ascending else neighbor < offset
         if not is_further:
-            raise DamagedError(f"the batches around offset {offset} are out of order: the file is damaged")
+            raise CorruptionError(f"the batches around offset {offset} are out of order: the file is damaged")
         offset = neighbor
         batch = intact_batch(connection, offset)
         if batch is not None:
@@ -230,7 +230,7 @@ def last_batch_offset(connection: sqlite3.Connection) -> int | None:
 
 
 def epoch_record(connection: sqlite3.Connection, epoch: int) -> EpochRecord | None:
-    """Return the first record of the log's last epoch; None if the log does not begin that epoch. Raises DamagedError.
+    """Return the first record of the log's last epoch; None if the log does not begin that epoch. Raises CorruptionError.
 
     Uses a binary search, because epochs never decrease in the log. The index of ids would be simpler, but if it were
     damaged, the node would not notice a change of the voters.
@@ -243,13 +243,15 @@ def epoch_record(connection: sqlite3.Connection, epoch: int) -> EpochRecord | No
     base = stored_base(connection)
     if base and base.retain.epoch == epoch:  # the record may have been dropped, but the base has a copy
         return EpochRecord(base.retain.epoch_offset, base.retain.epoch_record)
-    offset = _start_of_epoch(connection, epoch, low=begin_of(base), high=last_offset)
+    offset = _start_of_epoch(connection, epoch, low=start_offset_of(base), high=last_offset)
     # If a damaged epoch misled the search, the search ended next to that batch. So check both neighbors.
-    if offset > begin_of(base):
+    if offset > start_offset_of(base):
         _check_epoch(connection, offset - 1, below=epoch)
     [record] = decoded_blocks(connection, offset, offset + 1)
     if record.arrivals[0].epoch != epoch:
-        raise DamagedError(f"the batch at offset {offset} is damaged: its records are of another epoch", offset=offset)
+        raise CorruptionError(
+            f"the batch at offset {offset} is damaged: its records are of another epoch", offset=offset
+        )
     if record.ids[0] != epoch_record_id(epoch).encode():
         return None
     return EpochRecord(offset, record.payloads[0])
@@ -271,7 +273,7 @@ def _start_of_epoch(connection: sqlite3.Connection, epoch: int, *, low: int, hig
 def _check_epoch(connection: sqlite3.Connection, offset: int, *, below: int) -> None:
     """Check that the batch that contains the offset is of an epoch below ``below``; other parts of it may be damaged.
 
-    Raises DamagedError.
+    Raises CorruptionError.
     """
     with closing(stored_heads(connection, offset, until=offset + 1)) as heads:
         for head, intact in heads:
@@ -279,11 +281,11 @@ def _check_epoch(connection: sqlite3.Connection, offset: int, *, below: int) -> 
             epoch_is_valid = intact or _epoch_at(connection, offset) == head.epoch
             if epoch_is_valid and head.epoch < below:
                 return
-            raise DamagedError(
+            raise CorruptionError(
                 f"the batch at offset {head.first_offset} is damaged: its records are of another epoch",
                 offset=head.first_offset,
             )
-    raise DamagedError(f"the batch with offset {offset} is missing", offset=offset)
+    raise CorruptionError(f"the batch with offset {offset} is missing", offset=offset)
 
 
 def _epoch_at(connection: sqlite3.Connection, offset: int) -> int:

@@ -21,12 +21,12 @@ from typing import NamedTuple
 
 import zstandard
 
-from replicad.errors import DamagedError
+from replicad.errors import CorruptionError
 from replicad.log.block import BLOCK_BYTES, BLOCK_RECORDS, Block, EncodedBlock, join_blocks, next_border
 from replicad.log.limits import MAX_PAYLOAD_BYTES
 from replicad.log.record import SALT_BYTES
 from replicad.storage.sqlite.rows import store_rows
-from replicad.storage.store import damaged_block, parsing_block
+from replicad.storage.store import corrupt_block, parsing_block
 
 # The last record may have the largest payload. Its headers and the other records need less than 1 MiB.
 _MAX_CONTENT_BYTES = MAX_PAYLOAD_BYTES + (1 << 20)
@@ -103,7 +103,7 @@ def _decompress(frame: memoryview) -> bytes:
 def blocks_from(connection: sqlite3.Connection, start: int, stop: int) -> Generator[EncodedBlock, None, None]:
     """Yield the whole blocks that have the records from ``start`` up to ``stop``, one at a time.
 
-    Raises DamagedError, with the first offset that cannot be read, at a block that is damaged or missing.
+    Raises CorruptionError, with the first offset that cannot be read, at a block that is damaged or missing.
     """
     if start >= stop:
         return
@@ -113,7 +113,7 @@ def blocks_from(connection: sqlite3.Connection, start: int, stop: int) -> Genera
             try:
                 block = decode_row(first_offset, data)
             except ValueError as exc:
-                raise damaged_block(offset, exc) from exc
+                raise corrupt_block(offset, exc) from exc
             # Only the first block may begin below the next offset. Blocks that overlap could give two answers.
             is_next = first_offset == offset or (offset == start and first_offset < start < block.end)
             if not is_next:
@@ -122,7 +122,7 @@ def blocks_from(connection: sqlite3.Connection, start: int, stop: int) -> Genera
             offset = block.end
             if offset >= stop:
                 return
-    raise DamagedError(f"the block with offset {offset} is missing", offset=offset)
+    raise CorruptionError(f"the block with offset {offset} is missing", offset=offset)
 
 
 def decoded_blocks(connection: sqlite3.Connection, start: int, stop: int) -> Generator[Block, None, None]:
@@ -135,19 +135,19 @@ def decoded_blocks(connection: sqlite3.Connection, start: int, stop: int) -> Gen
 
 
 def block_at(connection: sqlite3.Connection, offset: int) -> EncodedBlock:
-    """Return the whole block that contains this offset. Raises DamagedError."""
+    """Return the whole block that contains this offset. Raises CorruptionError."""
     [block] = blocks_from(connection, offset, offset + 1)
     return block
 
 
 def check_no_overlap(connection: sqlite3.Connection, start: int, stop: int) -> None:
-    """Raise DamagedError if a block that begins from ``start`` up to ``stop`` does so inside another one.
+    """Raise CorruptionError if a block that begins from ``start`` up to ``stop`` does so inside another one.
 
     Reading these records need not show that, but a read that begins at such a block would get its records.
     """
     for (offset,) in connection.execute(_STARTS_BETWEEN_BORDERS, (start, stop, BLOCK_RECORDS)).fetchall():
         if _block_across(connection, offset) is not None:
-            raise DamagedError(f"the block at offset {offset} begins inside another one", offset=offset)
+            raise CorruptionError(f"the block at offset {offset} begins inside another one", offset=offset)
 
 
 # --- writing --------------------------------------------------------------------------------------------------------
@@ -247,7 +247,7 @@ def splice(connection: sqlite3.Connection, start: int, stop: int, new: Sequence[
 
 def _block_across(connection: sqlite3.Connection, offset: int) -> Block | None:
     """Return the intact block that has both this record and the one before it, if there is one."""
-    with suppress(DamagedError, ValueError):
+    with suppress(CorruptionError, ValueError):
         block = block_at(connection, offset - 1)  # a forged block that begins at the offset must not hide it
         if block.end > offset:
             return block.decode()

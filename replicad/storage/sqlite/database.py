@@ -21,7 +21,7 @@ from pathlib import Path
 
 from replicad.errors import DataDirectoryError, DiskFullError, PromiseLostError
 from replicad.files import exists, is_file, sync_directory
-from replicad.storage.errors import from_sqlite, is_damage, opening, translated
+from replicad.storage.errors import from_sqlite, is_corruption, opening, translated
 from replicad.storage.sqlite.schema import (
     BASE_KEY,
     ID_SECRET_KEY,
@@ -288,7 +288,7 @@ def check_wal(path: Path) -> int:
             try:
                 connection.execute("SELECT count(*) FROM sqlite_schema").fetchone()  # makes SQLite check the WAL
             except sqlite3.DatabaseError as exc:
-                if not is_damage(exc):  # damage of the database itself is found later
+                if not is_corruption(exc):  # damage of the database itself is found later
                     raise
             try:
                 index = WalIndex(path.resolve())

@@ -13,7 +13,7 @@ from dataclasses import replace
 from replicad.log.batch import Append, Tile
 from replicad.log.tree import HASH_BYTES, TILE_HEIGHT, TILE_WIDTH
 from replicad.storage.sqlite.ids import reserved
-from replicad.storage.sqlite.times import find_time_damage
+from replicad.storage.sqlite.times import find_time_corruption
 from replicad.storage.sqlite.tree import TileRow, stored_row, tile_row, tiles_to_store
 from replicad.storage.store import Corruption
 
@@ -21,7 +21,7 @@ _TILE_BYTES = TILE_WIDTH * HASH_BYTES
 _OFFSET_OF_ID = 'SELECT "offset" FROM {table} WHERE id = ?'
 
 
-def find_entry_damage(
+def find_entry_corruption(
     connection: sqlite3.Connection, append: Append, *, begin: int, ids_from: int
 ) -> Corruption | None:
     """Check the batch's rows in the tables of reserved ids, tiles and times. Return the first missing or wrong one.
@@ -31,9 +31,9 @@ def find_entry_damage(
     if damage := _find_id_damage(connection, append, ids_from):
         return damage
     for tile in expected_tiles(connection, append):
-        if damage := find_tile_damage(connection, tile, may_grow=True):
+        if damage := find_tile_corruption(connection, tile, may_grow=True):
             return damage
-    return find_time_damage(connection, append.batch, begin=begin)
+    return find_time_corruption(connection, append.batch, begin=begin)
 
 
 def _find_id_damage(connection: sqlite3.Connection, append: Append, ids_from: int) -> Corruption | None:
@@ -79,7 +79,7 @@ def repaired_tiles(connection: sqlite3.Connection, append: Append) -> list[TileR
     return rows
 
 
-def find_tile_damage(connection: sqlite3.Connection, tile: Tile, *, may_grow: bool = False) -> Corruption | None:
+def find_tile_corruption(connection: sqlite3.Connection, tile: Tile, *, may_grow: bool = False) -> Corruption | None:
     """Compare a tile with the stored one. ``may_grow`` accepts hashes that later batches have added to it."""
     row = stored_row(connection, tile.level, tile.index)
     if row == tile_row(tile):

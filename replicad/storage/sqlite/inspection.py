@@ -17,7 +17,7 @@ from contextlib import contextmanager
 from functools import cached_property
 from pathlib import Path
 
-from replicad.errors import DamagedError, IdIndexDamagedError, PromiseLostError
+from replicad.errors import CorruptionError, IdIndexCorruptionError, PromiseLostError
 from replicad.log.base import Base
 from replicad.log.batch import Append, Batch, Tile
 from replicad.log.block import BLOCK_RECORDS, next_border
@@ -26,7 +26,7 @@ from replicad.log.tree import Hashes
 from replicad.storage.sqlite import database, schema
 from replicad.storage.sqlite.batches import batches_from
 from replicad.storage.sqlite.blocks import blocks_from
-from replicad.storage.sqlite.derived import expected_tiles, find_entry_damage, find_tile_damage
+from replicad.storage.sqlite.derived import expected_tiles, find_entry_corruption, find_tile_corruption
 from replicad.storage.sqlite.ids import reserved
 from replicad.storage.sqlite.ids.entries import are_in_order
 from replicad.storage.sqlite.ids.lookup import IndexCheck
@@ -99,7 +99,7 @@ class Inspection:
         try:
             state = stored_state(self._connection)
             self.base = stored_base(self._connection)
-        except DamagedError as exc:
+        except CorruptionError as exc:
             raise InvalidLogError(None, str(exc)) from exc
         self.state = state
         self._ids_from = reserved.complete_from(self._connection)
@@ -113,12 +113,12 @@ class Inspection:
             yield from batches_from(self._connection, self.begin)
         except PromiseLostError:
             return  # raised after the last batch; the caller checks the state, and says what is wrong with it
-        except DamagedError as exc:
+        except CorruptionError as exc:
             raise InvalidLogError(exc.offset, str(exc)) from exc
 
     def check_entries(self, append: Append) -> None:
         """Check that the indexes and the tiles have the next verified batch."""
-        if damage := find_entry_damage(self._connection, append, begin=self.begin, ids_from=self._ids_from):
+        if damage := find_entry_corruption(self._connection, append, begin=self.begin, ids_from=self._ids_from):
             raise InvalidLogError(damage.offset, damage.reason)
         for tile in expected_tiles(self._connection, append):
             if tile.level == 0:
@@ -138,11 +138,11 @@ class Inspection:
             self._look_up_ids()
 
     @cached_property
-    def _waiting(self) -> WaitingEntries | DamagedError:
+    def _waiting(self) -> WaitingEntries | CorruptionError:
         """The part of the index of ids that a node would restore at its start, or why it could not."""
         try:
             return WaitingEntries(self._connection, begin=self.begin, size=intact_state(self._connection).size)
-        except DamagedError as exc:
+        except CorruptionError as exc:
             return exc
 
     def _look_up_ids(self) -> None:
@@ -151,12 +151,12 @@ class Inspection:
         self._unchecked = []
         self._unchecked_bytes = 0
         # Damage at the end of the log is reported later, so that the report shows how many records are valid.
-        if not appends or isinstance(self._waiting, DamagedError):
+        if not appends or isinstance(self._waiting, CorruptionError):
             return
         check = IndexCheck(self._waiting, appends)
         try:
             check.fetch(self._connection, begin=self.begin)
-        except IdIndexDamagedError:
+        except IdIndexCorruptionError:
             return  # check_buckets() reports it
         faults = list(check.missing())
         faults += check.duplicates(self._connection, unique_from=self._ids_from)
@@ -166,7 +166,7 @@ class Inspection:
 
     def check_buckets(self) -> None:
         """After the last batch, finish the checks of the index of ids."""
-        if isinstance(self._waiting, DamagedError):
+        if isinstance(self._waiting, CorruptionError):
             raise InvalidLogError(self._waiting.offset, str(self._waiting))
         self._look_up_ids()
         buckets = self._waiting.buckets
@@ -178,7 +178,7 @@ class Inspection:
             for row, entries in buckets.fetch(self._connection, turns).items():
                 offsets = range(schedule.first_turn(row) - schedule.round_records, turns[row])
                 if entries is None or not are_in_order(entries, offsets):
-                    raise InvalidLogError(None, str(IdIndexDamagedError(row)))
+                    raise InvalidLogError(None, str(IdIndexCorruptionError(row)))
         for bucket, waiting in enumerate(self._waiting.by_bucket):
             if waiting and not are_in_order(bytes(waiting), range(schedule.last_turn(bucket, size), size)):
                 raise InvalidLogError(None, "the journal of the index of ids does not match the log")
@@ -199,7 +199,7 @@ class Inspection:
     def check_surplus_tiles(self, size: int) -> None:
         """After the last batch, check that no tile has more hashes than the log, and that there are no other tiles."""
         for tile in self._last_tiles.values():
-            if damage := find_tile_damage(self._connection, tile):
+            if damage := find_tile_corruption(self._connection, tile):
                 raise InvalidLogError(damage.offset, damage.reason)
         # Each level must have the tiles from the one with the begin to the last. Older ones may still await deletion.
         first_kept = {level: index for level, index, _length in partial_tiles(self.begin)}

@@ -17,8 +17,8 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import TypeVar
 
-from replicad.errors import DamagedError, OffsetExpired, RootMismatchError, invariant
-from replicad.log.base import Base, begin_of, check_kept
+from replicad.errors import CorruptionError, OffsetExpired, RootMismatchError, invariant
+from replicad.log.base import Base, check_kept, start_offset_of
 from replicad.log.batch import Batch
 from replicad.log.block import EncodedBlock
 from replicad.log.limits import MAX_INT64
@@ -38,7 +38,7 @@ from replicad.storage.sqlite.state import (
     base_unless_expired,
     intact_state,
     stored_base,
-    stored_begin,
+    stored_start_offset,
     stored_state,
 )
 from replicad.storage.sqlite.times import first_within
@@ -57,7 +57,7 @@ def _up_to_damage(results: Sized) -> Iterator[None]:
     """
     try:
         yield
-    except (DamagedError, OffsetExpired, sqlite3.DatabaseError) as exc:
+    except (CorruptionError, OffsetExpired, sqlite3.DatabaseError) as exc:
         if not results or isinstance(exc, sqlite3.OperationalError):  # the latter is no damage, but e.g. an I/O error
             raise
 
@@ -89,13 +89,13 @@ def _tree_before(connection: sqlite3.Connection, head: Batch, cache: LeafHashCac
         return tree if tree.root() == log_end(connection, size).root else read_tree(connection, size)
     except (RootMismatchError, sqlite3.OperationalError):  # the latter is no damage, but e.g. an I/O error
         raise
-    except (DamagedError, sqlite3.DatabaseError):
+    except (CorruptionError, sqlite3.DatabaseError):
         return None
 
 
 def _kept_offsets(connection: sqlite3.Connection, size: int = MAX_INT64) -> range:
     """Return the offsets below ``size`` that the log has."""
-    return range(stored_begin(connection), min(size, intact_state(connection).size))
+    return range(stored_start_offset(connection), min(size, intact_state(connection).size))
 
 
 def _cut_to(block: EncodedBlock, offsets: range) -> EncodedBlock:
@@ -151,7 +151,7 @@ class LogReader:
 
     @property
     def begin(self) -> int:
-        return begin_of(self.base())
+        return start_offset_of(self.base())
 
     def base(self) -> Base | None:
         with self._connection() as connection:
@@ -229,7 +229,7 @@ class LogReader:
                 pass
         except RootMismatchError:
             raise
-        except (DamagedError, OffsetExpired):
+        except (CorruptionError, OffsetExpired):
             return  # a read that needs these records reports that
 
     def _verified(self, offsets: range) -> Generator[tuple[Batch, Records], None, None]:
@@ -271,7 +271,7 @@ class LogReader:
         blocks: list[EncodedBlock] = []
         remaining_bytes = max_bytes
         with self.snapshot() as connection, _up_to_damage(blocks):
-            begin = stored_begin(connection)
+            begin = stored_start_offset(connection)
             size = intact_state(connection).size
             for offsets in ranges:
                 check_kept(offsets.start, begin)
@@ -292,7 +292,7 @@ class LogReader:
 
     def _waiting_entries(self, connection: sqlite3.Connection) -> WaitingEntries:
         """Return the part of the index of ids that is not in its buckets. Only the writing subclass keeps it."""
-        return WaitingEntries(connection, begin=stored_begin(connection), size=intact_state(connection).size)
+        return WaitingEntries(connection, begin=stored_start_offset(connection), size=intact_state(connection).size)
 
     @contextmanager
     def _looking_up(self, start: Callable[[WaitingEntries], L]) -> Iterator[tuple[sqlite3.Connection, L]]:
@@ -300,7 +300,7 @@ class LogReader:
         with self.snapshot() as connection:
             with self._lookup_lock:
                 lookup = start(self._waiting_entries(connection))
-                begin = stored_begin(connection)  # the transaction sees the state of the log at its first read
+                begin = stored_start_offset(connection)  # the transaction sees the state of the log at its first read
             lookup.fetch(connection, begin=begin)
             yield connection, lookup
 
@@ -316,7 +316,7 @@ class LogReader:
 
     def last_id(self, start: str, stop: str, *, size: int) -> tuple[str, int] | None:
         with self.snapshot() as connection:
-            return reserved.last(connection, start, stop, begin=stored_begin(connection), size=size)
+            return reserved.last(connection, start, stop, begin=stored_start_offset(connection), size=size)
 
     def root_at(self, size: int) -> bytes:
         return self.with_tree(size, lambda hashes: root_at(hashes, size))

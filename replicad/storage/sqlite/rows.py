@@ -11,7 +11,7 @@ import sqlite3
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
-from replicad.errors import DamagedError
+from replicad.errors import CorruptionError
 
 # The casts keep a value whose type is damaged from shifting the data of the other rows.
 _FETCH = """SELECT json_group_array(sought.value), json_group_array(ifnull(length(CAST(data AS BLOB)), 0)),
@@ -43,14 +43,14 @@ def fetch_rows(connection: sqlite3.Connection, table: str, numbers: Iterable[int
         rows[number] = data[start : start + length]
         start += length
     if start != len(data):
-        raise DamagedError(f"the rows of the table {table} do not have their stated lengths: the file is damaged")
+        raise CorruptionError(f"the rows of the table {table} do not have their stated lengths: the file is damaged")
     return rows
 
 
 def check_deleted_from(connection: sqlite3.Connection, table: str, number: int) -> None:
-    """Raise DamagedError if rows from this number on are left. SQLite skips some if their keys are out of order."""
+    """Raise CorruptionError if rows from this number on are left. SQLite skips some if their keys are out of order."""
     if connection.execute(_ANY_FROM.format(table=table), {"number": number}).fetchall():
-        raise DamagedError(f"the rows of the table {table} from {number} on cannot be deleted: the file is damaged")
+        raise CorruptionError(f"the rows of the table {table} from {number} on cannot be deleted: the file is damaged")
 
 
 def pack_rows(rows: Mapping[int, bytes]) -> PackedRows:

@@ -15,7 +15,7 @@ from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from replicad.errors import DamagedError, PromiseLostError
+from replicad.errors import CorruptionError, PromiseLostError
 from replicad.log.base import Base
 from replicad.log.batch import Batch
 from replicad.log.limits import MAX_INT64
@@ -48,7 +48,7 @@ class Salvaged:
 
     def base(self) -> Base | None:
         """Return the base, if there is one and it is intact."""
-        with suppress(sqlite3.DatabaseError, DamagedError):
+        with suppress(sqlite3.DatabaseError, CorruptionError):
             return stored_base(self.connection)
         return None
 
@@ -64,7 +64,7 @@ class Salvaged:
 
     def next_after(self, offset: int) -> int:
         """Return the offset of the next intact batch; MAX_INT64 if there is none."""
-        with suppress(sqlite3.DatabaseError, DamagedError):
+        with suppress(sqlite3.DatabaseError, CorruptionError):
             return next_intact(self.connection, offset)
         return MAX_INT64
 
@@ -81,9 +81,9 @@ def salvaging(path: Path, *, cluster: str, node: str) -> Iterator[Salvaged]:
             database.set_up(connection, cache_kib=database.READER_CACHE_KIB)
             schema.check_meta(connection, path, cluster=cluster, node=node)
             state = intact_state(connection)
-        except PromiseLostError:  # a DamagedError that has the right text already
+        except PromiseLostError:  # a CorruptionError that has the right text already
             raise
-        except (sqlite3.DatabaseError, UnicodeDecodeError, DamagedError) as exc:
+        except (sqlite3.DatabaseError, UnicodeDecodeError, CorruptionError) as exc:
             raise PromiseLostError(f"the stored promise of this node cannot be read ({exc})") from exc
         yield Salvaged(
             connection, node, state.promised_epoch, state.promised_to, state.commit_size, state.membership, state.size
@@ -100,4 +100,4 @@ def apply_wal(path: Path) -> None:
         database.allow_missing_pages(connection)
         busy, frames, copied = connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()
     if busy or frames != copied or database.wal_bytes(path):
-        raise DamagedError(f"{wal}, which has the newest records, cannot be applied to {path.name}")
+        raise CorruptionError(f"{wal}, which has the newest records, cannot be applied to {path.name}")

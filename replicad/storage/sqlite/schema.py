@@ -14,7 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from replicad.errors import DamagedError, DataDirectoryError
+from replicad.errors import CorruptionError, DataDirectoryError
 from replicad.storage.errors import opening
 
 META_KEYS = frozenset({"schema_version", "cluster", "node"})  # the rows of meta in every database
@@ -75,17 +75,17 @@ AND NOT EXISTS (SELECT 1 FROM sqlite_schema WHERE name = 'blocks')"""
 
 
 def check_types(row: tuple[Any, ...], types: tuple[type, ...], table: str) -> tuple[Any, ...]:
-    """Check the types of a row's values, which SQLite checks only on writing. Raises DamagedError."""
+    """Check the types of a row's values, which SQLite checks only on writing. Raises CorruptionError."""
     if tuple(map(type, row)) != types:
         names = ", ".join(type(value).__name__ for value in row)
-        raise DamagedError(f"the table {table} has a row of ({names}): the file is damaged")
+        raise CorruptionError(f"the table {table} has a row of ({names}): the file is damaged")
     return row
 
 
 def read_meta(connection: sqlite3.Connection, path: Path, *, cluster: str | None = None) -> dict[str, str]:
     """Return the rows of ``meta`` but base, secret and stamps, after a check of the schema version and a given cluster.
 
-    Raises DataDirectoryError, DamagedError.
+    Raises DataDirectoryError, CorruptionError.
     """
     with opening(path):
         try:
@@ -98,7 +98,7 @@ def read_meta(connection: sqlite3.Connection, path: Path, *, cluster: str | None
                 raise
             raise DataDirectoryError(f"{path} is not a log of replicad: {exc}; correct data_dir") from exc
     if not all(isinstance(text, str) for row in meta.items() for text in row):
-        raise DamagedError(f"{path}: the table meta has values that are not text: the file is damaged")
+        raise CorruptionError(f"{path}: the table meta has values that are not text: the file is damaged")
     version = meta.get("schema_version")
     if version != str(SCHEMA_VERSION):
         reject_old_format(connection, path)
@@ -136,13 +136,13 @@ def check_meta(connection: sqlite3.Connection, path: Path, *, cluster: str, node
 
 
 def check_schema(connection: sqlite3.Connection) -> None:
-    """Raise DamagedError unless the tables match SCHEMA exactly."""
+    """Raise CorruptionError unless the tables match SCHEMA exactly."""
     expected = set(map(_without_spaces, SCHEMA))
     rows = connection.execute("SELECT sql FROM main.sqlite_schema WHERE sql IS NOT NULL")
     actual = {_without_spaces(str(sql)) for (sql,) in rows}
     if actual != expected:
         differing = sorted(sql.split("(")[0].strip() for sql in actual ^ expected)
-        raise DamagedError(f"the schema is not that of version {SCHEMA_VERSION}: {', '.join(differing)}")
+        raise CorruptionError(f"the schema is not that of version {SCHEMA_VERSION}: {', '.join(differing)}")
 
 
 def _without_spaces(sql: str) -> str:

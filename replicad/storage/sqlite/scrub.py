@@ -14,8 +14,8 @@ from collections.abc import Sequence
 from contextlib import closing, suppress
 from dataclasses import replace
 
-from replicad.errors import DamagedError
-from replicad.log.base import begin_of
+from replicad.errors import CorruptionError
+from replicad.log.base import start_offset_of
 from replicad.log.batch import Append, Batch
 from replicad.log.block import Block
 from replicad.log.tree import Tree, leaf_hashes
@@ -27,10 +27,10 @@ from replicad.storage.sqlite.batches import (
     with_body,
 )
 from replicad.storage.sqlite.blocks import check_no_overlap
-from replicad.storage.sqlite.derived import find_entry_damage
+from replicad.storage.sqlite.derived import find_entry_corruption
 from replicad.storage.sqlite.ids import reserved
 from replicad.storage.sqlite.ids.lookup import IndexCheck
-from replicad.storage.sqlite.state import base_unless_expired, stored_begin
+from replicad.storage.sqlite.state import base_unless_expired, stored_start_offset
 from replicad.storage.sqlite.tree import read_tree
 from replicad.storage.store import Corruption, Gap, ScrubStep
 
@@ -42,7 +42,7 @@ def check_batches(
 
     Also returns the batches that have passed. The caller must check that the buckets have their ids.
     """
-    begin = begin_of(base_unless_expired(connection, needed_offset=tree.size))
+    begin = start_offset_of(base_unless_expired(connection, needed_offset=tree.size))
     checked_bytes = 0
     passed: list[Append] = []
     fault = None
@@ -53,7 +53,7 @@ def check_batches(
                 append, after = _checked(tree, head, block)
                 check_no_overlap(connection, head.first_offset, head.end)
                 checked_bytes += len(append.batch.body)
-                fault = find_entry_damage(connection, append, begin=begin, ids_from=ids_from)
+                fault = find_entry_corruption(connection, append, begin=begin, ids_from=ids_from)
                 if fault:
                     # The batch is intact, so the repair needs no other node. A damaged hash in a tile may be that of a
                     # dropped record, so report a kept offset.
@@ -65,7 +65,7 @@ def check_batches(
                     break
     except sqlite3.OperationalError:  # no damage of the file, but e.g. an I/O error
         raise
-    except (sqlite3.DatabaseError, DamagedError) as exc:
+    except (sqlite3.DatabaseError, CorruptionError) as exc:
         fault = Corruption(tree.size, str(exc))
     if not fault and not passed and tree.size < until:
         fault = Corruption(tree.size, f"the batch with offset {tree.size} is missing")
@@ -73,16 +73,16 @@ def check_batches(
 
 
 def _checked(tree: Tree, head: Batch, block: Block) -> tuple[Append, Tree]:
-    """Return the batch, and a new tree that includes it. Raises DamagedError."""
+    """Return the batch, and a new tree that includes it. Raises CorruptionError."""
     if head.first_offset != tree.size:
-        raise DamagedError(f"no batch begins at offset {tree.size}")
+        raise CorruptionError(f"no batch begins at offset {tree.size}")
     if any(arrival.epoch != head.epoch or arrival.time_ms != head.time_ms for arrival in set(block.arrivals)):
-        raise DamagedError("the batch has another epoch or time than its records")
+        raise CorruptionError("the batch has another epoch or time than its records")
     records = block.records()
     after = tree.copy()
     tiles = after.append(leaf_hashes(records.leaves))
     if after.root() != head.root:
-        raise DamagedError("the batch does not have the root that was signed")
+        raise CorruptionError("the batch does not have the root that was signed")
     ids = [record_id.decode("ascii", "replace") for record_id in block.ids]
     return Append(with_body(head, records), ids, tiles, records), after
 
@@ -109,7 +109,7 @@ def gap_at(connection: sqlite3.Connection, offset: int, *, size: int) -> Gap:
     node/repairer.py fetches that range from another node, and writes it with the store's ``replace``. In the result,
     ``last_epoch`` is 0 if no intact batch precedes the range, and ``after`` is None if none follows it.
     """
-    begin = stored_begin(connection)
+    begin = stored_start_offset(connection)
     if offset < begin:  # dropped meanwhile: nothing is left to repair
         return Gap(start=begin, end=begin, last_epoch=0, after=None)
     before = _batch_before_gap(connection, offset, begin=begin)
@@ -132,7 +132,7 @@ def _batch_before_gap(connection: sqlite3.Connection, offset: int, *, begin: int
             continue
         try:
             read_tree(connection, batch.end)
-        except DamagedError as exc:
+        except CorruptionError as exc:
             if exc.offset is not None:  # otherwise a tile is damaged, and a wider gap would not help
                 offset = exc.offset  # skip the batches down to that damage
                 continue
@@ -142,6 +142,6 @@ def _batch_before_gap(connection: sqlite3.Connection, offset: int, *, begin: int
 
 def _signed_root(connection: sqlite3.Connection, size: int) -> bytes | None:
     """Return the root of the batch that ends at ``size``, if its head is intact."""
-    with suppress(DamagedError), closing(heads_from(connection, size - 1, until=size)) as heads:
+    with suppress(CorruptionError), closing(heads_from(connection, size - 1, until=size)) as heads:
         return next((head.root for head in heads if head.end == size), None)
     return None

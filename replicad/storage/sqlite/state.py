@@ -20,8 +20,8 @@ from dataclasses import asdict
 from functools import lru_cache
 from typing import NamedTuple
 
-from replicad.errors import DamagedError, PromiseLostError
-from replicad.log.base import Base, begin_of, check_kept, parse_retain
+from replicad.errors import CorruptionError, PromiseLostError
+from replicad.log.base import Base, check_kept, parse_retention_record, start_offset_of
 from replicad.log.limits import MAX_INT64
 from replicad.log.state import NEW_MEMBER, NO_STAMPS, Membership, Stamps
 from replicad.storage.sqlite.schema import BASE_KEY, NO_BASE, STAMPS_KEY, check_types
@@ -76,16 +76,16 @@ def write_state(connection: sqlite3.Connection, state: StoredState) -> None:
 
 
 def stored_state(connection: sqlite3.Connection) -> StoredState:
-    """Read the state, even if its checksum is wrong. Raises DamagedError if there is none, or its types are wrong."""
+    """Read the state, even if its checksum is wrong. Raises CorruptionError if there is none, or its types are wrong."""
     try:
         rows = connection.execute("SELECT * FROM state").fetchall()
     except sqlite3.OperationalError as exc:
         if getattr(exc, "sqlite_errorcode", None) is not None:
             raise
         # An error without a code is from Python's module: a text is not UTF-8.
-        raise DamagedError("the table state has a text that is not UTF-8: the file is damaged") from exc
+        raise CorruptionError("the table state has a text that is not UTF-8: the file is damaged") from exc
     if len(rows) != 1:
-        raise DamagedError(f"the table state has {len(rows)} rows, expected one: the file is damaged")
+        raise CorruptionError(f"the table state has {len(rows)} rows, expected one: the file is damaged")
     [row] = rows
     columns = check_types(row[1:-1], _COLUMN_TYPES, "state")
     checksum = row[-1]
@@ -98,7 +98,7 @@ def intact_state(connection: sqlite3.Connection) -> StoredState:
     """Read the state. Raises PromiseLostError if it is damaged."""
     try:
         state = stored_state(connection)
-    except DamagedError as exc:
+    except CorruptionError as exc:
         raise PromiseLostError(str(exc)) from exc
     if not state.intact:
         raise PromiseLostError("the stored promise of this node is damaged: its checksum is wrong")
@@ -145,37 +145,37 @@ def write_base(connection: sqlite3.Connection, base: Base) -> None:
 
 @lru_cache(2)  # every read of the log needs the base, which seldom changes
 def parse_base(stored: bytes) -> Base:
-    """Parse what :func:`write_base` has stored. Raises DamagedError."""
+    """Parse what :func:`write_base` has stored. Raises CorruptionError."""
     checksum, _, text = stored.partition(b" ")
     try:
         if checksum != b"%08x" % zlib.crc32(text):
             raise ValueError("its checksum is wrong")
         retain, *edge = map(base64.b64decode, text.split(b" "))
-        base = Base(parse_retain(retain), tuple(edge))
+        base = Base(parse_retention_record(retain), tuple(edge))
         base.tree()  # checks the lengths of the edge
     except ValueError as exc:
-        raise DamagedError(f"the base, which says where the log begins, is damaged: {exc}") from exc
+        raise CorruptionError(f"the base, which says where the log begins, is damaged: {exc}") from exc
     return base
 
 
 def stored_base(connection: sqlite3.Connection) -> Base | None:
-    """Read the base, if there is one. Raises DamagedError."""
+    """Read the base, if there is one. Raises CorruptionError."""
     # As a blob, because a damaged text may not be UTF-8.
     row = connection.execute("SELECT CAST(value AS BLOB) FROM meta WHERE key = ?", (BASE_KEY,)).fetchone()
     if row is None:
-        raise DamagedError("the base, which says where the log begins, is missing")
+        raise CorruptionError("the base, which says where the log begins, is missing")
     if row[0] == NO_BASE.encode():
         return None
     return parse_base(row[0] or b"")
 
 
-def stored_begin(connection: sqlite3.Connection) -> int:
-    """Return the oldest offset that is kept. Raises DamagedError."""
-    return begin_of(stored_base(connection))
+def stored_start_offset(connection: sqlite3.Connection) -> int:
+    """Return the oldest offset that is kept. Raises CorruptionError."""
+    return start_offset_of(stored_base(connection))
 
 
 def base_unless_expired(connection: sqlite3.Connection, *, needed_offset: int) -> Base | None:
     """Like :func:`stored_base`, but raise OffsetExpired if the record at ``needed_offset`` was dropped."""
     base = stored_base(connection)
-    check_kept(needed_offset, begin_of(base))
+    check_kept(needed_offset, start_offset_of(base))
     return base

@@ -24,7 +24,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 
-from replicad.errors import DamagedError, RootMismatchError, invariant
+from replicad.errors import CorruptionError, RootMismatchError, invariant
 from replicad.log.base import Base
 from replicad.log.batch import Append, Batch
 from replicad.log.block import block_of, join_blocks
@@ -55,8 +55,8 @@ from replicad.storage.sqlite.rows import check_deleted_from, store_rows
 from replicad.storage.sqlite.state import (
     StoredState,
     intact_state,
-    stored_begin,
     stored_stamps,
+    stored_start_offset,
     write_base,
     write_stamps,
     write_state,
@@ -125,16 +125,16 @@ class SqliteStore(LogReader):
         self._state = intact_state(connection)
         commit_size = self._state.commit_size
         if not 0 <= commit_size <= self._size:
-            raise DamagedError(f"{self._path} has {self._size} records, but the commit size is {commit_size}")
-        self._begin = stored_begin(connection)
+            raise CorruptionError(f"{self._path} has {self._size} records, but the commit size is {commit_size}")
+        self._begin = stored_start_offset(connection)
         if self._begin and self._begin >= commit_size:  # the first kept batch is always committed
-            raise DamagedError(f"{self._path} begins at {self._begin}, but the commit size is {commit_size}")
+            raise CorruptionError(f"{self._path} begins at {self._begin}, but the commit size is {commit_size}")
         self._loose: Loose | None = None  # None if the next append must read them from the disk
         self._open_spans: OpenSpans | None = None  # likewise
         self._open_tile_bytes = 0  # an estimate, which decides only whether the next tile of leaves is stored
         # The part of the index of ids that is in memory; None while records that it needs are damaged.
         self._waiting: WaitingEntries | None = None
-        with suppress(DamagedError):  # load() raises it again, and its caller can repair the records
+        with suppress(CorruptionError):  # load() raises it again, and its caller can repair the records
             self._writable_entries(connection)
         self._writer.grow_wal()
         self._count_free_pages()
@@ -142,7 +142,7 @@ class SqliteStore(LogReader):
         self.prepare(READ_THREADS)
 
     def _writable_entries(self, connection: sqlite3.Connection) -> WaitingEntries:
-        """Return the waiting entries of the index of ids, after restoring them if necessary. Raises DamagedError."""
+        """Return the waiting entries of the index of ids, after restoring them if necessary. Raises CorruptionError."""
         if self._waiting is None or self._waiting.has_uncommitted:  # the latter after an append that has failed
             self._waiting = WaitingEntries(connection, begin=self._begin, size=self._size)
         return self._waiting
@@ -178,14 +178,14 @@ class SqliteStore(LogReader):
     def load(self) -> StoreState:
         """Return the core's start state. This reads only the last records, and one tile on each level of the tree.
 
-        Raises DamagedError if the root of the tree is not the last batch's.
+        Raises CorruptionError if the root of the tree is not the last batch's.
         """
         with translated(f"read {self._path}"):
             connection = self._writer.connection
             end = log_end(connection)
             if end.size != self._size:
                 text = f"the log has {self._size} records, but its last batch ends at offset {end.size}"
-                raise DamagedError(text, offset=self._size - 1 if self._size else None)
+                raise CorruptionError(text, offset=self._size - 1 if self._size else None)
             tree = read_tree(connection, self._size)
             record = epoch_record(connection, end.last_epoch)
             self._writable_entries(connection)
@@ -345,7 +345,7 @@ class SqliteStore(LogReader):
         if row is None and size < self._size:
             is_inside = any(head.first_offset < size for head in heads_from(connection, size, until=size + 1))
             invariant(not is_inside, f"truncate to {size}: no batch begins there")
-            raise DamagedError(f"the batch with offset {size} is missing", offset=size)
+            raise CorruptionError(f"the batch with offset {size} is missing", offset=size)
         reserved_ids = []
         for block in decoded_blocks(connection, size, self._size):
             ids = (record_id.decode("ascii", "replace") for record_id in block.ids)
@@ -374,7 +374,7 @@ class SqliteStore(LogReader):
             lookup = lookup_of(waiting, ids)
             lookup.fetch(connection, begin=self._begin)
             offsets = confirmed_ids(connection, lookup, ids)
-        except (DamagedError, sqlite3.DatabaseError) as exc:
+        except (CorruptionError, sqlite3.DatabaseError) as exc:
             if isinstance(exc, sqlite3.OperationalError):  # no damage, but e.g. an I/O error
                 raise
             return
@@ -435,7 +435,7 @@ class SqliteStore(LogReader):
         # Committed records are the same on all nodes. Above the commit size, another node may have different records at
         # these offsets. Its batch is taken only if our damaged row still shows that it was the same one.
         if end > self._state.commit_size and not all(self._matches_stored_row(append.batch) for append in appends):
-            raise DamagedError(
+            raise CorruptionError(
                 f"the damaged records from offset {first} on may not have been committed, so other nodes may have "
                 "different ones",
                 offset=first,
@@ -483,7 +483,7 @@ class SqliteStore(LogReader):
         """
         waiting = self._waiting
         # If other records or buckets are damaged too, look-ups fail, and the scrub checks the ids after their repair.
-        with suppress(DamagedError):
+        with suppress(CorruptionError):
             if waiting is not None and not self._incomplete_rows(connection, waiting, appends):
                 return waiting  # the usual case
             # Without their rows in the journal, the entries in memory are computed from the repaired records.
@@ -525,10 +525,10 @@ class _IdRepair:
     def step(self) -> bool:
         with self._reader.snapshot() as connection:
             state = intact_state(connection)
-            kept = range(stored_begin(connection), state.size)
+            kept = range(stored_start_offset(connection), state.size)
             return self._repair.step(connection, kept, commit_size=state.commit_size)
 
     def write(self) -> None:
         with self._writer.transaction("repair the index of ids") as connection:
-            self._repair.write(connection, range(stored_begin(connection), intact_state(connection).size))
+            self._repair.write(connection, range(stored_start_offset(connection), intact_state(connection).size))
         self._writer.checkpoint_if_due()

@@ -57,7 +57,7 @@ def delete_records(connection: sqlite3.Connection, begin: int) -> bool:
 
 
 def _delete_blocks(connection: sqlite3.Connection, begin: int) -> bool:
-    """Delete the oldest blocks. Return whether any had dropped records. Raises DamagedError."""
+    """Delete the oldest blocks. Return whether any had dropped records. Raises CorruptionError."""
     (last,) = connection.execute(_OLDEST_BLOCKS, (begin, STEP_ROWS, STEP_BYTES)).fetchone()
     if last is None:
         return False

@@ -20,7 +20,7 @@ from functools import reduce
 from itertools import pairwise
 from typing import NamedTuple
 
-from replicad.errors import DamagedError
+from replicad.errors import CorruptionError
 from replicad.log.batch import Batch
 from replicad.storage.sqlite.batches import heads_from
 from replicad.storage.sqlite.rows import fetch_rows, store_rows
@@ -94,7 +94,7 @@ def _walk(
 ) -> Generator[Span, None, None]:
     """Yield, in order, stored spans and parts of single batches that have exactly these offsets.
 
-    Raises DamagedError if it needs a damaged head.
+    Raises CorruptionError if it needs a damaged head.
     """
     if not offsets:
         return
@@ -115,7 +115,7 @@ def _walk(
 
 
 def first_within(connection: sqlite3.Connection, offsets: range, times: range) -> int | None:
-    """Return the first of these offsets whose record has one of these times. Raises DamagedError."""
+    """Return the first of these offsets whose record has one of these times. Raises CorruptionError."""
     with closing(_walk(connection, offsets, look_inside=lambda span: span.overlaps(times))) as spans:
         return next((span.start for span in spans if span.overlaps(times)), None)
 
@@ -144,7 +144,7 @@ def stored_open_spans(connection: sqlite3.Connection, *, begin: int, size: int) 
         start = max(begin, size - size % width)
         span = None
         if start < stop:
-            with suppress(DamagedError):
+            with suppress(CorruptionError):
                 span = reduce(_joined, _walk(connection, range(start, stop)))
         spans.append(span)
         stop = start
@@ -183,12 +183,12 @@ def _computed_rows(connection: sqlite3.Connection, batch: Batch, begin: int) -> 
                 continue
             try:
                 span = reduce(_joined, _walk(connection, range(stop - width, stop), level=level - 1))
-            except DamagedError:  # the check of that head reports it
+            except CorruptionError:  # the check of that head reports it
                 continue
             yield _row_number(level, stop), _encode(level, span)
 
 
-def find_time_damage(connection: sqlite3.Connection, batch: Batch, *, begin: int) -> Corruption | None:
+def find_time_corruption(connection: sqlite3.Connection, batch: Batch, *, begin: int) -> Corruption | None:
     """Check the rows that the batch has filled. The earlier batches must have been checked."""
     for number, data in _computed_rows(connection, batch, begin):
         if fetch_rows(connection, TABLE, [number]) != {number: data}:

@@ -23,13 +23,13 @@ from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple
 
-from replicad.errors import RootMismatchError, TreeDamagedError
+from replicad.errors import RootMismatchError, TreeCorruptionError
 from replicad.log.batch import Append, Batch, Tile
 from replicad.log.record import Records
 from replicad.log.tree import HASH_BYTES, TILE_WIDTH, Hashes, Tree, edge_length, edge_start, leaf_hashes, tile_levels
 from replicad.storage.sqlite.batches import heads_from, log_end, records_by_batch
 from replicad.storage.sqlite.blocks import decoded_blocks
-from replicad.storage.sqlite.state import StoredState, base_unless_expired, stored_begin
+from replicad.storage.sqlite.state import StoredState, base_unless_expired, stored_start_offset
 from replicad.storage.tiles import dropped_hashes, hash_in, partial_tiles, restore_tree, stored_hashes
 
 _LARGE_RECORD_BYTES = 4096
@@ -139,7 +139,7 @@ class LeafHashCache:
 def read_tree(connection: sqlite3.Connection, size: int) -> Tree:
     """Return the tree over the first ``size`` records, from tiles and the last of these records.
 
-    Raises DamagedError if a tile is missing, or the root is not the signed one.
+    Raises CorruptionError if a tile is missing, or the root is not the signed one.
 
     The root is compared only if a batch ends at ``size``. That batch can be missing when the check for damage (the
     scrub) asks for the tree at the end of a range that it could not repair, in order to go on behind it.
@@ -176,7 +176,7 @@ def _restore_tree(connection: sqlite3.Connection, size: int) -> Tree:
 
     try:
         tree = restore_tree(size, tile=last_tile, leaf_hashes=last_leaf_hashes)
-    except TreeDamagedError:
+    except TreeCorruptionError:
         # The hashes that are needed may be right nevertheless. Then the node can start, and its scrub repairs the tile.
         tree = restore_tree(size, tile=partial(last_tile, needs_checksum=False), leaf_hashes=last_leaf_hashes)
         end = log_end(connection, size)
@@ -187,12 +187,12 @@ def _restore_tree(connection: sqlite3.Connection, size: int) -> Tree:
 
 def _contradicts_signed_root(connection: sqlite3.Connection, tree: Tree) -> bool:
     end = log_end(connection, tree.size)
-    return end.size == tree.size and end.root != tree.root() and tree.size != stored_begin(connection)
+    return end.size == tree.size and end.root != tree.root() and tree.size != stored_start_offset(connection)
 
 
 def _check_last_batches(connection: sqlite3.Connection, size: int) -> None:
-    """Raise DamagedError, with its offset, for a damaged or edited batch in the last tile of ``size`` records."""
-    start = max(edge_start(size - 1, 0), stored_begin(connection))
+    """Raise CorruptionError, with its offset, for a damaged or edited batch in the last tile of ``size`` records."""
+    start = max(edge_start(size - 1, 0), stored_start_offset(connection))
     heads = list(heads_from(connection, start, until=size))
     if not heads:
         return
@@ -226,7 +226,7 @@ def tree_hashes(connection: sqlite3.Connection, state: StoredState, cache: LeafH
 def cut_tiles(connection: sqlite3.Connection, size: int) -> None:
     """For a truncation, keep only the tiles of ``size`` records: full ones, and partial ones above level 0.
 
-    The caller then reads the tree from them, which raises DamagedError if one is too short.
+    The caller then reads the tree from them, which raises CorruptionError if one is too short.
     """
     for level, index, length in partial_tiles(size):
         kept_hashes = length if level > 0 else 0

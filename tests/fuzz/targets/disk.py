@@ -12,8 +12,8 @@ from functools import cache
 from hashlib import sha256
 from pathlib import Path
 
-from replicad.errors import DamagedError, OperatorError, StorageError
-from replicad.log.base import Retain
+from replicad.errors import CorruptionError, OperatorError, StorageError
+from replicad.log.base import RetentionRecord
 from replicad.log.batch import Batch
 from replicad.log.block import block_of
 from replicad.log.body import decode_body
@@ -26,7 +26,7 @@ from replicad.storage.verify import verify_directory
 from replicad.wire.frames import decode_batch, encode_batch
 from tests.fuzz.registry import Target
 from tests.fuzz.scratch import scratch
-from tests.storage_log import CLUSTER, NODE, KeyPair, LogMaker
+from tests.support.storage_log import CLUSTER, NODE, KeyPair, LogMaker
 from tests.support.stored_blocks import with_checksum
 
 COUNTS = (1, 3, 250, 10, 300)  # two full tiles, an edge, and headers: every table has rows on several pages
@@ -108,7 +108,7 @@ def fsck(data: bytes) -> None:
     report = verify_directory(directory, cluster=CLUSTER, keyring=KeyPair().keyring)
     assert report.records <= batches[-1].end
     if not report.ok:
-        raise DamagedError(str(report.fault))
+        raise CorruptionError(str(report.fault))
     assert (report.records, report.root) == (batches[-1].end, batches[-1].root)
     assert report.node
 
@@ -170,7 +170,7 @@ def stored_base(data: bytes) -> None:
 
 
 def _base_seeds() -> Iterable[bytes]:
-    yield b" ".join(map(b64encode, [Retain(2, 1, 0, b"").encode(), bytes(2 * 32)]))
+    yield b" ".join(map(b64encode, [RetentionRecord(2, 1, 0, b"").encode(), bytes(2 * 32)]))
 
 
 def _manifest_seeds() -> Iterable[bytes]:
@@ -182,13 +182,13 @@ def _manifest_seeds() -> Iterable[bytes]:
 
 
 TARGETS = (
-    Target("disk.base", stored_base, (DamagedError,), ("storage.sqlite.state.parse_base",), _base_seeds),
+    Target("disk.base", stored_base, (CorruptionError,), ("storage.sqlite.state.parse_base",), _base_seeds),
     Target("disk.block_row", block_row, (ValueError,), ("storage.sqlite.blocks.decode_row",), _block_seeds),
-    Target("disk.manifests", manifests, (DamagedError,), ("storage.quarantine.read_manifest",), _manifest_seeds),
+    Target("disk.manifests", manifests, (CorruptionError,), ("storage.quarantine.read_manifest",), _manifest_seeds),
     Target(
         "disk.quarantined",
         quarantined,
-        (DamagedError,),
+        (CorruptionError,),
         ("storage.quarantine.read_quarantine",),
         lambda: [_quarantine()[1]],
     ),

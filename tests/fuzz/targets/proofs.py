@@ -7,7 +7,7 @@ from pathlib import Path
 
 from replicad.archive.layout import Footer, parse_footer
 from replicad.errors import KeyFileError, VerificationError
-from replicad.log.base import Retain, parse_retain
+from replicad.log.base import RetentionRecord, parse_retention_record
 from replicad.log.checkpoint import parse_checkpoint, parse_consistency
 from replicad.log.policy import parse_policy
 from replicad.log.position import Position, parse_position, position_id
@@ -62,10 +62,10 @@ def position(data: bytes) -> None:
 
 
 def retain(data: bytes) -> None:
-    assert parse_retain((parsed := parse_retain(data)).encode()) == parsed
+    assert parse_retention_record((parsed := parse_retention_record(data)).encode()) == parsed
 
 
-_RETAIN = Retain(300, 2, 7, b'{"voters":["n1"]}')
+_RETAIN = RetentionRecord(300, 2, 7, b'{"voters":["n1"]}')
 _OF_CHECKPOINTS = tuple(f"log.checkpoint.parse_{each}" for each in ("checkpoint", "signature", "number", "hash"))
 TARGETS = (
     Target("proofs.checkpoint", checkpoint, (VerificationError,), _OF_CHECKPOINTS, _seeds("old.checkpoint")),
@@ -87,6 +87,6 @@ TARGETS = (
         ("log.position.parse_position",),
         lambda: [*_POSITION.message().payloads],
     ),
-    Target("proofs.retain", retain, (ValueError,), ("log.base.parse_retain",), lambda: [_RETAIN.encode()]),
+    Target("proofs.retain", retain, (ValueError,), ("log.base.parse_retention_record",), lambda: [_RETAIN.encode()]),
     Target("proofs.policy", policy, (KeyFileError,), ("log.policy.parse_policy",), _seeds("policy")),
 )

@@ -38,7 +38,7 @@ from replicad.errors import (
     Unavailable,
     WriteConcernTimeout,
 )
-from replicad.log.base import Base, Retain
+from replicad.log.base import Base, RetentionRecord
 from replicad.log.block import EncodedBlock, block_of
 from replicad.log.body import decode_records, encode_records
 from replicad.log.limits import MAX_INT64
@@ -295,7 +295,7 @@ def _master_frames() -> Iterable[bytes]:
         Prepare("c", "n", 3),
         RootQuery(0),
         Truncate(9),
-        InstallBase(Base(Retain(2, 1, 0, b""), (bytes(64),)), batch),
+        InstallBase(Base(RetentionRecord(2, 1, 0, b""), (bytes(64),)), batch),
         AppendBatch(batch, 4),
         Heartbeat(5, 6),
         Fetch(7, 8),

@@ -1,6 +1,6 @@
 """`replicad-cli doctor`: the files and ports of a stopped node, and the evaluation of node statuses.
 
-Running nodes: tests/integration/test_doctor.py. Firewalls, names and a full disk: tests/faults/test_doctor_faults.py.
+Running nodes: tests/integration/monitoring/test_doctor.py. Firewalls, names and a full disk: tests/faults/test_doctor_faults.py.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ import yaml
 
 from replicad import __version__
 from replicad.admin.doctor import host
-from replicad.admin.doctor.answers import Answers
 from replicad.admin.doctor.diagnose import check_answers, diagnose
 from replicad.admin.doctor.files import Site, check_files
 from replicad.admin.doctor.finding import Finding, Result
 from replicad.admin.doctor.probe import Probe, Prober
+from replicad.admin.doctor.probe_results import ProbeResults
 from replicad.client import NodeKey, NodeStatus, Status
 from replicad.config.file import load_config
 from replicad.config.model import NodeEntry
@@ -243,7 +243,7 @@ def problems_with(node: DevNode, changes: dict[str, dict[str, Any]], *, runs: bo
         probes.append(Probe(each, status=status._replace(failover="automatic", spare=1, log_id="a")._replace(**fields)))
     if not runs:
         probes[0] = Probe(config.this_node)
-    return lines(check_answers(Site(node.config_file, unit="replicad"), Answers(config, probes, runs=runs)))
+    return lines(check_answers(Site(node.config_file, unit="replicad"), ProbeResults(config, probes, runs=runs)))
 
 
 def test_the_host_of_a_stopped_node_is_compared_with_the_other_nodes(node: DevNode) -> None:

@@ -9,7 +9,7 @@ import pytest
 from replicad.admin.leadership import plan_promotion, plan_switchover
 from replicad.admin.status import Row, open_master
 from replicad.client import NodeStatus, Status
-from replicad.errors import CommandRefused, ExitCode
+from replicad.errors import CommandRejected, ExitCode
 
 
 def row(
@@ -69,7 +69,7 @@ def without_master(**changes: Row) -> list[Row]:
 
 def refusal(plan: object) -> tuple[int, str, str]:
     assert callable(plan)
-    with pytest.raises(CommandRefused) as caught:
+    with pytest.raises(CommandRejected) as caught:
         plan()
     return caught.value.exit_code, str(caught.value), caught.value.remedy
 

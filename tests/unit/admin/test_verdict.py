@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from replicad.admin.status import Answer, failover_text, rows_of, spare_of, verdict_of
+from replicad.admin.status import Answer, failover_text, fault_tolerance_of, rows_of, verdict_of
 from replicad.client import Consumer, Problem, Status
 from replicad.client.types import NodeKey
 from replicad.errors import Unavailable
@@ -81,7 +81,7 @@ def test_a_default_write_concern_of_all_leaves_no_spare_node() -> None:
 @pytest.mark.parametrize("change", [{"voter": False}, {"keys": (NodeKey("0badc0de", None),)}])
 def test_no_node_is_spare_if_a_voter_has_other_lists_whatever_the_master_counts(change: dict[str, Any]) -> None:
     rows = rows_of(whole(n2=seeing(node_status("n2"), "n3", **change)))
-    assert spare_of(rows) == 0
+    assert fault_tolerance_of(rows) == 0
     assert failover_text(rows).startswith("NONE, the voters or keys in the config of n2 differ from the master's")
 
 

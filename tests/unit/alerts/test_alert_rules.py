@@ -28,7 +28,7 @@ def test_the_rules_pass_the_promtool_tests(file: str) -> None:
 
 
 def test_every_alert_is_seen_firing_in_a_test() -> None:
-    faults = re.findall(r"wait_for_alerts\((.*)", (ROOT / "tests/integration/test_alerts.py").read_text())
+    faults = re.findall(r"wait_for_alerts\((.*)", (ROOT / "tests/integration/monitoring/test_alerts.py").read_text())
     days = re.findall(r'alertname="\w+"|alertname: \w+\n +exp_alerts', (HERE / "days.yml").read_text())
     simulated = ("ReplicadTwoMasters", "ReplicadLogForked")
     assert {*re.findall(r"Replicad\w+", " ".join(faults + days)), *simulated} == set(ALERTS)

@@ -21,13 +21,13 @@ import pyarrow.parquet as pq
 
 from replicad.archive import command
 from replicad.archive.layout import directory_of
-from replicad.archive.notes import FileNote
+from replicad.archive.manifest import ManifestEntry
 from replicad.archive.reading import ArchiveReader, verify
 from replicad.archive.restore import history_to_restore
 from replicad.archive.target import Directory
 from replicad.archive.verify import ArchiveVerification, VerifyOptions
-from replicad.errors import CommandRefused, TargetError, VerificationError
-from replicad.log.base import Retain
+from replicad.errors import CommandRejected, TargetError, VerificationError
+from replicad.log.base import RetentionRecord
 from replicad.log.batch import Append
 from replicad.log.body import decode_records
 from replicad.log.checkpoint import origin_of
@@ -58,7 +58,7 @@ class Archive(NamedTuple):
 
     root: Path
     log: LogBuilder
-    notes: list[FileNote]
+    notes: list[ManifestEntry]
 
     def path(self, index: int) -> Path:
         return self.root / self.notes[index].name.path
@@ -83,7 +83,7 @@ class Archive(NamedTuple):
 
 @pytest.fixture
 def archive(tmp_path: Path) -> Archive:
-    log, notes = LogBuilder(), list[FileNote]()
+    log, notes = LogBuilder(), list[ManifestEntry]()
     for number in range(3):
         first = log.size
         if notes:
@@ -320,7 +320,7 @@ def test_a_restored_log_continues_in_the_middle_of_a_former_file(archive: Archiv
     assert archive.problems(policies=both, kept={"new": checkpoint_of(log, RESTORED)}) == []
     [given_up] = archive.report(policies=both, kept={"old": checkpoint_of(archive.log)}).problems
     assert f"has given up the offsets {first} to {first} of old" in given_up.text
-    with pytest.raises(CommandRefused, match="1 are in no other"):
+    with pytest.raises(CommandRejected, match="1 are in no other"):
         archive.restored_size(policies=both)
     assert archive.restored_size(policies=trusting(RESTORED), log=directory_of(RESTORED)) == first + 3
     assert archive.restored_size(log=archive.notes[0].name.directory) == first + 1
@@ -334,7 +334,7 @@ def test_two_logs_with_one_cluster_name_need_a_choice_and_two_policies(archive: 
     (other := LogBuilder(seed=9)).add(2)
     note = write_file(archive.root, other, 0, origin=RESTORED)
     assert archive.problems() == [("unproved", note.name.path)]
-    with pytest.raises(CommandRefused, match="these histories"):
+    with pytest.raises(CommandRejected, match="these histories"):
         archive.restored_size()
 
 
@@ -351,7 +351,7 @@ def test_a_note_does_not_prove_a_folder(archive: Archive) -> None:
     copy = copy_to_origin(archive.root, archive.path(2), RESTORED)
     archive.path(2).unlink()
     name = archive.notes[2].name._replace(directory=directory_of(RESTORED))
-    add_position(archive.log, FileNote(name, hashlib.sha256(copy.read_bytes()).hexdigest(), first))
+    add_position(archive.log, ManifestEntry(name, hashlib.sha256(copy.read_bytes()).hexdigest(), first))
     write_file(archive.root, archive.log, first)
     assert archive.problems() == [("origin", name.directory)]
 
@@ -412,7 +412,7 @@ def test_after_a_drill_both_histories_are_shown_and_none_is_chosen(
 def test_files_with_only_dropped_records_are_not_needed_and_cold_ones_are_named(archive: Archive) -> None:
     first = archive.log.size
     begin = archive.notes[2].name.first
-    archive.log.add_messages(Retain(begin, 1, 0, b"").message())
+    archive.log.add_messages(RetentionRecord(begin, 1, 0, b"").message())
     write_file(archive.root, archive.log, first)
     target = WatchedDirectory(archive.root)
     target.cold = {note.name.path for note in archive.notes[:2]}

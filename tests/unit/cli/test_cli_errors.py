@@ -16,7 +16,7 @@ from replicad.errors import (
     Applied,
     BadRequest,
     ConfigError,
-    DamagedError,
+    CorruptionError,
     DataDirectoryError,
     ErrorVariant,
     ExitCode,
@@ -65,7 +65,7 @@ def test_every_service_error_has_its_own_codes(kind: type[ServiceError]) -> None
         (ConfigError(["a: 1", "b: 2"]), 3),
         (KeyFileError("no key"), 3),
         (DataDirectoryError("in use"), 3),
-        (DamagedError("no database"), 11),
+        (CorruptionError("no database"), 11),
         (PeerError("gap", "a record is missing"), 1),
     ],
 )

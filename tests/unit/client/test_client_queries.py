@@ -12,7 +12,7 @@ import pytest
 
 from replicad.client import AsyncClient, Explanation, Unavailable, reading
 from replicad.client.cursors import Range, Search
-from replicad.client.notes import PROBE_CALLS, explanation_of, further_notes
+from replicad.client.hints import PROBE_CALLS, explanation_of, further_notes
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
 from replicad.wire.v1 import log_pb2

@@ -1,4 +1,4 @@
-"""Streams with old nodes and changing tokens. tests/integration/test_limited_clients.py has real ones."""
+"""Streams with old nodes and changing tokens. tests/integration/streams/test_limited_clients.py has real ones."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from replicad.client import AsyncClient, BadRequest, Forbidden, Unavailable
-from replicad.client.notes import check_explained, explanation_of
+from replicad.client.hints import check_explained, explanation_of
 from replicad.client.principal import KnownPrincipal
 from replicad.client.reading import record_at
 from replicad.client.settings import client_stream

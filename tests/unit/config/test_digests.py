@@ -12,7 +12,7 @@ from replicad.config.file import load_config
 from replicad.config.model import Audit, Config, Retention
 from replicad.config.principals import Principal
 from replicad.config.role import Role
-from replicad.core.spare import FAILOVER_GROUPS
+from replicad.core.fault_tolerance import FAILOVER_GROUPS
 from replicad.dev import create
 from replicad.log.streams import Streams
 

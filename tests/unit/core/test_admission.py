@@ -9,7 +9,7 @@ import pytest
 
 from replicad.core.admission import EXPIRED_MESSAGES
 from replicad.core.backlog import MESSAGE_BYTES, POST_BYTES
-from replicad.core.effects import Answer, Submit
+from replicad.core.effects import Respond, Submit
 from replicad.errors import OutcomeUnknown, RateLimited, StorageFull, Unavailable
 from replicad.log.body import decode_records
 from tests.support.builders import LogBuilder, messages
@@ -161,7 +161,7 @@ def test_headers_are_part_of_the_content() -> None:
         stage.disk()
     stage.reach(1)
     assert stage.answers[1].runs[0].duplicate
-    assert [show_all([Answer(n, stage.answers[n])]) for n in (2, 3)] == [
+    assert [show_all([Respond(n, stage.answers[n])]) for n in (2, 3)] == [
         ["answer #2: [0] ID_CONFLICT applied=no @0"],
         ["answer #3: [0] ID_CONFLICT applied=no @0"],
     ]
@@ -642,7 +642,7 @@ def test_a_large_partly_replicated_frame_times_out_quickly() -> None:
     began = time.process_time()
     (answer,) = stage.posts.expired(5.0, [8192, 4096])
     assert time.process_time() - began < 1.0
-    assert isinstance(answer, Answer)
+    assert isinstance(answer, Respond)
     assert [run.first_index for run in answer.result.runs] == list(range(0, 8192, 2))
     assert [index for index, _ in answer.result.errors] == list(range(1, 8192, 2))
 

@@ -8,8 +8,8 @@ import pytest
 
 from replicad.core.common_prefix import PrefixSearch, RootSearch
 from replicad.core.effects import Effect, ReadRoot, Send
+from replicad.core.local_log import LocalLog
 from replicad.core.messages import RootQuery
-from replicad.core.ownlog import OwnLog
 from tests.support.builders import LogBuilder, empty_start
 from tests.support.script import promise, stored
 from tests.support.transcript import show_all
@@ -68,9 +68,9 @@ def test_an_answer_after_the_end_changes_nothing() -> None:
 # --- against a peer ---------------------------------------------------------------------------------------------
 
 
-def own_log(log: LogBuilder) -> OwnLog:
+def own_log(log: LogBuilder) -> LocalLog:
     """The log after a restart: only the root of the whole log is in memory."""
-    return OwnLog.restore(stored(log).load() if log.size else empty_start(), 0)
+    return LocalLog.restore(stored(log).load() if log.size else empty_start(), 0)
 
 
 def run(own: LogBuilder, peer: LogBuilder, *, low: int = 0) -> tuple[int | None, list[str]]:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from replicad.core.election_rules import caller_refusal, epoch_refusal
+from replicad.core.local_log import LocalLog
 from replicad.core.messages import Prepare, PreVote
-from replicad.core.ownlog import OwnLog
 from tests.support.builders import CLUSTER, settings
 from tests.support.script import master_log, stored
 
@@ -26,7 +26,7 @@ from tests.support.script import master_log, stored
     ],
 )
 def test_a_caller_is_checked_by_cluster_log_id_and_name(frame: PreVote | Prepare, reason: str | None) -> None:
-    refusal = caller_refusal(settings("n1"), OwnLog.restore(stored(master_log()).load(), 0), frame)
+    refusal = caller_refusal(settings("n1"), LocalLog.restore(stored(master_log()).load(), 0), frame)
     assert (refusal.reason if refusal else None) == reason
 
 

@@ -8,8 +8,8 @@ import pytest
 
 from replicad.core.effects import Event, FrameArrived, PeerDown, PeerUp, Tick
 from replicad.core.instances import ANOTHER_INSTANCE, Instances
+from replicad.core.local_log import LocalLog
 from replicad.core.messages import MasterFrame, Ping, Prepare, PreVote, Refused
-from replicad.core.ownlog import OwnLog
 from tests.support.builders import CLUSTER, settings
 from tests.support.script import master_log, stored
 from tests.support.transcript import show_all
@@ -25,7 +25,7 @@ class Observer:
     """``passed`` has the frames that reached the machine."""
 
     def __init__(self, *streams: str) -> None:
-        self.instances, self.log = Instances(), OwnLog.restore(stored(master_log()).load(), 0)
+        self.instances, self.log = Instances(), LocalLog.restore(stored(master_log()).load(), 0)
         self.passed: list[object] = []
         self.lines = [line for stream in streams for line in self.says(stream, FIRST[stream])]
 

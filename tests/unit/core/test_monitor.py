@@ -12,16 +12,16 @@ from replicad.core.effects import (
     Event,
     FrameArrived,
     Hangup,
-    Note,
+    LogEvent,
     PeerUp,
     PortChecked,
     ProbeDisk,
     Send,
     Tick,
 )
+from replicad.core.local_log import LocalLog
 from replicad.core.messages import Ping, PreVote
 from replicad.core.monitor import Monitor
-from replicad.core.ownlog import OwnLog
 from replicad.wire.frames import decode_master_frame, encode_master_frame
 from tests.support.builders import WALL_MS, settings
 from tests.support.script import stored
@@ -33,7 +33,7 @@ class Nodes:
     """Monitors that are connected without delay. The stream from n1 to n2 has the name ">n1" at n2."""
 
     def __init__(self, count: int = 3) -> None:
-        self.now, self._log = 100.0, OwnLog.restore(stored().load(), 0)
+        self.now, self._log = 100.0, LocalLog.restore(stored().load(), 0)
         names = [f"n{number}" for number in range(1, count + 1)]
         self.settings = {name: replace(settings(name, voters=count), digests=("a=1", "b=1")) for name in names}
         self.ahead_s, self.sync_s = dict.fromkeys(names, 0.0), dict.fromkeys(names, 0.0)
@@ -61,7 +61,7 @@ class Nodes:
                     self._send(name, peer, frame)
                 case ProbeDisk():
                     self._probes[name] = self.now
-                case Note():
+                case LogEvent():
                     self.notes.append((name, effect.event))
                 case Hangup():
                     self.hangups.append((name, effect.peer))

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from replicad.core.effects import Effect, ReadBatches
+from replicad.core.local_log import LocalLog
 from replicad.core.messages import Ack
-from replicad.core.ownlog import OwnLog
 from replicad.core.progress import Health, Phase, Progress
 from replicad.errors import InvariantError
 from tests.support.builders import LogBuilder, empty_start
@@ -16,10 +16,10 @@ from tests.support.transcript import show_all
 CACHE_ALL = 1 << 30
 
 
-def log_of(*counts: int, cache_bytes: int = CACHE_ALL, stored_size: int | None = None) -> tuple[OwnLog, LogBuilder]:
+def log_of(*counts: int, cache_bytes: int = CACHE_ALL, stored_size: int | None = None) -> tuple[LocalLog, LogBuilder]:
     """A master's log of batches of these counts, in memory, and on disk up to ``stored_size`` (all of it)."""
     builder = LogBuilder()
-    log = OwnLog.restore(empty_start(), cache_bytes)
+    log = LocalLog.restore(empty_start(), cache_bytes)
     for count in counts:
         append = builder.add(count)
         log.appended(append, builder.tree.copy())
@@ -39,7 +39,7 @@ def with_promise(log: LogBuilder | None = None, *, commit_size: int = 0, window_
     return progress
 
 
-def replicating(log: OwnLog, builder: LogBuilder, *, window_bytes: int = 1 << 20) -> Progress:
+def replicating(log: LocalLog, builder: LogBuilder, *, window_bytes: int = 1 << 20) -> Progress:
     """A worker that is in sync with the log."""
     progress = with_promise(builder, window_bytes=window_bytes)
     progress.begin_search(log)
@@ -288,13 +288,13 @@ def test_a_new_stream_empties_the_window() -> None:
 # --- from disk --------------------------------------------------------------------------------------------------
 
 
-def behind(*, window_bytes: int = 1 << 20, read_bytes: int = 1 << 16) -> tuple[Progress, OwnLog, LogBuilder]:
+def behind(*, window_bytes: int = 1 << 20, read_bytes: int = 1 << 16) -> tuple[Progress, LocalLog, LogBuilder]:
     """A worker that needs batches from offset 1 on, and a log with only the batch at offset 9 in memory."""
     log, builder = log_of(1, 2, 3, 3, cache_bytes=0)
     log.appended(builder.add(1), builder.tree.copy())
     progress = worker(window_bytes=window_bytes, read_bytes=read_bytes)
     progress.up(1.0)
-    progress.truncated(1, OwnLog.restore(empty_start(), 0))
+    progress.truncated(1, LocalLog.restore(empty_start(), 0))
     return progress, log, builder
 
 

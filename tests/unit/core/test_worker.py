@@ -24,7 +24,7 @@ from replicad.core.messages import (
     Supply,
     Truncate,
 )
-from replicad.log.base import Base, Retain
+from replicad.log.base import Base, RetentionRecord
 from tests.support.builders import CLUSTER, LogBuilder, keyring
 from tests.support.script import WorkerScript, adjusted, following, master_log, sends, stored
 
@@ -292,7 +292,7 @@ def test_the_batch_of_a_base_needs_the_epoch_and_signer_of_any_other(signer: str
     script = following(log)
     other = log.fork(signer, epoch=epoch)
     other.add(2)
-    base = Base(Retain(other.tree.size, epoch, 0, b""), other.tree.edge())
+    base = Base(RetentionRecord(other.tree.size, epoch, 0, b""), other.tree.edge())
     assert script.says("n1#1", InstallBase(base, other.add(1).batch)) == refused(script, reason)
     assert_unchanged(script, log)
 

@@ -72,7 +72,7 @@ def commands(page: Path) -> Iterator[list[str]]:
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 def test_every_command_on_a_page_has_valid_options(page: Path) -> None:
-    """Commands are parsed here; tests/integration/test_readme.py runs those that need one machine only."""
+    """Commands are parsed here; tests/integration/docs/test_readme.py runs those that need one machine only."""
     for arguments in commands(page):
         parse_command(["0" if argument == "$offset" else argument for argument in arguments])
 

@@ -16,14 +16,14 @@ from replicad.gateway.cluster import ClusterClient, should_retry
 from replicad.gateway.tuning import GatewayTuning
 from replicad.net.guard import Guard
 from replicad.process.logger import get_logger
-from replicad.security.roles import LoginRefused
+from replicad.security.roles import LoginRejected
 from replicad.wire.errors import error_from_detail, error_to_detail
 from replicad.wire.v1.log_pb2 import PostFrame
 
 
 async def test_a_lockout_is_retried_and_a_rate_limit_is_not() -> None:
     guard = Guard(free=0, waiting=1, longest_s=1.0, log=get_logger("test"))
-    delayed = asyncio.create_task(guard.failed("ipv4:192.0.2.1:1", LoginRefused("wrong")))
+    delayed = asyncio.create_task(guard.failed("ipv4:192.0.2.1:1", LoginRejected("wrong")))
     await asyncio.sleep(0)
     with pytest.raises(RateLimited) as lockout:
         guard.check("ipv4:192.0.2.1:1")

@@ -14,8 +14,8 @@ from replicad.client.availability import LOGGER_NAME
 from replicad.client.cursors import Search
 from replicad.errors import Unavailable
 from replicad.gateway import requests
-from replicad.gateway.answers import count_parts
 from replicad.gateway.cluster import ClusterClient
+from replicad.gateway.search_results import count_parts
 from replicad.gateway.tuning import GatewayTuning
 from replicad.v1 import log_pb2 as pb
 from tests.support.scripted_server import ScriptedServer

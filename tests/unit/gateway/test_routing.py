@@ -9,11 +9,11 @@ import pytest
 from aiohttp import web
 from yarl import URL
 
-from replicad.client.notes import Explanation
+from replicad.client.hints import Explanation
 from replicad.errors import BadRequest, Forbidden
 from replicad.gateway import requests
-from replicad.gateway.answers import HEADER_BYTES, explanation_headers
 from replicad.gateway.claims import CURRENT_PEER, ClaimingConnections
+from replicad.gateway.search_results import HEADER_BYTES, explanation_headers
 from replicad.gateway.sources.entry import Entry, SenderIdentity, id_after_conflict, messages_of
 from replicad.log.record import id_fault
 from replicad.log.streams import MAX_PATTERNS, Streams, stream_of

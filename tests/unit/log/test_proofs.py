@@ -1,7 +1,7 @@
 """Merkle proofs, checkpoints, policies and receipts.
 
 tests/vectors has a receipt and checkpoints of a log of 70,000 records, which Go's x/mod/sumdb accepts.
-tests/integration/test_browser_verifier.py gives each receipt and policy of these tests to the browser, too.
+tests/integration/web_ui/test_browser_verifier.py gives each receipt and policy of these tests to the browser, too.
 """
 
 from __future__ import annotations

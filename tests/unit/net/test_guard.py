@@ -9,9 +9,9 @@ import pytest
 from replicad.errors import RateLimited
 from replicad.net.guard import ADDRESSES, FORGET_S, TRUSTED, Guard, host_of
 from replicad.process.logger import get_logger
-from replicad.security.roles import LoginRefused
+from replicad.security.roles import LoginRejected
 
-REFUSED = LoginRefused("wrong")
+REFUSED = LoginRejected("wrong")
 WAITING = 64
 
 

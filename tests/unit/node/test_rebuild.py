@@ -11,10 +11,10 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from replicad.admin.follow import FollowResult, follow
+from replicad.admin.reset import ResetResult, follow
 from replicad.config.model import Config, parse
 from replicad.core.messages import InstallBase
-from replicad.errors import DamagedError, DiskFailedError, Unavailable
+from replicad.errors import CorruptionError, DiskFailedError, Unavailable
 from replicad.log.batch import Append, Batch
 from replicad.log.keyring import Keyring, TrustedKey
 from replicad.log.state import NEW_MEMBER, Membership
@@ -23,8 +23,8 @@ from replicad.storage.lock import ANOTHER_INSTANCE_NAME
 from replicad.storage.quarantine import quarantined_records, read_manifest, read_quarantine
 from replicad.storage.sqlite import SqliteStore
 from replicad.wire.frames import decode_batch
-from tests.storage_log import CLUSTER, NODE, LogMaker
 from tests.support.builders import vkey
+from tests.support.storage_log import CLUSTER, NODE, LogMaker
 
 pytestmark = pytest.mark.usefixtures("full_wal")
 
@@ -124,7 +124,7 @@ async def test_an_unreplicated_tail_is_kept(old: Old, others: Others) -> None:
 async def test_a_damaged_unreplicated_tail_fails_the_rebuild(old: Old) -> None:
     old.damage(COMMON)
     before = (old.data_dir / "log.db").read_bytes()
-    with pytest.raises(DamagedError, match=r"offsets 100 to 119 are damaged here, .* not reached"):
+    with pytest.raises(CorruptionError, match=r"offsets 100 to 119 are damaged here, .* not reached"):
         await old.rebuilt(Others(None))
     assert (old.data_dir / "log.db").read_bytes() == before
 
@@ -132,7 +132,7 @@ async def test_a_damaged_unreplicated_tail_fails_the_rebuild(old: Old) -> None:
 @pytest.mark.parametrize(("first", "last"), [(0, 49), (100, 119)])
 async def test_a_single_node_is_told_the_damaged_offsets_and_to_restore(old: Old, first: int, last: int) -> None:
     old.damage(first)
-    with pytest.raises(DamagedError, match=f"offsets {first} to {last} are .*; keep this log, and restore [^;]*$"):
+    with pytest.raises(CorruptionError, match=f"offsets {first} to {last} are .*; keep this log, and restore [^;]*$"):
         await old.rebuilt(Others(None), node_count=1)
 
 
@@ -148,7 +148,7 @@ def damage_log_end(old: Old) -> None:
 
 async def test_a_lost_tail_is_given_up_only_for_the_log_of_a_later_master(old: Old) -> None:
     damage_log_end(old)
-    with pytest.raises(DamagedError, match=r"offsets 120 to 159 are damaged here, .* promote one of them"):
+    with pytest.raises(CorruptionError, match=r"offsets 120 to 159 are damaged here, .* promote one of them"):
         await old.rebuilt(Others([*old.common, old.tail[0]]))
     theirs = diverged_log(old, 30)
     made = await old.rebuilt(Others(theirs))
@@ -157,11 +157,11 @@ async def test_a_lost_tail_is_given_up_only_for_the_log_of_a_later_master(old: O
 
 async def test_a_rebuild_fails_if_the_others_have_less_than_the_local_commit_size(old: Old) -> None:
     damage_log_end(old)
-    with pytest.raises(DamagedError, match=f"offsets {COMMON // 2} to {COMMON + TAIL - 1} are damaged here"):
+    with pytest.raises(CorruptionError, match=f"offsets {COMMON // 2} to {COMMON + TAIL - 1} are damaged here"):
         await old.rebuilt(Others(old.common[:1]))
     fork = LogMaker(signer=OTHER)
     fork.epoch = 2
-    with pytest.raises(DamagedError, match=f"offsets {COMMON - 1} to {COMMON + TAIL - 1} are damaged here"):
+    with pytest.raises(CorruptionError, match=f"offsets {COMMON - 1} to {COMMON + TAIL - 1} are damaged here"):
         await old.rebuilt(Others(fork.appends(COMMON - 1)))
 
 
@@ -174,7 +174,7 @@ async def test_a_rebuilt_log_keeps_its_membership(old: Old) -> None:
 # --- reset --follow ---------------------------------------------------------------------------------------------
 
 
-async def followed(old: Old, others: Others) -> FollowResult:
+async def followed(old: Old, others: Others) -> ResetResult:
     return await follow(config(old.data_dir), OTHER, fetch=others.batches, signer=old.log.key)
 
 
@@ -205,7 +205,7 @@ async def test_a_failed_follow_keeps_the_log_and_leaves_the_node_stopped(old: Ol
         (old.data_dir / "quarantine").touch()
     (old.data_dir / ANOTHER_INSTANCE_NAME).touch()
     before = (old.data_dir / "log.db").read_bytes()
-    with pytest.raises((Unavailable, DamagedError, DiskFailedError)):
+    with pytest.raises((Unavailable, CorruptionError, DiskFailedError)):
         await followed(old, others)
     assert (old.data_dir / "log.db").read_bytes() == before
     assert (old.data_dir / ANOTHER_INSTANCE_NAME).exists()

@@ -11,13 +11,13 @@ from typing import cast
 import pytest
 
 from replicad.config.model import Config
-from replicad.errors import DamagedError
+from replicad.errors import CorruptionError
 from replicad.log.batch import Batch
 from replicad.log.state import StoreState
 from replicad.node.repair import repair_and_load
 from replicad.process.logger import get_logger
 from replicad.storage.sqlite import SqliteStore
-from tests.storage_log import CLUSTER, NODE, LogMaker
+from tests.support.storage_log import CLUSTER, NODE, LogMaker
 from tests.support.stored_blocks import execute
 
 CONFIG = cast(Config, SimpleNamespace(cluster=CLUSTER, node=NODE, nodes=[SimpleNamespace(name=n) for n in (NODE, "b")]))
@@ -65,6 +65,6 @@ async def test_a_damaged_end_is_repaired_from_another_node(tmp_path: Path, state
 @pytest.mark.parametrize("statement", DAMAGES)
 async def test_a_rebuild_is_the_remedy_if_no_copy_fits(tmp_path: Path, statement: str) -> None:
     with pytest.raises(
-        DamagedError, match=r"can supply a copy now: .*; start the other nodes first.* run `replicad-cli rebuild`"
+        CorruptionError, match=r"can supply a copy now: .*; start the other nodes first.* run `replicad-cli rebuild`"
     ):
         await repaired(tmp_path / "data", statement, other_size=6)

@@ -23,7 +23,7 @@ from replicad.core.messages import (
     WorkerFrame,
 )
 from replicad.core.settings import NEVER
-from replicad.errors import DamagedError, DiskFullError, Unavailable
+from replicad.errors import CorruptionError, DiskFullError, Unavailable
 from replicad.log.body import decode_records
 from replicad.log.results import FrameResult, Run
 from replicad.log.state import Stamps
@@ -55,7 +55,7 @@ class Node:
 
     def __init__(self, store: MemoryStore) -> None:
         self.faults: list[BaseException] = []
-        self.damage: list[DamagedError] = []
+        self.damage: list[CorruptionError] = []
         self.runtime = worker_runtime(store, fatal=self.faults.append, damaged=self.damage.append, retry_s=RETRY_S)
 
     def calls(self, peer: str, frame: MasterFrame) -> Link:
@@ -161,7 +161,7 @@ def damaged_log(monkeypatch: pytest.MonkeyPatch, method: str, broken: list[bool]
     store = stored(log)
     original = getattr(store, method)
     monkeypatch.setattr(
-        store, method, failing(original, lambda *_: DamagedError("damaged", offset=1) if broken else None)
+        store, method, failing(original, lambda *_: CorruptionError("damaged", offset=1) if broken else None)
     )
     return store, log
 
@@ -207,7 +207,9 @@ async def test_a_post_whose_id_cannot_be_looked_up_reports_the_damage_and_waits_
     broken = [True]
     log = master_log(1, node="n2")
     store = stored(log)
-    monkeypatch.setattr(store, "find_ids", failing(store.find_ids, lambda _: DamagedError("bad") if broken else None))
+    monkeypatch.setattr(
+        store, "find_ids", failing(store.find_ids, lambda _: CorruptionError("bad") if broken else None)
+    )
     last = log.appends[-1]
     retry = messages(last.ids[0], payloads=decode_records(last.batch.body).payloads[:1])
     async with running(store) as node:

@@ -9,9 +9,9 @@ from typing import cast
 
 from replicad.config.live import LiveConfig
 from replicad.config.model import Config
-from replicad.errors import DamagedError
+from replicad.errors import CorruptionError
 from replicad.log.tree import Tree
-from replicad.node.damage import Damage
+from replicad.node.corruption import KnownCorruption
 from replicad.node.repair import Fetch
 from replicad.node.runtime import Runtime
 from replicad.node.scrub import Scrubber
@@ -37,7 +37,7 @@ class Store:
 
     def gap_at(self, offset: int) -> Gap:
         if offset == STRUCTURE:
-            raise DamagedError("database disk image is malformed")
+            raise CorruptionError("database disk image is malformed")
         return Gap(offset, offset, 1, None)
 
     def scrub_step(self, tree: Tree, *, until: int, max_bytes: int) -> ScrubStep:
@@ -55,7 +55,7 @@ class Disk:
 
 
 def scrubbing_of(
-    damage: Damage,
+    damage: KnownCorruption,
     *,
     records: int,
     store: Store | None = None,
@@ -79,11 +79,11 @@ def scrubbing_of(
 
 
 async def test_damage_found_by_a_reader_is_repaired_during_a_long_scrub() -> None:
-    damage = Damage(log=get_logger("test"), changed=lambda: None)
+    damage = KnownCorruption(log=get_logger("test"), changed=lambda: None)
     scrub = scrubbing_of(damage, records=1 << 40)
     task = asyncio.get_running_loop().create_task(scrub.run())
     await asyncio.sleep(0.5)
-    damage.found(DamagedError("damaged", offset=GONE))
+    damage.found(CorruptionError("damaged", offset=GONE))
 
     async def it_is_seen_to() -> bool:
         return GONE not in damage.offsets
@@ -97,8 +97,8 @@ async def test_damage_found_by_a_reader_is_repaired_during_a_long_scrub() -> Non
 
 
 async def test_finishing_a_scrub_does_not_clear_damage_found_meanwhile() -> None:
-    damage = Damage(log=get_logger("test"), changed=lambda: None)
-    store = Store(lambda: damage.found(DamagedError("damaged", offset=STRUCTURE)))
+    damage = KnownCorruption(log=get_logger("test"), changed=lambda: None)
+    store = Store(lambda: damage.found(CorruptionError("damaged", offset=STRUCTURE)))
     scrub = scrubbing_of(damage, records=3, store=store, interval_s=60.0)
     task = asyncio.get_running_loop().create_task(scrub.run())
 
@@ -114,11 +114,11 @@ async def test_finishing_a_scrub_does_not_clear_damage_found_meanwhile() -> None
 
 
 async def test_a_damaged_structure_does_not_block_other_scrub_work() -> None:
-    damage = Damage(log=get_logger("test"), changed=lambda: None)
+    damage = KnownCorruption(log=get_logger("test"), changed=lambda: None)
     scrub = scrubbing_of(damage, records=0)
     task = asyncio.get_running_loop().create_task(scrub.run())
-    damage.found(DamagedError("damaged", offset=STRUCTURE))
-    damage.found(DamagedError("damaged", offset=GONE))
+    damage.found(CorruptionError("damaged", offset=STRUCTURE))
+    damage.found(CorruptionError("damaged", offset=GONE))
 
     async def the_other_is_seen_to() -> bool:
         return GONE not in damage.offsets and STRUCTURE in damage.offsets

@@ -17,7 +17,7 @@ from replicad.security.roles import (
     ANONYMOUS,
     NODES,
     REFUSAL,
-    LoginRefused,
+    LoginRejected,
     Principals,
     authorize,
     hash_of,
@@ -132,11 +132,11 @@ def test_a_node_certificate_takes_precedence_over_other_credentials() -> None:
 
 
 def test_expired_and_missing_credentials_get_the_same_refusal() -> None:
-    with pytest.raises(LoginRefused) as caught:
+    with pytest.raises(LoginRejected) as caught:
         authorize(SHOP, (Role.WRITER,), now_s=1000.0, secure=False)
     assert (caught.value.message, caught.value.reason, caught.value.principal) == (REFUSAL, "expired", "shop")
     authorize(SHOP, (Role.WRITER,), now_s=999.9, secure=False)
-    assert LoginRefused("missing").message == caught.value.message
+    assert LoginRejected("missing").message == caught.value.message
 
 
 def test_a_missing_role_is_named_and_over_tls_no_token_makes_a_node() -> None:
@@ -172,7 +172,7 @@ def test_an_admin_may_read_status_but_no_records() -> None:
 
 def test_an_admitted_caller_is_rechecked_against_the_current_principals() -> None:
     index_of(SHOP).recheck(SHOP, (Role.WRITER,), now_s=0.0, secure=False)
-    with pytest.raises(LoginRefused) as caught:
+    with pytest.raises(LoginRejected) as caught:
         index_of().recheck(SHOP, (Role.WRITER,), now_s=0.0, secure=False)
     assert caught.value.reason == "revoked"
     with pytest.raises(Forbidden):
@@ -180,7 +180,7 @@ def test_an_admitted_caller_is_rechecked_against_the_current_principals() -> Non
             SHOP, (Role.WRITER,), now_s=0.0, secure=False
         )
     index_of(is_open=True).recheck(ANONYMOUS, (Role.WRITER,), now_s=0.0, secure=False)
-    with pytest.raises(LoginRefused):
+    with pytest.raises(LoginRejected):
         index_of().recheck(ANONYMOUS, (Role.WRITER,), now_s=0.0, secure=False)
 
 

@@ -9,7 +9,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from replicad.errors import DamagedError, NotFound, Unavailable
+from replicad.errors import CorruptionError, NotFound, Unavailable
 from replicad.services.proofs.groups import GROUP_S, GroupedReads
 
 
@@ -38,7 +38,7 @@ async def test_each_principal_has_one_group_and_each_read_its_own_result(runtime
     missing = NotFound("missing")
     results = await asyncio.gather(
         reads.read(Mock(side_effect=missing), "anna"),
-        reads.read(Mock(side_effect=DamagedError("a flipped bit")), "anna"),
+        reads.read(Mock(side_effect=CorruptionError("a flipped bit")), "anna"),
         reads.read(lambda: 1, "bo"),
         reads.read(lambda: 2, "anna"),
         return_exceptions=True,

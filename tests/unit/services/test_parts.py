@@ -9,7 +9,7 @@ from unittest.mock import patch
 
 import pytest
 
-from replicad.errors import DamagedError
+from replicad.errors import CorruptionError
 from replicad.services.reading.parts import ALL_TIMES, next_part
 from replicad.wire.records import Record, decode_list_response, encode_list_response
 from tests.support.searching import SearchedLog
@@ -47,6 +47,6 @@ def test_parts_have_exactly_the_records_of_their_range(
 def test_a_malformed_block_is_damage_and_is_not_sent(log: SearchedLog) -> None:
     [block] = log.store.blocks([range(64, 128)], max_bytes=1)
     malformed = replace(block, content=block.content[:-1])
-    with patch.object(log.store, "blocks", return_value=[malformed]), pytest.raises(DamagedError) as caught:
+    with patch.object(log.store, "blocks", return_value=[malformed]), pytest.raises(CorruptionError) as caught:
         next_part(log.store, range(64, 128), times=ALL_TIMES, limit=64, max_bytes=1)
     assert caught.value.offset == 64

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from replicad.errors import DamagedError, DataDirectoryError, DiskFullError
+from replicad.errors import CorruptionError, DataDirectoryError, DiskFullError
 from replicad.log.limits import EPOCHS_SKIPPED
 from replicad.log.state import NO_STAMPS, Membership
 from replicad.storage import backup, restore
@@ -144,7 +144,7 @@ def test_truncation_during_a_backup_fails_the_backup(
         return real(reader, from_offset, max_bytes=named["max_bytes"], until_offset=named["until_offset"])
 
     monkeypatch.setattr(LogReader, "read", read)
-    with pytest.raises(DamagedError, match="truncated meanwhile"):
+    with pytest.raises(CorruptionError, match="truncated meanwhile"):
         backup_of(node, outside / "one", read_bytes=1)
     assert names(outside) == []
 
@@ -167,7 +167,9 @@ def test_truncation_and_appends_during_a_backup_are_not_reported_as_damage(
         return real(reader, from_offset, max_bytes=named["max_bytes"], until_offset=named["until_offset"])
 
     monkeypatch.setattr(LogReader, "read", read)
-    with pytest.raises(DamagedError, match="truncated meanwhile, as happens when a former master rejoins: try again"):
+    with pytest.raises(
+        CorruptionError, match="truncated meanwhile, as happens when a former master rejoins: try again"
+    ):
         backup_of(node, outside / "one", read_bytes=1)
     assert names(outside) == []
 
@@ -223,7 +225,7 @@ def test_a_damaged_log_gives_no_backup(node: Node, outside: Path) -> None:
     node.store.close()
     with closing(sqlite3.connect(node.data_dir / "log.db")) as database, database:
         database.execute("UPDATE batches SET signature = zeroblob(64) WHERE first_offset = 101")
-    with pytest.raises(DamagedError, match=r"is not valid at offset 101 \(the batch at offset 101 is damaged"):
+    with pytest.raises(CorruptionError, match=r"is not valid at offset 101 \(the batch at offset 101 is damaged"):
         backup_of(node, outside / "one")
     assert names(outside) == []
 
@@ -361,14 +363,14 @@ def test_a_truncated_backup_is_reported_as_damaged(node: Node, outside: Path, tm
     backup_of(node, file)
     os.truncate(file, kept)
     for attempt in (verify_report, lambda file: restored(file, tmp_path / "new")):
-        with pytest.raises(DamagedError):
+        with pytest.raises(CorruptionError):
             attempt(file)
 
 
 def is_restored(file: Path, data_dir: Path) -> bool:
     try:
         return restored(file, data_dir).ok
-    except (DataDirectoryError, DamagedError):
+    except (DataDirectoryError, CorruptionError):
         return False
 
 

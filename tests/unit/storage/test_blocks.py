@@ -12,15 +12,15 @@ from pathlib import Path
 
 import pytest
 
-from replicad.log.base import Base, Retain
+from replicad.log.base import Base, RetentionRecord
 from replicad.log.limits import MAX_INT64
 from replicad.log.record import Messages, encode_headers
 from replicad.log.seal import Part, Sealer
 from replicad.log.tree import Tree
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.verify import verify_directory
-from tests.storage_log import CLUSTER, NODE, KeyPair, LogMaker
 from tests.support.memory_store import tile_in
+from tests.support.storage_log import CLUSTER, NODE, KeyPair, LogMaker
 
 SEALER = Sealer(CLUSTER, NODE, KeyPair().sign, os.urandom)
 
@@ -77,7 +77,7 @@ def test_dropped_records_leave_the_block_in_which_the_log_begins(store: SqliteSt
     dropped = log.appends(60, 7, 3)
     for append in dropped:
         store.append([append], commit_size=0)
-    base = Base(Retain(70, 1, 0, b""), log.tree.edge())
+    base = Base(RetentionRecord(70, 1, 0, b""), log.tree.edge())
     first_kept = log.append(kept)
     store.append([first_kept], commit_size=log.size)
     store.drop(base)

@@ -20,15 +20,15 @@ from typing import Any, NamedTuple, cast
 import pytest
 
 from replicad.config.live import LiveConfig
-from replicad.errors import DamagedError, DataDirectoryError, OffsetExpired, PromiseLostError, StorageError
-from replicad.log.base import RETAIN_PREFIX, Base, Retain, retain_id
+from replicad.errors import CorruptionError, DataDirectoryError, OffsetExpired, PromiseLostError, StorageError
+from replicad.log.base import RETENTION_PREFIX, Base, RetentionRecord, retention_record_id
 from replicad.log.batch import Append, Batch
 from replicad.log.body import decode_records
 from replicad.log.limits import MAX_INT64
 from replicad.log.record import epoch_record_id
 from replicad.log.state import NO_STAMPS, Stamps
 from replicad.log.tree import edge_of, inclusion_proof
-from replicad.node.damage import Damage
+from replicad.node.corruption import KnownCorruption
 from replicad.node.rebuild import rebuild
 from replicad.node.repair import repair_and_load
 from replicad.node.scrub import Scrubber
@@ -36,9 +36,9 @@ from replicad.process.logger import get_logger
 from replicad.storage.sqlite import SqliteStore, database, times
 from replicad.storage.sqlite.ids import schedule
 from replicad.storage.store import Store
-from tests.storage_log import CLUSTER, NODE, KeyPair, LogMaker
 from tests.support.memory_store import MemoryStore
-from tests.support.sqlite_file import FileMap
+from tests.support.storage_log import CLUSTER, NODE, KeyPair, LogMaker
+from tests.unit.storage.sqlite_file import FileMap
 
 BEGIN = 230
 FIRST_MS = LogMaker().time_ms
@@ -64,7 +64,7 @@ def mixed_appends(log: LogMaker, numbers: range) -> list[Append]:
 
 def committed_appends(log: LogMaker) -> list[Append]:
     appends = [log.append(ids=[epoch_record_id(1)], payload_bytes=0), log.append(BEGIN - 1)]
-    appends.append(log.append(ids=["the-greatest-id", retain_id(BEGIN)]))
+    appends.append(log.append(ids=["the-greatest-id", retention_record_id(BEGIN)]))
     appends.append(log.append(23))
     appends.append(log.append(payload_bytes=4200))  # it fills a tile of level 0, which is stored for large records
     appends += mixed_appends(log, range(14))
@@ -119,7 +119,7 @@ class Original:
         for append in uncommitted:
             store.append([append], commit_size=0)
         edge = store.with_tree(BEGIN, lambda hashes: edge_of(hashes, BEGIN))
-        store.drop(Base(Retain(BEGIN, 1, 0, b""), tuple(edge)))
+        store.drop(Base(RetentionRecord(BEGIN, 1, 0, b""), tuple(edge)))
 
     def questions(self, store: Store, size: int) -> Iterator[tuple[str, Callable[[], object]]]:
         """Yield calls of all reading methods. Most need only a part of the log, so that an error hides little."""
@@ -143,7 +143,7 @@ class Original:
             yield f"read since {since_ms}", partial(read_all, store, BEGIN, since_ms=since_ms, until_ms=since_ms + 2)
         for below in (BEGIN + 10, 300, 400, size):
             yield f"root_at {below}", partial(store.root_at, below)
-            for prefix in (*CONSUMERS, RETAIN_PREFIX):
+            for prefix in (*CONSUMERS, RETENTION_PREFIX):
                 yield f"last_id {prefix} {below}", partial(store.last_id, prefix, prefix + "~", size=below)
         yield "with_tree", partial(store.with_tree, BEGIN, lambda hashes: inclusion_proof(hashes, BEGIN, size))
 
@@ -197,7 +197,7 @@ class Trial:
         self._data_dir = data_dir
         self._flip = flip
         self._size = original.uncommitted[-1].batch.end
-        self._damage = Damage(log=LOGGER, changed=lambda: None)
+        self._damage = KnownCorruption(log=LOGGER, changed=lambda: None)
         self._config: Any = SimpleNamespace(
             cluster=CLUSTER,
             node=NODE,
@@ -263,7 +263,7 @@ class Trial:
         for name, ask in self._original.questions(store, self._size):
             try:
                 answer = ask()
-            except DamagedError as exc:
+            except CorruptionError as exc:
                 self._damage.found(exc)
                 has_failed = True
             else:
@@ -277,7 +277,7 @@ class Trial:
         self._answers_all(store)
         store.append(self._original.later, commit_size=0)
         self._size = self._original.later[-1].batch.end
-        with suppress(DamagedError):
+        with suppress(CorruptionError):
             assert not all(store.sweep() for _ in range(20)), "the sweep does not end"
             store.sweep_ids("")
 

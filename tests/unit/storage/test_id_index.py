@@ -12,8 +12,8 @@ from typing import Any
 
 import pytest
 
-from replicad.errors import DamagedError, DiskFullError, IdIndexDamagedError, PromiseLostError
-from replicad.log.base import Base, Retain
+from replicad.errors import CorruptionError, DiskFullError, IdIndexCorruptionError, PromiseLostError
+from replicad.log.base import Base, RetentionRecord
 from replicad.log.limits import MAX_INT64
 from replicad.log.tree import Tree, edge_length, tile_levels
 from replicad.storage.sqlite import SqliteStore
@@ -21,7 +21,7 @@ from replicad.storage.sqlite.ids import entries, schedule
 from replicad.storage.sqlite.ids.buckets import Buckets
 from replicad.storage.store import MAX_KEY_OFFSETS, Gap, ScrubStep
 from replicad.storage.verify import verify_directory
-from tests.storage_log import CLUSTER, NODE, SMALL_SCHEDULE, LogMaker, repair_ids
+from tests.support.storage_log import CLUSTER, NODE, SMALL_SCHEDULE, LogMaker, repair_ids
 
 ROUND = SMALL_SCHEDULE.round_records
 GENERATION = SMALL_SCHEDULE.generation_records
@@ -48,7 +48,7 @@ class Log:
         self.offsets = {record_id: offset for record_id, offset in self.offsets.items() if offset < size}
 
     def base_here(self) -> Base:
-        return Base(Retain(self.maker.size, 1, 0, b""), self.maker.tree.edge())
+        return Base(RetentionRecord(self.maker.size, 1, 0, b""), self.maker.tree.edge())
 
     def restart(self) -> None:
         self.store.close()
@@ -78,7 +78,7 @@ class Log:
         for record_id, offset in self.offsets.items():
             try:
                 assert self.store.find_ids([record_id]) == {record_id: offset}
-            except DamagedError:
+            except CorruptionError:
                 errors += 1
         return errors
 
@@ -108,7 +108,7 @@ def test_a_damaged_bucket_fails_its_lookups_until_it_is_rebuilt(log: Log, damage
     assert "of the index of ids is damaged" in log.fault()
     log.add(ROUND)  # the bucket's next turn must not make it look intact
     assert log.failing_lookups() > 0
-    with pytest.raises(IdIndexDamagedError):
+    with pytest.raises(IdIndexCorruptionError):
         log.scrub()
     assert repair_ids(log.store) > 0
     assert log.finds_all()
@@ -157,7 +157,7 @@ def test_the_ids_of_a_damaged_block_fail_and_all_do_if_the_journal_lacks_them_to
     log.sql("DELETE FROM id_journal")
     log.restart()
     assert log.failing_lookups() == 260
-    with pytest.raises(DamagedError) as raised:
+    with pytest.raises(CorruptionError) as raised:
         log.store.load()
     assert raised.value.offset == 192
 
@@ -302,7 +302,9 @@ def test_verify_refuses_a_bucket_whose_entries_are_out_of_order(log: Log) -> Non
 
 def test_verify_refuses_an_invented_reserved_id_among_records_that_may_be_dropped(log: Log) -> None:
     log.add(ids=["a", "replicad:consumer:real"])
-    log.store.append([log.maker.append(), log.maker.append_messages(Retain(2, 1, 0, b"").message())], commit_size=0)
+    log.store.append(
+        [log.maker.append(), log.maker.append_messages(RetentionRecord(2, 1, 0, b"").message())], commit_size=0
+    )
     assert log.fault() == ""
     log.sql("INSERT INTO ids VALUES ('replicad:consumer:invented', 0)")
     log.sql("INSERT INTO ids_copy VALUES ('replicad:consumer:invented', 0)")

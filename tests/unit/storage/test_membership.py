@@ -14,7 +14,7 @@ from replicad.log.state import NO_STAMPS, Membership, Stamps, StoreState
 from replicad.storage.bootstrap import mark_new_cluster
 from replicad.storage.salvage import emptying, rebuilding
 from replicad.storage.sqlite import SqliteStore
-from tests.storage_log import CLUSTER, NODE, LogMaker
+from tests.support.storage_log import CLUSTER, NODE, LogMaker
 from tests.support.stored_blocks import execute
 
 STAMPS = Stamps(own=5, log_id=7, heard={"node-2": 6}, excused={"node-2": 1})

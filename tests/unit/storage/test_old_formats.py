@@ -21,7 +21,7 @@ from replicad.storage.restore import restore
 from replicad.storage.salvage import emptying, rebuilding
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.verify import verify_directory
-from tests.storage_log import CLUSTER, NODE, KeyPair, LogMaker
+from tests.support.storage_log import CLUSTER, NODE, KeyPair, LogMaker
 
 VECTORS = Path(__file__).parents[2] / "vectors/release-0.4"
 ROOT = "d4de8051b84b919cfb57a69fcd9cf484c0e4ec0f409455387d456ca90907a56e"

@@ -19,7 +19,7 @@ from replicad.errors import DataDirectoryError, DirectoryInUseError
 from replicad.storage import openers
 from replicad.storage.salvage import emptying, rebuilding
 from replicad.storage.sqlite import SqliteStore
-from tests.storage_log import CLUSTER, NODE
+from tests.support.storage_log import CLUSTER, NODE
 from tests.support.waiting import PATIENCE_S
 
 

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from replicad.core.messages import AppendBatch
-from replicad.errors import DamagedError, DataDirectoryError, InvariantError, StorageError
+from replicad.errors import CorruptionError, DataDirectoryError, InvariantError, StorageError
 from replicad.log.batch import Batch
 from replicad.log.keyring import TrustedKey
 from replicad.storage.quarantine import (
@@ -28,7 +28,7 @@ from replicad.storage.quarantine import (
     write_quarantine,
 )
 from replicad.wire.frames import decode_master_frame, encode_master_frame
-from tests.storage_log import CLUSTER, NODE, KeyPair, LogMaker
+from tests.support.storage_log import CLUSTER, NODE, KeyPair, LogMaker
 
 KEYS = {NODE: [TrustedKey("0c0ffee0", KeyPair())]}
 TIME_MS = 1_700_000_000_123
@@ -170,7 +170,7 @@ def test_a_changed_byte_is_detected_before_anything_is_returned(tmp_path: Path, 
     content = bytearray(path.read_bytes())
     content[at] ^= 1
     path.write_bytes(content)
-    with pytest.raises(DamagedError, match="SHA-256"):
+    with pytest.raises(CorruptionError, match="SHA-256"):
         next(read_quarantine(tmp_path, manifest, decode=decode))
 
 

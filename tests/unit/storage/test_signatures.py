@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from replicad.errors import DamagedError, DataDirectoryError
+from replicad.errors import CorruptionError, DataDirectoryError
 from replicad.log.keyring import Keyring
 from replicad.storage.signatures import epoch_boundary_batches, last_signed
 from replicad.storage.sqlite import SqliteStore
@@ -61,7 +61,7 @@ def test_each_key_ends_at_its_last_batch_even_if_keys_alternate(directory: Path)
 )
 def test_damage_does_not_make_a_key_end_earlier(directory: Path, change: str, offset: int) -> None:
     execute(database_path(directory), f"{change} WHERE first_offset = ?", offset)
-    with pytest.raises(DamagedError):
+    with pytest.raises(CorruptionError):
         last_signed(directory, cluster=CLUSTER, node="n1", keys=[node_key("n1", 3)])
 
 
@@ -116,7 +116,7 @@ def test_a_row_with_wrong_types_is_reported_as_damage(directory: Path) -> None:
         with closing(sqlite3.connect(database_path(directory))) as connection, connection:
             connection.execute("PRAGMA writable_schema = ON")
             connection.execute(statement)
-    with pytest.raises(DamagedError, match="the table batches has a row of"):
+    with pytest.raises(CorruptionError, match="the table batches has a row of"):
         last_signed(directory, cluster=CLUSTER, node="n1", keys=[node_key("n1")])
 
 
@@ -124,5 +124,5 @@ def test_a_row_with_wrong_types_is_reported_as_damage(directory: Path) -> None:
 def test_a_row_with_impossible_numbers_is_reported_as_damage(directory: Path, column: str) -> None:
     with closing(sqlite3.connect(database_path(directory))) as connection, connection:
         connection.execute(f"UPDATE batches SET {column} = -1 WHERE first_offset = 11")  # noqa: S608
-    with pytest.raises(DamagedError, match="the batch at offset 11 has invalid numbers"):
+    with pytest.raises(CorruptionError, match="the batch at offset 11 has invalid numbers"):
         last_signed(directory, cluster=CLUSTER, node="n1", keys=[node_key("n1")])

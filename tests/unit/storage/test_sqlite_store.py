@@ -19,7 +19,7 @@ from pathlib import Path
 
 import pytest
 
-from replicad.errors import DamagedError, DataDirectoryError, DiskFullError
+from replicad.errors import CorruptionError, DataDirectoryError, DiskFullError
 from replicad.files import our_user
 from replicad.log.block import EncodedBlock
 from replicad.storage.lock import DirectoryLock
@@ -27,8 +27,8 @@ from replicad.storage.sqlite import SqliteStore, database
 from replicad.storage.sqlite.blocks import decode_row
 from replicad.storage.store import READ_THREADS
 from replicad.storage.verify import verify_directory
-from tests.storage_log import CLUSTER, NODE, LogMaker, other_program_reading
 from tests.support.directories import share_with_group
+from tests.support.storage_log import CLUSTER, NODE, LogMaker, other_program_reading
 
 pytestmark = pytest.mark.usefixtures("full_wal")
 
@@ -53,7 +53,7 @@ def store(data_dir: Path) -> Iterator[SqliteStore]:
 
 def start_writer(data_dir: Path, seed: int) -> subprocess.Popen[str]:
     return subprocess.Popen(
-        [sys.executable, "-m", "tests.storage_writer", str(data_dir), str(seed)],
+        [sys.executable, "-m", "tests.support.storage_writer", str(data_dir), str(seed)],
         cwd=ROOT,
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
@@ -195,7 +195,7 @@ def test_a_link_in_place_of_the_log_is_refused_with_a_remedy_and_kept(
 def test_a_file_that_is_not_a_database_is_reported_as_damaged(data_dir: Path) -> None:
     data_dir.mkdir(mode=0o700)
     (data_dir / "log.db").write_bytes(b"no database" * 1000)
-    with pytest.raises(DamagedError):
+    with pytest.raises(CorruptionError):
         open_store(data_dir)
 
 
@@ -250,7 +250,7 @@ def test_a_damaged_end_of_the_log_is_found_at_the_start(data_dir: Path, statemen
     store.append(log.appends(*[100] * 10), commit_size=0)
     store.close()
     change(data_dir, statement)
-    with pytest.raises(DamagedError):
+    with pytest.raises(CorruptionError):
         open_store(data_dir).load()
 
 
@@ -265,7 +265,7 @@ def test_a_failed_append_changes_nothing_and_the_next_one_succeeds(store: Sqlite
     store._writer.connection.execute(
         "CREATE TEMP TRIGGER fail BEFORE INSERT ON batches WHEN NEW.count = 1 BEGIN SELECT RAISE(ABORT, 'no'); END"
     )
-    with pytest.raises(DamagedError):
+    with pytest.raises(CorruptionError):
         store.append(failing, commit_size=301)
     assert store.find_ids(["new", "id-000000300"]) == {}
     log.rewind(kept)

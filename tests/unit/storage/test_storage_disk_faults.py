@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from replicad.errors import (
-    DamagedError,
+    CorruptionError,
     DiskFailedError,
     DiskFullError,
     InvariantError,
@@ -24,7 +24,7 @@ from replicad.storage.errors import from_os, from_sqlite
 from replicad.storage.quarantine import DIRECTORY_NAME, write_quarantine
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.verify import verify_directory
-from tests.storage_log import CLUSTER, NODE, KeyPair, LogMaker, other_program_reading
+from tests.support.storage_log import CLUSTER, NODE, KeyPair, LogMaker, other_program_reading
 
 pytestmark = pytest.mark.usefixtures("full_wal")
 
@@ -201,7 +201,7 @@ def test_a_disk_that_fails_a_write_stops_all_writing_until_the_next_start(tmp_pa
     """With a file size limit the kernel returns EFBIG, which SQLite treats as a disk failure."""
     data_dir = tmp_path / "data"
     writer = subprocess.Popen(
-        ["prlimit", "--fsize=300000:", sys.executable, "-m", "tests.storage_writer", str(data_dir), "1"],
+        ["prlimit", "--fsize=300000:", sys.executable, "-m", "tests.support.storage_writer", str(data_dir), "1"],
         cwd=ROOT,
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
@@ -260,7 +260,7 @@ def test_a_damaged_page_is_reported_as_damage(tmp_path: Path) -> None:
     content = bytearray(path.read_bytes())
     content[4096 * 8 :] = b"\xff" * (len(content) - 4096 * 8)
     path.write_bytes(content)
-    with pytest.raises(DamagedError):
+    with pytest.raises(CorruptionError):
         open_and_close(data_dir)
 
 
@@ -301,10 +301,10 @@ def test_quarantine_on_a_full_disk_reports_it_and_leaves_no_files(small_disk: Pa
         (sqlite3.SQLITE_IOERR_WRITE, "disk I/O error", DiskFailedError),
         (sqlite3.SQLITE_IOERR_READ, "disk I/O error", DiskFailedError),
         (sqlite3.SQLITE_READONLY, "attempt to write a readonly database", DiskFailedError),
-        (sqlite3.SQLITE_CORRUPT, "database disk image is malformed", DamagedError),
-        (sqlite3.SQLITE_NOTADB, "file is not a database", DamagedError),
-        (sqlite3.SQLITE_CONSTRAINT_PRIMARYKEY, "UNIQUE constraint failed: batches.first_offset", DamagedError),
-        (sqlite3.SQLITE_ERROR, "no such table: ids", DamagedError),
+        (sqlite3.SQLITE_CORRUPT, "database disk image is malformed", CorruptionError),
+        (sqlite3.SQLITE_NOTADB, "file is not a database", CorruptionError),
+        (sqlite3.SQLITE_CONSTRAINT_PRIMARYKEY, "UNIQUE constraint failed: batches.first_offset", CorruptionError),
+        (sqlite3.SQLITE_ERROR, "no such table: ids", CorruptionError),
         (sqlite3.SQLITE_ERROR, "syntax error", InvariantError),
         (None, "Cannot operate on a closed database.", InvariantError),
     ],

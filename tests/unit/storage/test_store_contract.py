@@ -12,8 +12,8 @@ import pytest
 
 from replicad.core.admission import Posts
 from replicad.core.effects import Effect, FindIds, ReadContent, Submit
-from replicad.errors import DamagedError, InvariantError, OffsetExpired
-from replicad.log.base import Base, Retain
+from replicad.errors import CorruptionError, InvariantError, OffsetExpired
+from replicad.log.base import Base, RetentionRecord
 from replicad.log.batch import Append, Batch
 from replicad.log.body import decode_records
 from replicad.log.record import Messages, encode_headers, parse_leaf, payload_digest
@@ -24,9 +24,9 @@ from replicad.log.voters import EpochLists
 from replicad.node.reads import read_contents
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.store import Store
-from tests.storage_log import CLUSTER, NODE, LogMaker
 from tests.support.builders import LogBuilder, messages
 from tests.support.memory_store import MemoryStore, tile_in
+from tests.support.storage_log import CLUSTER, NODE, LogMaker
 from tests.support.transcript import show_all
 
 EVERYTHING = 1 << 62
@@ -95,14 +95,14 @@ def test_records_are_read_by_their_offsets(store: Store, offsets: Sequence[int])
 
 def test_records_outside_the_log_are_an_error_once_they_are_reached(store: Store, log: LogMaker) -> None:
     store.append([log.append(3)], commit_size=3)
-    base = Base(Retain(3, 1, 0, b""), log.tree.edge())
+    base = Base(RetentionRecord(3, 1, 0, b""), log.tree.edge())
     store.append([log.append(2)], commit_size=5)
     store.drop(base)
     with pytest.raises(OffsetExpired):
         list(store.records([2, 3]))
     records = store.records(range(4, EVERYTHING))
     assert next(records).offset == 4
-    with pytest.raises(DamagedError, match="no batch holds offset 5"):
+    with pytest.raises(CorruptionError, match="no batch holds offset 5"):
         next(records)
 
 

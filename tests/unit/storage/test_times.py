@@ -14,8 +14,8 @@ from replicad.log.limits import MAX_INT64
 from replicad.log.tree import Tree
 from replicad.storage.sqlite import SqliteStore, times
 from replicad.storage.store import Gap
-from tests.storage_log import CLUSTER, NODE, LogMaker
 from tests.support.memory_store import MemoryStore
+from tests.support.storage_log import CLUSTER, NODE, LogMaker
 
 
 def compare(store: SqliteStore, model: MemoryStore, rng: random.Random) -> None:

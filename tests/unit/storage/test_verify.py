@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 import zstandard
 
-from replicad.errors import DamagedError, DataDirectoryError, ReplicadError
+from replicad.errors import CorruptionError, DataDirectoryError, ReplicadError
 from replicad.log.block import join_blocks
 from replicad.log.limits import MAX_PAYLOAD_BYTES
 from replicad.log.record import payload_digest
@@ -25,7 +25,7 @@ from replicad.storage.evidence import Proof
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.sqlite.state import stored_state, write_state
 from replicad.storage.verify import SignerRun, VerificationReport, Violation, verify_directory
-from tests.storage_log import CLUSTER, NODE, KeyPair, LogMaker
+from tests.support.storage_log import CLUSTER, NODE, KeyPair, LogMaker
 from tests.support.stored_blocks import (
     edit_record,
     execute,
@@ -422,7 +422,7 @@ def test_a_wrong_cluster_missing_directory_or_running_daemon_is_not_damage(direc
 
 def test_a_file_that_is_not_a_database_is_reported_as_damaged(directory: Path) -> None:
     (directory / "log.db").write_bytes(b"x" * 10_000)
-    with pytest.raises(DamagedError):
+    with pytest.raises(CorruptionError):
         verify(directory)
 
 
@@ -445,7 +445,7 @@ def killed(tmp_path: Path) -> tuple[Path, int]:
     """A data directory after kill -9, with its newest batches in the WAL, and the last acknowledged size."""
     data_dir = tmp_path / "killed"
     writer = subprocess.Popen(
-        [sys.executable, "-m", "tests.storage_writer", str(data_dir), "1"],
+        [sys.executable, "-m", "tests.support.storage_writer", str(data_dir), "1"],
         cwd=ROOT,
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,

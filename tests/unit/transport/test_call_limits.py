@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from replicad.net import turns as turns_module
-from replicad.net.turns import RestRules, Turns
+from replicad.net import fair_scheduling
+from replicad.net.fair_scheduling import FairScheduler, RestRules
 from replicad.transport.call_limits import CallLimits
 from replicad.wire import rpcs
 
@@ -32,8 +32,8 @@ async def test_a_principal_that_seems_alone_rests_while_it_opens_many_posts(
     rpc: rpcs.Rpc[Any, Any], calls: int, age_s: float, must_rest: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     now = 0.0
-    monkeypatch.setattr(turns_module, "time", SimpleNamespace(monotonic=lambda: now, thread_time=lambda: now))
-    turns = Turns(rules=RULES)
+    monkeypatch.setattr(fair_scheduling, "time", SimpleNamespace(monotonic=lambda: now, thread_time=lambda: now))
+    turns = FairScheduler(rules=RULES)
     live: Any = SimpleNamespace(config=SimpleNamespace(limits=SimpleNamespace(principal_calls=1024, connections=1024)))
     unused_log: Any = None
     limits = CallLimits(live, turns, unused_log)

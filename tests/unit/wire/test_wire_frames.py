@@ -25,7 +25,7 @@ from replicad.core.messages import (
     WorkerFrame,
 )
 from replicad.errors import PeerError
-from replicad.log.base import Base, Retain
+from replicad.log.base import Base, RetentionRecord
 from replicad.log.batch import Batch
 from replicad.wire.frames import decode_master_frame, decode_worker_frame, encode_master_frame, encode_worker_frame
 from replicad.wire.v1 import replication_pb2 as pb
@@ -48,7 +48,7 @@ BATCH = Batch(3, 100, 2, 1_700_000_000_000, ROOT, "node-1", b"s" * 64, b"body")
         RootQuery(7),
         Truncate(0),
         Truncate(9),
-        InstallBase(Base(Retain(2, 1, 0, b""), (bytes(64),)), BATCH),
+        InstallBase(Base(RetentionRecord(2, 1, 0, b""), (bytes(64),)), BATCH),
         AppendBatch(BATCH, 99),
         Heartbeat(0, 0),
         Heartbeat(5, 6),

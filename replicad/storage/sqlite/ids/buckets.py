@@ -12,7 +12,7 @@ import struct
 import zlib
 from collections.abc import Mapping
 
-from replicad.errors import DamagedError
+from replicad.errors import CorruptionError
 from replicad.log.block import next_border
 from replicad.storage.sqlite.ids import schedule
 from replicad.storage.sqlite.ids.entries import ENTRY_BYTES, bytes_below
@@ -32,11 +32,11 @@ class Buckets:
     """Encodes and checks the rows of one file. It never changes, so all threads can use it."""
 
     def __init__(self, connection: sqlite3.Connection) -> None:
-        """Read the file's secret. Raises DamagedError."""
+        """Read the file's secret. Raises CorruptionError."""
         # As a blob, because a damaged text may not be UTF-8.
         row = connection.execute("SELECT CAST(value AS BLOB) FROM meta WHERE key = ?", (ID_SECRET_KEY,)).fetchone()
         if row is None or not row[0]:
-            raise DamagedError("the secret of the index of ids is missing: the file is damaged")
+            raise CorruptionError("the secret of the index of ids is missing: the file is damaged")
         self.secret: bytes = row[0]
         self.schedule = schedule.SCHEDULE
         self._round_records = self.schedule.round_records
@@ -74,7 +74,7 @@ class Buckets:
         return {row: self.entries_of(row, turn, stored.get(row, b"")) for row, turn in turns.items()}
 
     def undo_turns(self, connection: sqlite3.Connection, truncated: range) -> None:
-        """Undo the turns of these offsets. Raises DamagedError if the structure of the table is damaged.
+        """Undo the turns of these offsets. Raises CorruptionError if the structure of the table is damaged.
 
         Other records repeat these turns. If a damaged table then kept the old row beside the new one, the old one would
         pass the checks, and the ids of those records would look new.
@@ -94,4 +94,4 @@ class Buckets:
             store_rows(connection, TABLE, stored)
         # A row that a search by its number misses can be found again after SQLite has moved it to another page.
         if missing and any(row in missing for (row,) in connection.execute("SELECT number FROM id_buckets").fetchall()):
-            raise DamagedError("the buckets of the index of ids are out of order: the file is damaged")
+            raise CorruptionError("the buckets of the index of ids are out of order: the file is damaged")

@@ -9,7 +9,7 @@ from contextlib import suppress
 from itertools import islice
 from typing import NamedTuple
 
-from replicad.errors import DamagedError, IdIndexDamagedError
+from replicad.errors import CorruptionError, IdIndexCorruptionError
 from replicad.log.batch import Append
 from replicad.log.block import next_border
 from replicad.storage.sqlite.blocks import block_at
@@ -59,7 +59,7 @@ class Lookup:
             self._matches[index].append(_Match(copies[self._bucket_numbers[index]], self._size))
 
     def fetch(self, connection: sqlite3.Connection, *, begin: int) -> None:
-        """Search the rows of a log with this begin. Raises IdIndexDamagedError if one is damaged; DamagedError."""
+        """Search the rows of a log with this begin. Raises IdIndexCorruptionError if one is damaged; CorruptionError."""
         self._begin = begin
         schedule = self._buckets.schedule
         indexes: defaultdict[int, list[int]] = defaultdict(list)  # of the hashes in each bucket
@@ -69,7 +69,7 @@ class Lookup:
         while turns := dict(islice(required, _FETCH_ROWS)):
             for row, entries in self._buckets.fetch(connection, turns).items():
                 if entries is None:
-                    raise IdIndexDamagedError(row)
+                    raise IdIndexCorruptionError(row)
                 for index in indexes[row % schedule.buckets]:
                     if self._tags[index] in entries:
                         self._matches[index].append(_Match(entries, turns[row]))
@@ -102,7 +102,7 @@ def lookup_of(waiting: WaitingEntries, texts: Sequence[str]) -> Lookup:
 
 
 def confirmed_ids(connection: sqlite3.Connection, lookup: Lookup, ids: Sequence[str]) -> dict[str, int]:
-    """Return the offsets of those ids of a fetched look-up that records really have. Raises DamagedError."""
+    """Return the offsets of those ids of a fetched look-up that records really have. Raises CorruptionError."""
     candidates = {(offset, ids[index]) for index in lookup.matching() for offset in lookup.offsets(index, OF_ID)}
     # They ascend, so if retention has allowed an id again, its newer record counts.
     return {record_id: offset for offset, record_id in _confirmed(connection, candidates)}
@@ -174,6 +174,6 @@ class IndexCheck(Lookup):
             if not earlier:
                 continue
             record_id = self._ids[offset - self._first_offset]
-            with suppress(DamagedError):  # the check of that record reports its damage
+            with suppress(CorruptionError):  # the check of that record reports its damage
                 for other, _ in islice(_confirmed(connection, {(other, record_id) for other in earlier}), 1):
                     yield Corruption(offset, f"the id is in the log twice, at offsets {other} and {offset}")

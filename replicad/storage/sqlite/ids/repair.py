@@ -57,7 +57,7 @@ class BucketRepair:
         return [self._generation * self._schedule.buckets + bucket for bucket in self._entries]
 
     def step(self, connection: sqlite3.Connection, kept: range, *, commit_size: int) -> bool:
-        """Check some rows, or else hash some committed records. Return whether more is left. Raises DamagedError."""
+        """Check some rows, or else hash some committed records. Return whether more is left. Raises CorruptionError."""
         if self._unchecked and len(self._entries) < _MAX_ROWS:
             for row in damaged_rows(connection, self._buckets, self._unchecked.pop(), kept):
                 generation, bucket = divmod(row, self._schedule.buckets)
@@ -90,7 +90,7 @@ class BucketRepair:
         self._hashed_to = offsets.stop
 
     def write(self, connection: sqlite3.Connection, kept: range) -> None:
-        """Hash the remaining records and write the rows, in the caller's transaction. Raises DamagedError."""
+        """Hash the remaining records and write the rows, in the caller's transaction. Raises CorruptionError."""
         self._hash(connection, self._unhashed(kept))
         turns = self._schedule.required_rows(set(self._entries), begin=kept.start, size=kept.stop)
         rows = {row: self._row_at(row, turns[row]) for row in self.rows if row in turns}

@@ -15,13 +15,13 @@ import sqlite3
 from collections.abc import Sequence
 from contextlib import suppress
 
-from replicad.errors import DamagedError, DerivedDataDamagedError
-from replicad.log.base import RETAIN_PREFIX, retain_id
+from replicad.errors import CorruptionError, DerivedDataCorruptionError
+from replicad.log.base import RETENTION_PREFIX, retention_record_id
 from replicad.log.batch import Append
 from replicad.log.limits import MAX_INT64
 from replicad.log.record import RESERVED_ID_PREFIX
 from replicad.storage.sqlite.schema import check_types
-from replicad.storage.sqlite.state import stored_begin
+from replicad.storage.sqlite.state import stored_start_offset
 
 TABLES = ("ids", "ids_copy")
 
@@ -61,11 +61,11 @@ def greatest_posted(appends: Sequence[Append]) -> str:
 def last(connection: sqlite3.Connection, start: str, stop: str, *, begin: int, size: int) -> tuple[str, int] | None:
     """Return the greatest id from ``start`` up to ``stop`` among the first ``size`` records, and its offset.
 
-    The connection must be in a transaction. Raises DamagedError.
+    The connection must be in a transaction. Raises CorruptionError.
     """
     row, copy = (_last_in(connection, table, start, stop, range(begin, size)) for table in TABLES)
     if row != copy:
-        raise DerivedDataDamagedError(f"the index of reserved ids is damaged: it has {row}, but its copy has {copy}")
+        raise DerivedDataCorruptionError(f"the index of reserved ids is damaged: it has {row}, but its copy has {copy}")
     return row
 
 
@@ -86,21 +86,21 @@ def complete_from(connection: sqlite3.Connection) -> int:
     A retain record allows nodes to drop the records below its begin, and a master that has dropped them accepts their
     ids again. This node may still keep those records. Then an id can be in its log twice, and the index has the newer.
     """
-    begin = stored_begin(connection)
+    begin = stored_start_offset(connection)
     # The repair of a damaged table needs this too. If the two differ, the higher offset is the safe one.
     for table in TABLES:
-        with suppress(DamagedError):
+        with suppress(CorruptionError):
             begin = max(begin, _newest_begin(connection, table))
     return begin
 
 
 def _newest_begin(connection: sqlite3.Connection, table: str) -> int:
     """Return the begin that the newest retain record allows; 0 if there is none."""
-    newest_retain = _last_in(connection, table, RETAIN_PREFIX, retain_id(MAX_INT64), range(MAX_INT64))
+    newest_retain = _last_in(connection, table, RETENTION_PREFIX, retention_record_id(MAX_INT64), range(MAX_INT64))
     if newest_retain is None:
         return 0
     record_id, offset = newest_retain
-    digits = record_id.removeprefix(RETAIN_PREFIX)  # the id of a retain record ends with its begin
+    digits = record_id.removeprefix(RETENTION_PREFIX)  # the id of a retain record ends with its begin
     if digits.isdigit() and int(digits) < offset:
         return int(digits)
     return 0  # the row is damaged
@@ -119,7 +119,7 @@ def delete(connection: sqlite3.Connection, ids: Sequence[str]) -> None:
 
 
 def check_separate(connection: sqlite3.Connection) -> None:
-    """Raise DamagedError if a damaged pointer leads from one table to a page of the other, whose rows then repeat.
+    """Raise CorruptionError if a damaged pointer leads from one table to a page of the other, whose rows then repeat.
 
     A repair would write through that pointer, and damage both tables alike. This reads the whole tables.
     """
@@ -128,7 +128,7 @@ def check_separate(connection: sqlite3.Connection) -> None:
         return
     for table in TABLES:
         if connection.execute(_HAS_REPEATS.format(table=table)).fetchone()[0]:
-            raise DamagedError(f"the table {table} has rows twice: the file is damaged")
+            raise CorruptionError(f"the table {table} has rows twice: the file is damaged")
 
 
 def delete_offsets(connection: sqlite3.Connection, start: int, stop: int) -> None:

@@ -48,7 +48,7 @@ class WaitingEntries:
     """
 
     def __init__(self, connection: sqlite3.Connection, *, begin: int, size: int) -> None:
-        """Restore the entries of a log with the offsets from ``begin`` up to ``size``. Raises DamagedError."""
+        """Restore the entries of a log with the offsets from ``begin`` up to ``size``. Raises CorruptionError."""
         self.buckets = Buckets(connection)
         self.size = size
         self.has_uncommitted = False
@@ -164,7 +164,7 @@ class WaitingEntries:
 
 
 def stored_hints(connection: sqlite3.Connection, secret: bytes, start: int, stop: int) -> list[bytes]:
-    """Compute the hints of the records from ``start`` up to ``stop``. Raises DamagedError."""
+    """Compute the hints of the records from ``start`` up to ``stop``. Raises CorruptionError."""
     hints = []
     for block in blocks_from(connection, start, stop):
         first_offset = max(start, block.first_offset)

@@ -19,7 +19,7 @@ from replicad.dev import create
 from replicad.errors import BadRequest, Forbidden, Unavailable
 from replicad.log.limits import MAX_INT64
 from replicad.log.streams import Streams
-from replicad.net.turns import Turns
+from replicad.net.fair_scheduling import FairScheduler
 from replicad.process.logger import get_logger
 from replicad.security.roles import hash_of
 from replicad.services.audit.events import PAYLOAD_BYTES
@@ -61,7 +61,7 @@ class Host:
         self.now_s = 0.0
         self.client_records_end = 100
         self.live = LiveConfig(config)
-        self.gate = Gate(self.live, Turns(), tls=None, logger=LOG)
+        self.gate = Gate(self.live, FairScheduler(), tls=None, logger=LOG)
         self.queue = AuditQueue(data_dir, log=LOG, max_events=8)
         self.recorder = ReadRecorder(
             self.live,

@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from replicad.errors import DamagedError, InvariantError, OffsetExpired, PeerError, Unavailable
-from replicad.log.base import Base, Retain, check_base, parse_retain, retain_id
+from replicad.errors import CorruptionError, InvariantError, OffsetExpired, PeerError, Unavailable
+from replicad.log.base import Base, RetentionRecord, check_base, parse_retention_record, retention_record_id
 from replicad.log.body import decode_records
 from replicad.log.limits import MAX_INT64
 from replicad.log.state import EpochRecord, Membership
@@ -161,7 +161,7 @@ def test_a_wrong_edge_or_epoch_is_refused() -> None:
     for wrong in (base._replace(edge=(bytes(6 * 32),)), base._replace(retain=base.retain._replace(epoch=2))):
         with pytest.raises(PeerError):
             check_base(wrong, first, cluster=CLUSTER, keyring=keyring())
-    assert parse_retain(base.retain.encode()) == Retain(6, 1, 0, LISTS.encode())
+    assert parse_retention_record(base.retain.encode()) == RetentionRecord(6, 1, 0, LISTS.encode())
 
 
 @pytest.mark.parametrize(("begin", "duplicates"), [(1, [6, 7]), (3, [7]), (4, [])])
@@ -169,7 +169,7 @@ def test_an_id_can_be_used_again_only_after_a_retain_record_above_it(
     tmp_path: Path, begin: int, duplicates: list[int]
 ) -> None:
     log = log_of(2, 2)
-    log.add_messages(Retain(begin, 1, 0, LISTS.encode()).message())
+    log.add_messages(RetentionRecord(begin, 1, 0, LISTS.encode()).message())
     log.add_messages(messages("m-000001", "m-000003"))
     with closing(open_store(tmp_path / "data")) as store:
         catch_up(store, log)
@@ -180,7 +180,7 @@ def test_an_id_can_be_used_again_only_after_a_retain_record_above_it(
 def test_the_newer_record_of_an_id_is_found(store: Store) -> None:
     log = log_of(2, 2)
     catch_up(store, log)
-    record = log.add_messages(Retain(3, 1, 0, LISTS.encode()).message())
+    record = log.add_messages(RetentionRecord(3, 1, 0, LISTS.encode()).message())
     again = log.add_messages(messages("m-000001"))
     store.append([record, again], commit_size=0)  # this node drops nothing
     assert store.find_ids(["m-000001", "m-000002"]) == {"m-000001": 6, "m-000002": 2}
@@ -192,7 +192,7 @@ def log_with_a_reserved_id_twice() -> LogBuilder:
     log = log_of()
     log.add_messages(messages("replicad:a", "replicad:b"))
     log.add(2)
-    log.add_messages(Retain(3, 1, 0, LISTS.encode()).message())
+    log.add_messages(RetentionRecord(3, 1, 0, LISTS.encode()).message())
     log.add_messages(messages("replicad:a"))
     return log
 
@@ -302,11 +302,11 @@ def test_damaged_metadata_deletes_nothing(tmp_path: Path) -> None:
     log = log_of(5, 3, 3)
     with closing(open_store(data := tmp_path / "data")) as store:
         base = retain(store, log, 6)
-    for wrong in ((retain_id(9), log.size - 1), (retain_id(6), 7)):
+    for wrong in ((retention_record_id(9), log.size - 1), (retention_record_id(6), 7)):
         change(data, 'UPDATE ids SET id = ?, "offset" = ? WHERE id LIKE ?', *wrong, "replicad:retain:%")
         change(data, 'UPDATE ids_copy SET id = ?, "offset" = ? WHERE id LIKE ?', *wrong, "replicad:retain:%")
         with closing(open_store(data)) as store:
-            with pytest.raises(DamagedError):
+            with pytest.raises(CorruptionError):
                 retention.base_to_drop(store, 9, size=log.size)
             assert not store.sweep()
     with closing(open_store(data)) as store:
@@ -315,7 +315,7 @@ def test_damaged_metadata_deletes_nothing(tmp_path: Path) -> None:
     at = content.index(b" eyJiZWdpbiI6")  # {"begin": in base64
     for place in range(at - 8, at + 400, 23):
         (data / "log.db").write_bytes(content[:place] + bytes([content[place] ^ 2]) + content[place + 1 :])
-        with pytest.raises(DamagedError, match="the base"):
+        with pytest.raises(CorruptionError, match="the base"):
             open_store(data)
         assert "the base" in str(verified(data).fault)
 

@@ -20,11 +20,11 @@ from replicad.log.record import Messages
 from replicad.services.consumers.positions import Positions
 from replicad.services.retention import expiry
 from replicad.services.retention.ages import Ages, MarkKeeper
+from replicad.services.retention.blockers import Wait, WaitKind
 from replicad.services.retention.clock_watch import ClockWatch
 from replicad.services.retention.dropper import Dropper
 from replicad.services.retention.expiry import Consent, Mark
 from replicad.services.retention.proposer import Proposer
-from replicad.services.retention.waits import Wait, WaitKind
 from tests.support.builders import WALL_MS
 from tests.support.memory_store import MemoryStore
 from tests.unit.services.retention.test_retention import catch_up, log_of, retain

@@ -13,9 +13,9 @@ from unittest.mock import patch
 
 import pytest
 
-from replicad.client.notes import explanation_of
+from replicad.client.hints import explanation_of
 from replicad.errors import BadRequest, OffsetExpired, Unavailable
-from replicad.log.base import Retain
+from replicad.log.base import RetentionRecord
 from replicad.services.retention.expiry import base_for
 from replicad.services.search import recent_fields
 from replicad.services.search.blocks import IndexLimits
@@ -101,7 +101,7 @@ def test_a_damaged_column_changes_no_answer_and_is_built_again(log: SearchedLog,
 
 
 def test_a_count_over_dropped_records_fails_although_the_columns_have_them(log: SearchedLog) -> None:
-    log.store.drop(base_for(log.store, Retain(100, 1, 0, b"")))
+    log.store.drop(base_for(log.store, RetentionRecord(100, 1, 0, b"")))
     with pytest.raises(OffsetExpired):
         log.count(Filter())
     assert log.count(Filter(), range(100, SIZE)) == (SIZE - 100, {(0,): SIZE - 100})

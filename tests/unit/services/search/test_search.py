@@ -18,8 +18,8 @@ from unittest.mock import patch
 
 import pytest
 
-from replicad.errors import BadRequest, DamagedError, OffsetExpired, Unavailable
-from replicad.log.base import Retain
+from replicad.errors import BadRequest, CorruptionError, OffsetExpired, Unavailable
+from replicad.log.base import RetentionRecord
 from replicad.log.words import words_in
 from replicad.net.quota import Quota
 from replicad.query.filters import condition_of
@@ -273,12 +273,12 @@ def test_a_malformed_block_is_damage(log: SearchedLog, old: bytes, new: bytes) -
         assert [fault.offset for fault in log.damage] == [0]
         files_of(log)[0].unlink()
         log.index.begin_check()
-        with pytest.raises(DamagedError):
+        with pytest.raises(CorruptionError):
             log.build()
 
 
 def test_the_index_forgets_dropped_records_and_no_search_skips_them(log: SearchedLog) -> None:
-    log.store.drop(base_for(log.store, Retain(500, 1, 0, b"")))
+    log.store.drop(base_for(log.store, RetentionRecord(500, 1, 0, b"")))
     log.build()
     assert (len(files_of(log)), log.search(RARE, range(500, 1000))) == (2, [607, 907])
     log.index.forget(partly=True)

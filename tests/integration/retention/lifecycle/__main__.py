@@ -1,0 +1,54 @@
+"""Run lives of a log. A seed repeats the steps; keys, salts and the timing of the nodes differ each time."""
+
+from __future__ import annotations
+
+import argparse
+import os
+import sys
+import time
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import pytest
+
+from replicad.net import grpc_tuning
+
+grpc_tuning.tune(os.environ)  # before gRPC is imported
+
+from tests.integration.retention.lifecycle.bugs import BUGS  # noqa: E402
+from tests.integration.retention.lifecycle.life import HOUR_S, STEPS, Life, Violation  # noqa: E402
+from tests.integration.retention.lifecycle.nodes import Machine  # noqa: E402
+
+LENGTH = 25
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="python -m tests.integration.retention.lifecycle", description=__doc__)
+    parser.add_argument("--seed", type=int, default=0, help="the first seed")
+    parser.add_argument("--seeds", type=int, default=1, help="how many")
+    parser.add_argument("--steps", type=str.split, help="these steps instead of random ones")
+    parser.add_argument("--bug", choices=BUGS, help="plant the bug of this rule")
+    options = parser.parse_args()
+    for name, value in BUGS.get(options.bug, {}).items():
+        pytest.MonkeyPatch().setattr(name, value)
+    machine = Machine()
+    for seed in range(options.seed, options.seed + options.seeds):
+        machine.passed_s += HOUR_S + -time.time() % (24 * HOUR_S)  # files end at midnight, so each life begins at 1:00
+        with TemporaryDirectory() as directory:
+            life = Life(machine, Path(directory), seed)
+            steps = life.rng.choices(list(STEPS), list(STEPS.values()), k=LENGTH)
+            if seed % 4 == 0:
+                steps.append("rewrite_log")
+            try:
+                life.run(options.steps or steps)
+            except Violation as violation:
+                print(f"rule {violation}")
+                return 1
+            finally:
+                print(f"seed {seed}: {' '.join(life.steps)}", flush=True)
+    print(f"{options.seeds} seeds passed")
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

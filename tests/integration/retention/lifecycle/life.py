@@ -1,0 +1,480 @@
+"""The life of a log: random steps of operators and attackers, and the rules that hold after each.
+
+A. Each acknowledged record is in the log or in the archive, unless an operator gave it up, it was not archived when all
+   nodes were lost, or its file was destroyed after its release.
+B. If ``verify`` exits with 0, DuckDB returns what the model has. It does so for an untouched archive, and for one that
+   the archiver could mend. ``restore`` never chooses a history that lacks archived records of the cluster.
+C. The auditor's check fails after each rewrite, restore and early drop.
+D. It calls no routine work a rewrite.
+E. An untouched archive and the policies are enough for a restore, and for the receipt of any archived record.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from random import Random
+from typing import Any, NamedTuple
+
+import duckdb
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+
+from replicad.archive.layout import directory_of
+from replicad.archive.target import Directory
+from replicad.client import Checkpoint, NewMessage, VerificationError, verify_receipt
+from replicad.errors import ExitCode
+from replicad.security import signing_key
+from tests.integration.retention.lifecycle.nodes import Cluster, Machine, archive, cli
+from tests.support.archives import copy_to_origin, rewrite
+from tests.support.commandline import Ran
+from tests.support.results import all_posted
+
+HOUR_S = 3600
+MADE_UP = "replicad/dev/7fffffffffffffff-ffffffffffffffff"
+STEPS = {  # with their weights
+    "post": 4,
+    "archive": 6,
+    "two_archivers": 2,
+    "killed_archiver": 2,
+    "time_passes": 7,
+    "move_consumer": 2,
+    "give_up": 0.2,
+    "destroy_file": 2,
+    "add_file": 0.7,
+    "rotate_key": 0.6,
+    "change_voters": 0.5,
+    "back_up": 1,
+    "drill": 0.6,
+    "restore_from_archive": 0.8,
+    "restore_from_backup": 0.6,
+    "drop_early": 0.7,
+}
+
+
+class Violation(Exception):
+    """Its text begins with the letter of the rule."""
+
+
+class Killed(BaseException):
+    """Ends an archiver without any of its error handling."""
+
+
+def require(condition: object, rule: str, text: object) -> None:
+    if not condition:
+        raise Violation(f"{rule}: {text}")
+
+
+@dataclass
+class History:
+    """The model of one log."""
+
+    directory: str
+    records: list[tuple[int, str]]  # acknowledged: offset and id, which is also the payload
+    policies: list[Path] = field(default_factory=list)
+    checkpoints: list[Checkpoint] = field(default_factory=list)
+    archived_size: int = 0  # this and the next: of the last record that an archiver has written to its directory
+    archived_us: int = 0
+
+
+class Backup(NamedTuple):
+    file: Path
+    history: History
+    size: int
+
+
+class Auditor:
+    """Runs the check, and knows what it must find."""
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+        self._runs = list[tuple[float, int]]()  # time and size
+
+    def begin(self, policy: Path) -> None:
+        shutil.rmtree(self._directory, ignore_errors=True)
+        self._directory.mkdir()
+        shutil.copy(policy, self._directory / "policy")
+        self._runs = []
+
+    def check(self, policy: Path, *, begin: int, is_rewritten: bool) -> None:
+        is_early = any(size < begin and time.time() - seen_s < 23 * HOUR_S for seen_s, size in self._runs)
+        ran = self._run()
+        if is_rewritten or is_early:
+            require(ran.code == ExitCode.VERIFY_FAILED, "C", f"no alarm: {ran}")
+            self.begin(policy)
+            ran = self._run()
+        elif ran.code == ExitCode.POLICY_OUTDATED:
+            shutil.copy(policy, self._directory / "policy")
+            ran = self._run()
+        require(ran.code == 0, "D", f"false alarm: {ran}")
+        self._runs.append((time.time(), ran.objects[0]["size"]))
+
+    def _run(self) -> Ran:
+        return cli(
+            "checkpoint", "--policy", self._directory / "policy", "--state", self._directory / "state", "--keep=1d"
+        )
+
+
+class Life:
+    """One cluster with its archive and its auditor. Each key of STEPS is a method."""
+
+    _history: History  # of the running cluster
+
+    def __init__(self, machine: Machine, directory: Path, seed: int) -> None:
+        self.rng = Random(seed)
+        self.steps = list[str]()
+        self._machine = machine
+        self._directory = directory
+        self._root = directory / "archive"
+        self._cluster = Cluster(machine, directory / "cluster")
+        self._auditor = Auditor(directory / "auditor")
+        self._histories: dict[str, History] = {}
+        self._backups = list[Backup]()
+        self._excused = set[str]()  # ids that may be lost
+        self._is_touched = False
+        self._is_rewritten = False
+        self._largest_size = 0
+        self._names = 0
+        self._verified: object = None  # the state of the files at the last verification
+        self._archived = set[str]()  # the ids in them
+
+    def run(self, steps: list[str]) -> None:
+        """Take these steps. Raises Violation."""
+        self._cluster.start()
+        try:
+            self._begin_history([])
+            self._auditor.begin(self._history.policies[-1])
+            self._check()
+            self._cluster.client.add_consumer("archive", "start")
+            for step in steps:
+                self.steps.append(step)
+                getattr(self, step)()
+                self._check()
+        finally:
+            self._cluster.stop()
+
+    # --- routine work -------------------------------------------------------------------------------------------------
+
+    def post(self) -> None:
+        ids = [self._new_name("event") for _ in range(self.rng.randint(1, 4))]
+        posts = all_posted(
+            self._cluster.client.post_many([NewMessage(each, each) for each in ids], write_concern="all")
+        )
+        self._history.records += [(posted.offset, posted.id) for posted in posts]
+        self._history.checkpoints.append(self._cluster.client.checkpoint())
+
+    def archive(self) -> None:
+        ran = archive("run", "--once", self._root)
+        if remedy := re.search(r"replicad-cli (consumers reset archive --to \w+)", ran.err):
+            cli(*remedy[1].split())
+            ran = archive("run", "--once", self._root)
+        require(ran.code == 0, "A", f"the archiver has failed: {ran}")
+        self._note_archived()
+        if len(self._histories) == 1 and not self._excused:
+            self._is_touched = False  # all could be mended
+
+    def two_archivers(self) -> None:
+        self.post()
+        with self._interrupted_by(self.archive):
+            self.archive()
+
+    def killed_archiver(self) -> None:
+        def kill() -> None:
+            raise Killed
+
+        self.post()
+        with self._interrupted_by(kill), suppress(Killed):
+            self.archive()
+        self._note_archived()
+
+    def time_passes(self) -> None:
+        self._machine.passed_s += 14 * HOUR_S
+
+    def rotate_key(self) -> None:
+        index = self.rng.randrange(2)
+        node = self._cluster.nodes[index]
+
+        def replace_key(entries: list[dict[str, Any]]) -> None:
+            entry = entries[index]
+            former = {"public_key": entry["public_key"], "until": self._largest_size}
+            entry |= {"public_key": public_key, "former_keys": [former, *entry.get("former_keys", ())]}
+
+        with self._stopped():
+            (node.directory / "key").unlink()
+            public_key = signing_key.generate(node.name, node.directory / "key")
+            self._cluster.edit_nodes(replace_key)
+        self._save_policy()
+
+    def change_voters(self) -> None:
+        with self._stopped():
+            self._cluster.edit_nodes(lambda entries: entries[1].update(voter=not entries[1].get("voter", True)))
+        self._save_policy()
+
+    def back_up(self) -> None:
+        file = self._directory / self._new_name("backup")
+        ran = cli("backup", "--config", self._cluster.nodes[0].config_file, "--out", file)
+        assert ran.code == 0, ran
+        self._backups.append(Backup(file, self._history, ran.objects[0]["size"]))
+
+    # --- slips and attacks --------------------------------------------------------------------------------------------
+
+    def move_consumer(self) -> None:
+        self.post()
+        commands = [
+            "consume archive --once --exec cat>/dev/null",
+            "consumers reset archive --to end",
+            "consumers reset archive --to start",
+            "consumers remove archive; consumers add archive --from end",
+        ]
+        for command in self.rng.choice(commands).split(";"):
+            assert cli(*command.split()).code == 0
+
+    def give_up(self) -> None:
+        offset = self.rng.randint(0, self._cluster.client.status().commit_size)
+        assert cli("consumers", "reset", "archive", "--give-up-below", offset).code == 0
+        self._excused |= {"given up", *(each for at, each in self._history.records if at < offset)}
+        self._is_touched = True
+
+    def destroy_file(self) -> None:
+        if not (files := [file for file in self._files() if _rows_of(file)]):
+            return
+        file = self.rng.choice(files)
+        client = self._cluster.client
+        released = max(client.status().begin, client.consumer("archive").released or 0)
+        kept = {record.id for record in client.list(released, include_system=True)}
+        self._excused |= {row["id"] for row in _rows_of(file)} - kept
+        self._is_touched = True
+        before = file.stat()
+        how = self.rng.choice(["delete", "empty", "forge", "rot"])
+        if how == "forge":
+            rewrite(file, lambda rows: [row.update(id="forged") for row in rows])
+            return
+        file.unlink()
+        if how == "empty":
+            file.touch()
+        elif how == "rot":  # only a release or `verify` finds this
+            file.write_bytes(bytes(before.st_size))
+            os.utime(file, ns=(before.st_atime_ns, before.st_mtime_ns))
+            self._excused.add("rotten")
+
+    def add_file(self) -> None:
+        """Add true rows under another name. The operator removes them after some archiving and a restore."""
+        if not (files := self._files()):
+            return
+        file = self.rng.choice(files)
+        stray = file.with_name("copy.parquet")
+        with suppress(VerificationError):
+            if self.rng.random() < 0.8:
+                copy_to_origin(self._root, file, MADE_UP)
+            else:
+                shutil.copy(file, stray)
+            require(self._verify().code == ExitCode.VERIFY_FAILED, "B", f"a copy of {file.name} is accepted")
+            self.archive()
+            self._backup_from_archive()
+        stray.unlink(missing_ok=True)
+        shutil.rmtree(self._root / directory_of(MADE_UP), ignore_errors=True)
+
+    def drill(self) -> None:
+        """Restore a second cluster, whose archiver has the same TARGET."""
+        production = self._history
+        backup = self._backups[-1] if self._backups and self.rng.random() < 0.5 else self._backup_from_archive()
+        if backup:
+            self._restore(backup)
+            self.post()
+            self.archive()
+            with self._stopped():
+                self._cluster.copy_data("former", "data")
+            self._history = production
+
+    def restore_from_archive(self) -> None:
+        if backup := self._backup_from_archive():
+            self._restore(backup)
+            self._is_rewritten = True
+
+    def restore_from_backup(self) -> None:
+        if self._backups:
+            self._restore(self.rng.choice(self._backups))
+            self._is_rewritten = True
+
+    def drop_early(self) -> None:
+        """Move the clocks of all nodes. The true time catches up after the auditor's next run."""
+        for hours in (2, 26):
+            self._machine.nodes_ahead_s += hours * HOUR_S
+            self._cluster.run_retention()
+        self.archive()
+
+    def rewrite_log(self) -> None:
+        """Give the log other last records, under the same origin."""
+        with self._stopped():
+            self._cluster.copy_data("data", "former")
+        self._cluster.client.post("evidence")
+        self._check()
+        with self._stopped():
+            self._cluster.copy_data("former", "data")
+        self.post()
+        self._is_rewritten = True
+
+    # --- the rules ----------------------------------------------------------------------------------------------------
+
+    def _check(self) -> None:
+        client = self._cluster.client
+        self._cluster.run_retention()
+        state = [(file, file.stat().st_ctime_ns) for file in self._files()], self._is_touched
+        if state != self._verified:
+            self._archived = {row["id"] for file in self._files() for row in _rows_of(file)}
+        kept = {record.id for record in client.list(level="linearizable", include_system=True)}
+        lost = {each for _, each in self._history.records} - kept - self._archived - self._excused
+        require(not lost, "A", f"lost: {sorted(lost)}")
+        if state != self._verified:
+            self._verified = state
+            self._check_archive()
+
+        begin = max(client.status(node.address).begin for node in self._cluster.nodes)
+        self._auditor.check(self._history.policies[-1], begin=begin, is_rewritten=self._is_rewritten)
+        self._is_rewritten = False
+        self._machine.passed_s += self._machine.nodes_ahead_s
+        self._machine.nodes_ahead_s = 0
+
+    def _check_archive(self) -> None:
+        if not any(history.archived_size for history in self._histories.values()):
+            return
+        ran = self._verify()
+        require(ran.code == 0 or self._is_touched, "B", f"an intact archive is refused: {ran.err}")
+        if ran.code:
+            return
+        query = "select log_offset, id, text from read_parquet(?) where id not like 'replicad:%'"
+        rows = Counter(duckdb.execute(query, [f"{self._root}/log=*/*/*.parquet"]).fetchall())
+        committed = {(at, each, each) for history in self._histories.values() for at, each in history.records}
+        newest, checkpoint = self._newest()
+        wanted = {(at, each, each) for at, each in newest.records if checkpoint and at < checkpoint.size}
+        require(wanted <= rows.keys() <= committed and rows.total() == len(rows), "B", f"proved: {rows}, not {wanted}")
+
+    def _newest(self) -> tuple[History, Checkpoint | None]:
+        """Return the newest history that the archive has reached, with its last checkpoint there."""
+        newest = max(self._histories.values(), key=lambda history: history.archived_us)
+        reached = [checkpoint for checkpoint in newest.checkpoints if checkpoint.size <= newest.archived_size]
+        return newest, reached[-1] if reached else None
+
+    def _verify(self) -> Ran:
+        options = self._policy_options()
+        if checkpoint := self._newest()[1]:
+            (self._directory / "kept").write_text(checkpoint.note)
+            options.append(f"--checkpoint={self._directory / 'kept'}")
+        return archive("verify", self._root, *options)
+
+    def _backup_from_archive(self) -> Backup | None:
+        """Run ``restore``. If it asks for a choice, take the cluster's own history, or else the newest."""
+        if not self._policy_options():
+            return None
+        file = self._directory / self._new_name("backup")
+        command = ("restore", self._root, "--out", file, *self._policy_options())
+        ran = archive(*command)
+        if is_chosen := ran.code == ExitCode.USAGE:
+            ran = archive(
+                *command, "--log", (self._history if self._history.archived_size else self._newest()[0]).directory
+            )
+        require(ran.code == 0 or self._is_touched, "E", f"no restore: {ran.err}")
+        if ran.code:
+            return None
+        [made] = ran.objects
+        require(made["log"] in self._histories, "B", f"a made-up log is restored: {made}")
+        history = self._histories[made["log"]]
+        restored = [(at, each) for at, each in history.records if at < made["size"]]
+        archived = {(at, each) for at, each in self._history.records if each in self._archived and at >= made["begin"]}
+        require(is_chosen or archived <= set(restored), "B", f"restore leaves out {archived - set(restored)}")
+        if restored and not self._is_touched:
+            self._check_receipt(*self.rng.choice(restored))
+        return Backup(file, history, made["size"])
+
+    def _check_receipt(self, offset: int, record_id: str) -> None:
+        ran = archive("receipt", self._root, record_id, *self._policy_options())
+        require(ran.code == 0, "E", f"no receipt: {ran.err}")
+        offsets = set()
+        for policy in self._directory.glob("policy-*"):
+            with suppress(VerificationError):
+                offsets.add(verify_receipt(ran.objects[0]["receipt"], policy.read_text(), payload=record_id).offset)
+        require(offsets == {offset}, "E", f"the receipt of {record_id} is invalid")
+
+    # --- helpers ------------------------------------------------------------------------------------------------------
+
+    def _new_name(self, kind: str) -> str:
+        self._names += 1
+        return f"{kind}-{self._names}"
+
+    def _files(self) -> list[Path]:
+        files = [file for directory in self._histories for file in self._root.glob(f"{directory}/*/0*.parquet")]
+        return sorted(files, key=lambda file: file.name)
+
+    def _policy_options(self) -> list[str]:
+        reached = [history for history in self._histories.values() if history.archived_size]
+        return [f"--policy={policy}" for history in reached for policy in history.policies]
+
+    def _note_archived(self) -> None:
+        history = self._history
+        for file in sorted(self._root.glob(f"{history.directory}/*/0*.parquet"))[-1:]:
+            for row in _rows_of(file):
+                history.archived_size = max(history.archived_size, row["log_offset"] + 1)
+                history.archived_us = max(history.archived_us, row["time"])
+
+    def _begin_history(self, records: list[tuple[int, str]]) -> None:
+        self._history = History(directory_of(self._cluster.client.checkpoint().origin), records)
+        self._histories[self._history.directory] = self._history
+        self._save_policy()
+
+    def _save_policy(self) -> None:
+        file = self._directory / self._new_name("policy")
+        file.write_text(self._cluster.client.policy())
+        self._history.policies.append(file)
+
+    def _restore(self, backup: Backup) -> None:
+        log_id = f"{self.rng.getrandbits(62) + 1:016x}"
+        with self._stopped():
+            self._cluster.copy_data("data", "former")
+            for node in self._cluster.nodes:
+                shutil.rmtree(node.data_dir)
+                command = ("restore", backup.file, "--config", node.config_file, "--yes", "--log-id", log_id)
+                codes = (cli(*command, "--policy", policy).code for policy in reversed(backup.history.policies))
+                require(0 in codes, "E", f"no policy restores {backup.file.name}")
+        self._begin_history([(at, each) for at, each in backup.history.records if at < backup.size])
+
+    @contextmanager
+    def _stopped(self) -> Iterator[None]:
+        self._largest_size = max(self._largest_size, self._cluster.client.status().size) + 1
+        self._cluster.stop()
+        yield
+        self._cluster.start()
+
+    @contextmanager
+    def _interrupted_by(self, action: Callable[[], None]) -> Iterator[None]:
+        """Run ``action`` once, before a random call of the archiver to its directory."""
+        name = self.rng.choice(["list", "open", "create", "protect"])
+        method = getattr(Directory, name)
+        calls_left = self.rng.randint(1, 5 if name == "list" else 2)
+
+        def interrupted(*arguments: Any) -> Any:
+            nonlocal calls_left
+            calls_left -= 1
+            if calls_left == 0:
+                action()
+            return method(*arguments)
+
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(Directory, name, interrupted)
+            yield
+
+
+def _rows_of(file: Path) -> list[dict[str, Any]]:
+    """Return offset, id and time (in µs) of the rows; none if the file is damaged."""
+    try:
+        table = pq.ParquetFile(file).read(["log_offset", "id", "time"], use_threads=False)
+    except pa.ArrowException:
+        return []
+    return list(table.set_column(2, "time", table["time"].cast(pa.int64())).to_pylist())

@@ -1,0 +1,36 @@
+"""The archiver, `verify`, retention, restores and the auditor together: see tests/integration/retention/lifecycle."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+
+import pytest
+
+from tests.support.programs import ROOT
+
+pytest.importorskip("duckdb", reason="only in the environment for development")
+
+
+def lives(*options: str) -> str:
+    command = [sys.executable, "-m", "tests.integration.retention.lifecycle", *options]
+    return subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, text=True, check=False).stdout
+
+
+def test_the_rules_hold_in_a_few_lives() -> None:
+    output = lives("--seeds=2")
+    assert output.endswith("2 seeds passed\n"), output
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("first", range(0, 200, 20))
+def test_the_rules_hold_in_many_lives(first: int) -> None:
+    output = lives(f"--seed={first}", "--seeds=20")
+    assert output.endswith("20 seeds passed\n"), output
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("rule", "ABCDE")
+def test_a_planted_bug_is_caught(rule: str) -> None:
+    # With seed 0, bug A first loses one of replicad's own records, which rule B reports.
+    assert f"rule {rule}: " in lives(f"--bug={rule}", "--seed=1", "--seeds=40")

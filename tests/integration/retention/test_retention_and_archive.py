@@ -1,0 +1,182 @@
+"""Retention waits for the archiver, and a cluster is restored from an archive with retain records."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+from pathlib import Path
+
+import pytest
+
+pytest.importorskip("pyarrow", reason="only with the extra archive")
+
+from replicad.client import BadRequest, OffsetExpired, verify_receipt
+from replicad.errors import CommandRejected, TargetError
+from tests.support.archives import Round, WatchedDirectory, archive_program, offsets_in
+from tests.support.clocks import LIBRARY, running_with_clocks
+from tests.support.commandline import CommandLine
+from tests.support.nodes import edit, reload
+from tests.support.results import all_posted
+from tests.support.waiting import eventually_true
+
+pytestmark = pytest.mark.skipif(LIBRARY is None, reason="faketime is not installed")
+
+
+def test_nothing_is_dropped_before_the_archive_has_it(tmp_path: Path) -> None:
+    """apache/pulsar#13219."""
+    settings = {"retention": {"keep": "1d", "wait_for": ["archive"]}}
+    with running_with_clocks(tmp_path / "cluster", settings, nodes=1) as clocks, clocks.client() as client:
+        cli, archiver = (
+            CommandLine(clocks.cluster.client_env(), cwd=tmp_path),
+            archive_program(clocks.cluster, tmp_path),
+        )
+        config = str(clocks.cluster.master.config_file)
+        eventually_true(lambda: bool(client.status().retention_waits), what="it says why")
+        assert "waits for the consumer archive, which does not exist" in cli.good("status").out
+        client.add_consumer("archive", "start", warn_after_s=10**7)
+        policy = client.policy()
+        old = all_posted(client.post_many(["old"] * 300))
+        begin = clocks.advance(1)
+        kept = client.post("new")
+        clocks.advance(2.1)
+        eventually_true(lambda: client.status().overdue == begin, what="the records are overdue")
+        assert "warning: retention drops nothing: no archiver has released" in (said := cli.good("status").out)
+        assert "the log begins at offset 0; waits for the consumer archive, which has no archiver" in said
+
+        archiver.good("run", "--once", "archive")
+        clocks.wait_for_begin(begin)
+        with pytest.raises(OffsetExpired, match="older records may have gone to the consumer archive"):
+            next(client.list(0))
+        archiver.good("run", "--once", "archive")
+        client.reset_consumer("archive", "start")
+        archiver.good("run", "--once", "archive")
+        assert offsets_in(tmp_path / "archive") == list(range(client.consumer("archive").position))
+
+        clocks.cluster.kill()
+        [whole] = archiver.objects("verify", "archive", "--config", config)
+        [made] = archiver.objects("receipt", "archive", old[7].id)
+        assert verify_receipt(made["receipt"], policy, payload="old").offset == old[7].offset
+        shutil.rmtree(min(tmp_path.glob("archive/*/day=*")))  # only dropped records
+        ran = archiver.run("restore", "archive", "--config", config, "--out=log.backup", "--output=json")
+        assert ran.code == 0, ran
+        assert (ran.objects[0]["begin"], ran.objects[0]["root"]) == (begin, whole["root"])
+        shutil.rmtree(clocks.cluster.master.data_dir)
+        assert cli.run("restore", "log.backup", "--config", config, "--yes").code == 0
+        clocks.cluster.start()
+        assert client.post("new", id=kept.id).duplicate
+        eventually_true(lambda: "restored" in client.status().retention_waits, what="the old position does not count")
+
+
+def test_files_are_read_again_before_a_drop_and_a_break_holds_it_until_it_is_given_up(tmp_path: Path) -> None:
+    settings = {"retention": {"keep": "1d", "wait_for": ["archive"]}}
+    target = WatchedDirectory(tmp_path / "archive")
+    with running_with_clocks(tmp_path / "cluster", settings, nodes=1) as clocks, clocks.client() as client:
+
+        def archive_and_expire() -> tuple[str, int]:
+            """Return the path and the end of a new file whose records have expired."""
+            client.post("evidence")
+            Round(client, target)
+            consumer = client.consumer("archive")
+            clocks.advance(0.1)
+            clocks.advance(1.1)
+            eventually_true(lambda: client.consumer("archive").expired >= consumer.position, what="it has expired")
+            return consumer.note.split()[0], consumer.position
+
+        client.add_consumer("archive", "start", warn_after_s=10**7)
+        rotten, end = archive_and_expire()
+        file = tmp_path / "archive" / rotten
+        before = file.stat()
+        file.unlink()
+        file.write_bytes(bytes(before.st_size))
+        os.utime(file, ns=(before.st_atime_ns, before.st_mtime_ns))
+        assert client.status().expired_size == 0
+        assert "kept aside" in Round(client, target).warnings
+        clocks.wait_for_begin(end)
+        assert offsets_in(tmp_path / "archive") == list(range(client.consumer("archive").position))
+
+        cold, end = archive_and_expire()
+        target.cold.add(cold)
+        Round(client, target)
+        clocks.wait_for_begin(end)
+
+        changed, end = archive_and_expire()
+        target.cold.add(changed)
+        os.utime(tmp_path / "archive" / changed, (0, 0))
+        target.listed.clear()
+        newer = client.post("is archived in spite of the break").offset
+        with pytest.raises(TargetError, match=f"to {end - 1} are not safe"):
+            Round(client, target)
+        assert rotten not in target.listed, "the work grows with the dropped files"
+        assert newer in offsets_in(tmp_path / "archive")
+        assert (client.consumer("archive").released or 0) < end
+        eventually_true(lambda: bool(client.status().consumers[0].fault), what="the master reports it")
+        cli = CommandLine.of(clocks.cluster)
+        assert "warning: the archive of the consumer archive is broken" in cli.good("status").out
+        with pytest.raises(BadRequest, match="--give-up-below"):
+            client.reset_consumer("archive", plain=True)
+        assert f"to {end - 1} are given up" in cli.good("consumers", "reset", "archive", f"--give-up-below={end}").out
+        clocks.wait_for_begin(end)
+        Round(client, target)
+        assert not client.consumer("archive").fault
+
+
+def test_a_release_ends_with_a_new_owner_or_an_empty_target_and_a_gap_is_reported(tmp_path: Path) -> None:
+    settings = {"retention": {"keep": "1d", "wait_for": ["archive", "brake"]}}
+    target = WatchedDirectory(tmp_path / "archive")
+    with running_with_clocks(tmp_path / "cluster", settings, nodes=1) as clocks, clocks.client() as client:
+        client.add_consumer("archive", "start")
+        Round(client, target)
+        shutil.copytree(tmp_path / "archive", tmp_path / "copy")
+        client.post("only in the original")
+        Round(client, target)
+        end = client.consumer("archive").position
+        client.add_consumer("brake", end)  # it holds retention until it is plain
+        clocks.advance(0.1)
+        clocks.advance(1.1)
+        eventually_true(lambda: client.consumer("archive").expired >= end, what="it has expired")
+
+        Round(client, target)
+        assert client.consumer("archive").released == end
+        assert client.reset_consumer("archive", owner="").released == 0
+
+        Round(client, target)
+        with pytest.raises(CommandRejected, match="does not have"):
+            Round(client, WatchedDirectory(tmp_path / "empty"))
+        assert client.consumer("archive").released == 0
+        assert "empty" in client.consumer("archive").fault
+
+        Round(client, target)
+        assert not client.consumer("archive").fault
+        client.reset_consumer("brake", plain=True)
+        clocks.wait_for_begin(end)
+        client.post("new")
+        assert "has run with another TARGET" in Round(client, WatchedDirectory(tmp_path / "copy")).warnings
+
+
+@pytest.mark.slow
+def test_an_archiver_that_retention_has_overtaken_reports_the_gap(tmp_path: Path) -> None:
+    """redpanda-data/redpanda#26052."""
+    with running_with_clocks(tmp_path / "cluster", {}, nodes=1) as clocks, clocks.client() as client:
+        archiver, node = archive_program(clocks.cluster, tmp_path), clocks.cluster.master
+        client.add_consumer("archive", "start")
+        archiver.good("run", "--once", "archive")
+        all_posted(client.post_many(["missed"] * 3))
+        begin = clocks.advance(1)
+        client.post("new")
+        clocks.advance(1.1)
+        edit(node, retention={"keep": "1d"})
+        asyncio.run(reload(clocks.cluster, node.name))
+        clocks.wait_for_begin(begin)
+        assert archiver.fails(5, "run", "--once", "archive")["remedy"].endswith("consumers reset archive --to start")
+        assert "the consumer archive has missed records" in CommandLine.of(clocks.cluster).good("status").out
+        client.reset_consumer("archive", "start")
+        assert f"to {begin - 1} are not archived" in archiver.run("run", "--once", "archive").err
+        verify = ("verify", "archive", "--config", str(node.config_file))
+        assert (archiver.run(*verify).code, archiver.run(*verify, f"--from={begin}").code) == (10, 0)
+
+        client.add_consumer("late", "end")
+        client.post("only in this archive")
+        assert archiver.run("run", "--once", "--consumer=late", "late").code == 0
+        ran = archiver.run("restore", "late", "--consumer=late", "--config", str(node.config_file), "--out=log.backup")
+        assert (ran.code, f"from offset {begin}" in ran.out) == (0, True)

@@ -1,0 +1,229 @@
+"""The questions for each gRPC method and each HTTP route. A test fails until a new method or route has some here.
+
+The first question of each case must succeed if the token may use the method or route at all. Otherwise a case with a
+mistake would only compare two equal errors. The further ones aim at the records and consumers of others.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Any, NamedTuple
+from urllib.parse import quote, urlencode
+
+from grpc_health.v1.health_pb2 import HealthCheckRequest
+from grpc_reflection.v1alpha.reflection_pb2 import ServerReflectionRequest
+
+from replicad.config.role import Role
+from replicad.gateway.page import page_files
+from replicad.v1 import log_pb2 as pb
+from replicad.wire import rpcs
+from replicad.wire.rpcs import Rpc
+from replicad.wire.v1 import log_pb2 as internal
+from tests.integration.streams.isolation.scenes import Scene, Search
+from tests.integration.streams.isolation.world import HISTORY, Request
+from tests.support.sources import RECORDED, VECTORS
+
+OWN_CONSUMERS = ("by-grpc", "by-http")
+OTHER_CONSUMERS = ("archive", "payroll")  # only the first log has these names
+LAST_WORD = "finis"  # the payload of the last record of each own stream in a scene
+
+_BUCKET_DAYS = 3650  # so that both logs have their arrivals in the same bucket
+_READER = {Role.READER}
+_WRITER = {Role.WRITER}
+_EITHER = _READER | _WRITER
+_NOBODY: set[Role] = set()
+
+
+class Posted(NamedTuple):
+    offset: int
+    message: pb.Message
+
+
+class Stage(NamedTuple):
+    """A scene whose records are in the logs."""
+
+    scene: Scene
+    start: int  # the offset of its first record
+    own: Posted  # the last record of the scope's stream; anna has posted it
+    others: Sequence[Posted]  # some records of others, as the first log has them
+    versions: dict[str, str]  # of OWN_CONSUMERS
+
+    @property
+    def ids(self) -> list[str]:
+        """Ids and keys to look up."""
+        own = [self.own.message.id, "billing:order", "billing:missing"]
+        return [*own, *(other.message.id for other in self.others), "hr:order", "order", "replicad:epoch:1"]
+
+    @property
+    def offsets(self) -> list[int]:
+        """Offsets to look up. The log begins with replicad's own records, which name the consumers of others."""
+        return [self.own.offset, *(other.offset for other in self.others), 0, 1, 1 << 40]
+
+    def messages(self, method: str) -> list[pb.Message]:
+        """Return a new message; then, for own records and those of others, a duplicate and an id conflict."""
+        messages = [pb.Message(id=f"{self.scene.scope.stream}:{method}-{self.start}")]
+        for posted in [self.own, *self.others]:
+            messages += [posted.message, pb.Message(id=posted.message.id, payload=b"a guess")]
+        return messages
+
+    def commits(self, own_consumer: str) -> Iterator[dict[str, Any]]:
+        """Yield the fields of commits: for an own consumer, and for those of others with and without their version."""
+        yield {"name": own_consumer, "position": self.own.offset, "version": self.versions[own_consumer]}
+        for name in OTHER_CONSUMERS:
+            for number in range(3):
+                yield {"name": name, "position": 3, "version": f"{number}-{HISTORY}"}
+
+
+class HttpCase(NamedTuple):
+    roles: set[Role]  # with one of them, a limited token may use the route
+    requests: list[Request]
+
+
+def search_requests(search: Search, start: int) -> dict[Rpc[Any, Any], Any]:
+    """Return the request of each method that has a filter."""
+    common: dict[str, Any] = {"filter": search.filter, "from_offset": start}
+    level = pb.LEVEL_LINEARIZABLE if search.is_linearizable else pb.LEVEL_COMMITTED
+    every_ms = _BUCKET_DAYS * 86_400_000 if "clock" in search.filter else 0
+    return {
+        rpcs.LIST: pb.ListRequest(
+            **common, level=level, limit=search.limit, newest_first=search.newest_first, scan=search.scan
+        ),
+        rpcs.TAIL: pb.TailRequest(**common),
+        rpcs.COUNT: pb.CountRequest(**common, level=level, by=search.by, every_ms=every_ms, scan=search.scan),
+        rpcs.FIELDS: pb.FieldsRequest(**common, level=level, limit=search.limit),
+    }
+
+
+def rpc_cases(stage: Stage) -> dict[Rpc[Any, Any], list[Any]]:
+    """Return the requests for each method."""
+    searches = [search_requests(search, stage.start) for search in [Search({}), *stage.scene.searches]]
+    frame = stage.messages("frame")
+    without_fields: list[Rpc[Any, Any]] = [
+        *(rpcs.STATUS, rpcs.FULL_STATUS, rpcs.PRINCIPAL, rpcs.POLICY),
+        *(rpcs.BATCHES, rpcs.PROMOTE, rpcs.SWITCHOVER),
+        *(rpcs.REPLICATE, rpcs.AUDIT, rpcs.COSIGN),
+        *(rpcs.PEER_STATUS, rpcs.PEER_BATCHES, rpcs.PEER_BASE, rpcs.PEER_CHECKPOINT),
+    ]
+    return {
+        **{rpc: [rpc.request()] for rpc in without_fields},
+        rpcs.LIST_STORED: [rpcs.LIST_STORED.request(blocks=True)],
+        rpcs.TAIL_STORED: [rpcs.TAIL_STORED.request(blocks=True)],
+        **{rpc: [requests[rpc] for requests in searches] for rpc in searches[0]},
+        rpcs.OUTCOME: [pb.OutcomeRequest(id=record_id) for record_id in stage.ids],
+        rpcs.RECEIPT: [
+            *(pb.ReceiptRequest(id=record_id) for record_id in stage.ids),
+            *(pb.ReceiptRequest(offset=offset) for offset in stage.offsets),
+        ],
+        rpcs.CHECKPOINT: [pb.CheckpointRequest(old_size=stage.start)],
+        rpcs.LIST_CONSUMERS: [pb.ListConsumersRequest(name=name) for name in ("", *OWN_CONSUMERS, *OTHER_CONSUMERS)],
+        rpcs.ADD_CONSUMER: [pb.AddConsumerRequest(name="payroll", place=pb.Place(start=True))],
+        rpcs.RESET_CONSUMER: [pb.ResetConsumerRequest(name="payroll", owner="anna")],
+        rpcs.REMOVE_CONSUMER: [pb.RemoveConsumerRequest(name="payroll")],
+        rpcs.COMMIT_CONSUMER: [pb.CommitConsumerRequest(**fields) for fields in stage.commits("by-grpc")],
+        rpcs.POST: [
+            pb.PostRequest(id=message.id, payload=message.payload, headers=message.headers, expected_size=size)
+            for message in stage.messages("post")
+            for size in (None, 1)
+        ],
+        rpcs.POST_STREAM: [pb.PostStreamRequest(messages=stage.messages("stream"))],
+        rpcs.POST_FRAMES: [
+            internal.PostFrame(ids=[message.id for message in frame], payloads=[message.payload for message in frame])
+        ],
+        rpcs.HEALTH_CHECK: [HealthCheckRequest()],
+        rpcs.HEALTH_WATCH: [HealthCheckRequest()],
+        rpcs.REFLECTION: [ServerReflectionRequest(list_services="*")],
+    }
+
+
+def filter_query(search: Search) -> str:
+    """Return the filter as the query of a URL."""
+    match = pb.Filter(**search.filter)
+    options = {
+        "q": match.query,
+        "id": match.id,
+        "author": match.author,
+        "text": list(match.text),
+        "stream": list(match.streams),
+        "header": [f"{key}={value}" for key, value in match.headers.items()],
+        "clock": "event" if match.clock == pb.CLOCK_EVENT else "",
+        "until": match.until.ToJsonString() if match.HasField("until") else "",
+        "include_system": str(match.include_system).lower(),
+    }
+    return urlencode({name: value for name, value in options.items() if value}, doseq=True)
+
+
+def _search_cases(stage: Stage) -> dict[str, HttpCase]:
+    start = f"from={stage.start}"
+    lists = [f"{start}&format=csv", f"{start}&format=csv&fields=verb,salary,@stream", f"{start}&with_fields=true"]
+    counts = [f"{start}&buckets=12&clock=event&since=2020-01-01&until=2021-01-01", f"{start}&by=verb&top=2"]
+    counts.append(f"{start}&by=verb&rarest=2")
+    fields = ["limit=20"]
+    for search in stage.scene.searches:
+        query = filter_query(search)
+        lists.append(f"{query}&{start}&limit={search.limit}&newest_first={str(search.newest_first).lower()}")
+        counts.append("&".join([query, start, *(f"by={field}" for field in search.by)]))
+        fields.append(f"{query}&limit=7")
+    tails = [start, f"{start}&q=secret+OR+{LAST_WORD}", f"{start}&stream=hr"]
+    return {
+        "/v1/records": HttpCase(_READER, [Request(f"/v1/records?{query}") for query in lists]),
+        "/v1/count": HttpCase(_READER, [Request(f"/v1/count?{query}") for query in counts]),
+        "/v1/fields": HttpCase(_READER, [Request(f"/v1/fields?{query}") for query in fields]),
+        "/v1/stream": HttpCase(
+            _READER, [Request(f"/v1/stream?{query}", last_event=stage.own.offset) for query in tails]
+        ),
+    }
+
+
+def _post_cases(stage: Stage) -> dict[str, HttpCase]:
+    streams = (f"stream={stage.scene.scope.stream}", "stream=hr", "")
+    posts = [
+        Request("/v1/messages", "POST", message.payload, {"Idempotency-Key": message.id})
+        for message in stage.messages("http")
+    ]
+    webhooks = [Request(f"/v1/messages?id=header:Key&{stream}", "POST", b"", {"Key": "hr:order"}) for stream in streams]
+    cases = {"/v1/messages": HttpCase(_WRITER, posts + webhooks)}
+    for file, recorded in RECORDED.items():
+        path, _, query = recorded.target.partition("?")
+        body = (VECTORS / file).read_bytes()
+        headers = {"Content-Type": recorded.content_type}
+        cases[path] = HttpCase(
+            _WRITER, [Request(f"{path}?{stream}&{query}", "POST", body, headers) for stream in streams]
+        )
+    return cases
+
+
+def _consumer_cases(stage: Stage) -> dict[str, HttpCase]:
+    commits = [f"/v1/consumers/{fields.pop('name')}/commit?{urlencode(fields)}" for fields in stage.commits("by-http")]
+    names = (*OWN_CONSUMERS, *OTHER_CONSUMERS)
+    return {
+        "/v1/consumers": HttpCase(_READER, [Request("/v1/consumers")]),
+        "/v1/consumers/": HttpCase(_READER, [Request(f"/v1/consumers/{name}") for name in names]),
+        "/v1/consumers//add": HttpCase(_NOBODY, [Request("/v1/consumers/payroll/add?from=start", "POST")]),
+        "/v1/consumers//reset": HttpCase(_NOBODY, [Request("/v1/consumers/payroll/reset?owner=anna", "POST")]),
+        "/v1/consumers//remove": HttpCase(_NOBODY, [Request("/v1/consumers/payroll/remove", "POST")]),
+        "/v1/consumers//commit": HttpCase(_READER, [Request(target, "POST") for target in commits]),
+    }
+
+
+def gateway_cases(stage: Stage) -> dict[str, HttpCase]:
+    """Return the case of each route of the gateway."""
+    ids = [quote(record_id, safe="") for record_id in stage.ids]
+    for_anyone = (*page_files(), "/livez", "/readyz", "/openapi.json", "/v1/policy")
+    return {
+        **{path: HttpCase(_EITHER, [Request(path)]) for path in for_anyone},
+        **_search_cases(stage),
+        **_post_cases(stage),
+        **_consumer_cases(stage),
+        "/v1/records/": HttpCase(_READER, [Request(f"/v1/records/{record_id}") for record_id in ids]),
+        "/v1/receipts/": HttpCase(_EITHER, [Request(f"/v1/receipts/{record_id}") for record_id in ids]),
+        "/v1/receipts": HttpCase(_EITHER, [Request(f"/v1/receipts?offset={offset}") for offset in stage.offsets]),
+        "/v1/checkpoint": HttpCase(_READER, [Request(f"/v1/checkpoint?old_size={stage.start}")]),
+        "/v1/status": HttpCase(_READER, [Request("/v1/status")]),
+        "/metrics": HttpCase(_NOBODY, [Request("/metrics")]),
+    }
+
+
+def metrics_port_cases(node: str) -> dict[str, HttpCase]:
+    """Return the case of each path of a node's metrics port."""
+    roles = {"/metrics": _NOBODY, "/livez": _EITHER, "/readyz": _EITHER, "/syncz": _EITHER}
+    return {path: HttpCase(roles[path], [Request(path, server=node)]) for path in roles}

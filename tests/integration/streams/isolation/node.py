@@ -1,0 +1,151 @@
+"""The daemon for tests/integration/streams/isolation/twins.py, and the leaks that can be planted in it.
+
+It differs from an installed node in three ways:
+
+1. A search ends after a few blocks, and its CPU time does not count as work. So a small log has many pages.
+   Leaks through time are not tested.
+2. Its index has small groups, so that a small log has columns.
+3. Its metrics port asks for a token, as it does if it is not on loopback.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Any, NamedTuple
+from unittest.mock import Mock
+
+from replicad.daemon.metrics.port import MetricsPort
+from replicad.dev import DevNode
+from replicad.errors import IdConflict
+from replicad.log.streams import ALL_STREAMS, Streams
+from replicad.services.post.service import PostService
+from replicad.services.proofs.service import ProofService
+from replicad.services.search import searching
+from replicad.services.search.answers import Answers
+from replicad.services.search.collectors import PageFiller, Tally
+from replicad.services.search.index import SearchIndex
+from replicad.services.search.recent_fields import RecentFields
+from replicad.services.search.searching import Searching, SearchLimits
+from replicad.v1 import log_pb2 as pb
+from replicad.wire import rpcs
+from tests.support import tuned_node
+
+PROGRAM = (sys.executable, "-m", "tests.integration.streams.isolation")
+
+_NO_PAUSE = SearchLimits(pause_s=1e6, limited_s=1e6)
+_SHORT_CALLS = replace(_NO_PAUSE, call_work=192 << 10, step_work=16 << 10, key_records=32, limited_offsets=200)
+_streams_by_name: dict[str, Streams] = {}
+
+
+async def _search_all_streams(kind: type, collect: Any, self: Any, collector: Any, *args: Any, **options: Any) -> Any:
+    if isinstance(collector, kind):
+        options["streams"] = ALL_STREAMS
+    return await collect(self, collector, *args, **options)
+
+
+async def _test_the_stream_last(collect: Any, self: Any, collector: Any, *args: Any, **options: Any) -> Any:
+    """Return the right records, after work that depends on the others."""
+    if isinstance(collector, PageFiller):
+        streams = options["streams"]
+        add = collector.add
+        vars(collector)["add"] = lambda event: not streams.includes_id(event.record.id) or add(event)
+        options["streams"] = ALL_STREAMS
+    return await collect(self, collector, *args, **options)
+
+
+async def _remember_fields_by_name(unmet: Any, self: Any, needs: Any, streams: Streams, share: Any) -> Any:
+    """Leak only if a token of the same name without a limit has asked first."""
+    return await unmet(self, needs, _streams_by_name.setdefault(share.principal, streams), share)
+
+
+async def _prove_any_offset(respond: Any, self: Any, request: Any, call: Any, *args: Any) -> Any:
+    unlimited = Mock(principal=replace(call.principal, streams=ALL_STREAMS))
+    return await respond(self, request, unlimited, *args)
+
+
+async def _look_up_the_id_first(result_of: Any, self: Any, call: Any) -> Any:
+    record_id = pb.PostRequest.FromString(call.request).id
+    if not call.principal.streams.includes_id(record_id) and self._node.runtime.store.find_ids([record_id]):
+        raise IdConflict("the log has this id")
+    return await result_of(self, call)
+
+
+class PlantedLeak(NamedTuple):
+    owner: type
+    method: str
+    wrapper: Callable[..., Any]  # gets the true method, and its arguments
+    routes: tuple[str, ...]  # each must show the leak
+    shown_by: str  # a part of the difference
+
+
+_LISTS = (rpcs.LIST.path, rpcs.TAIL.path, "/v1/records")
+_COUNTS = (rpcs.COUNT.path, "/v1/count")
+_RECEIPTS = (rpcs.RECEIPT.path, "/v1/receipts")
+_POSTS = (rpcs.POST.path, "/v1/messages")
+LEAKS = {
+    "list": PlantedLeak(Searching, "collect", partial(_search_all_streams, PageFiller), _LISTS, "hr:order"),
+    "page-end": PlantedLeak(Searching, "collect", _test_the_stream_last, _LISTS, "next_offset"),
+    "count": PlantedLeak(Searching, "collect", partial(_search_all_streams, Tally), _COUNTS, "count"),
+    "note": PlantedLeak(RecentFields, "unmet", _remember_fields_by_name, _COUNTS, "salary"),
+    "receipt": PlantedLeak(ProofService, "_receipt_response", _prove_any_offset, _RECEIPTS, "extra hr:"),
+    "id-conflict": PlantedLeak(PostService, "_result_of", _look_up_the_id_first, _POSTS, "ID_CONFLICT"),
+}
+
+
+@contextmanager
+def planted(name: str, nodes: Sequence[DevNode]) -> Iterator[None]:
+    """Give running nodes one of LEAKS for a while."""
+    switches = [_switch(node.config_file, name) for node in nodes]
+    for switch in switches:
+        switch.touch()
+    try:
+        yield
+    finally:
+        for switch in switches:
+            switch.unlink()
+
+
+def _switch(config_file: Path, name: str) -> Path:
+    return config_file.with_name(f"leak-{name}")
+
+
+def _wrap(owner: type, name: str, wrapper: Callable[..., Any], *, when: Callable[[], bool] = lambda: True) -> None:
+    method = getattr(owner, name)
+
+    def wrapped(*args: Any, **options: Any) -> Any:
+        return wrapper(method, *args, **options) if when() else method(*args, **options)
+
+    setattr(owner, name, wrapped)
+
+
+def _with_short_calls(init: Any, self: Answers, runtime: Any, reader: Any, index: Any, _: SearchLimits) -> None:
+    init(self, runtime, reader, index, _SHORT_CALLS)
+    # A short search for fields would continue with each response of a tail, and their number depends on the time.
+    self._recent_fields = RecentFields(
+        runtime, Searching(runtime, reader, index, replace(_NO_PAUSE, call_work=1 << 60))
+    )
+
+
+def _with_small_groups(init: Any, self: SearchIndex, directory: Path, store: Any, limits: Any, *args: Any) -> None:
+    init(self, directory, store, replace(limits, group_records=256, statement_s=1e6), *args)
+
+
+def _with_token_check(init: Any, self: MetricsPort, *args: Any, **options: Any) -> None:
+    init(self, *args, **options)
+    self._is_local = False
+
+
+def main() -> int:
+    """Run the daemon."""
+    searching.SECOND_WORK = 0
+    _wrap(Answers, "__init__", _with_short_calls)
+    _wrap(SearchIndex, "__init__", _with_small_groups)
+    _wrap(MetricsPort, "__init__", _with_token_check)
+    for name, leak in LEAKS.items():
+        _wrap(leak.owner, leak.method, leak.wrapper, when=_switch(Path(sys.argv[-1]), name).exists)
+    return tuned_node.main()

@@ -1,0 +1,529 @@
+"""Investigations on the gateway's page, in Chromium. The log has the sample events of ``make run``."""
+
+from __future__ import annotations
+
+import json
+import re
+import time
+from collections.abc import Iterator, Sequence
+from typing import Any
+from urllib.parse import urlencode
+
+import pytest
+
+from replicad.client.hints import explanation_of
+from replicad.v1 import log_pb2 as pb
+
+pytest.importorskip("selenium", reason="only in the environment for development")
+
+from datetime import date
+from pathlib import Path
+from urllib.parse import parse_qs, urlsplit
+
+from selenium.webdriver import ActionChains, Keys
+from selenium.webdriver.support.select import Select
+
+from replicad.client import NewMessage
+from replicad.gateway.sources.journal import parse_journal
+from scripts.sample_events import EVENTS, FIRST_IP, GUESSES, SECOND_ACCOUNT, sample_events
+from tests.support.browser import CHROMIUM, DRIVER, Browser, running_browser
+from tests.support.gateway import TOKEN
+from tests.support.page import (
+    ENDLESS,
+    Site,
+    activate,
+    change_requests,
+    checked_page,
+    close_record,
+    column,
+    downloaded_csv,
+    open_record,
+    post_and_wait,
+    row,
+    running_site,
+    search,
+    sign_in,
+    state_of,
+    visit,
+    wait_for_total,
+)
+from tests.support.rawlog import new_id
+from tests.support.sources import VECTORS, entries_of
+from tests.support.waiting import eventually_true
+
+pytestmark = pytest.mark.skipif(not (CHROMIUM and DRIVER), reason="install chromium and chromium-driver")
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+    with running_site(tmp_path_factory.mktemp("page"), nodes=1) as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def browser(site: Site, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Browser]:
+    with running_browser(tmp_path_factory.mktemp("browser")) as running:
+        yield running
+
+
+@pytest.fixture
+def page(browser: Browser, site: Site) -> Iterator[Browser]:
+    with checked_page(browser, site) as signed_in:
+        yield signed_in
+
+
+@pytest.fixture(scope="module")
+def sample(site: Site) -> list[int]:
+    """The offsets of the sample events, which are in the stream "sample". The break-in is on 25 March 2025."""
+    events = sample_events(date(2025, 3, 31))
+    return post_and_wait(site, [NewMessage(event, id=f"sample:{event['id']}") for event in events])
+
+
+def post_marked(site: Site, payloads: Sequence[Any], **headers: str) -> str:
+    """Post records, and return a query that finds only these."""
+    stream = f"s{new_id()}"
+    post_and_wait(site, [NewMessage(payload, id=f"{stream}:{new_id()}", headers=headers) for payload in payloads])
+    return f"@stream:{stream}"
+
+
+def titles(page: Browser) -> list[str]:
+    return page.texts("#titles bdi")
+
+
+def test_the_break_in_is_found_and_proved(page: Browser, sample: list[int]) -> None:
+    visit(page, stream="sample")
+    wait_for_total(page, EVENTS)
+    assert state_of(page)["clock"] == ["event"]  # by their arrival, all would be in a few bars
+    assert titles(page) == ["user", "action", "outcome", "target", "ip", "Summary"]
+    bottom = "document.querySelector(arguments[0]).getBoundingClientRect().bottom"
+    assert page.value(bottom, "#rows tr:nth-child(20)") <= page.value(bottom, "#scroller") <= 768
+
+    activate(page, "Values of outcome")
+    activate(page, "Include outcome: failure")
+    activate(page, "Values of ip")
+    page.wait_for(".values li:first-child", f"{FIRST_IP} {GUESSES}")
+    activate(page, f"New search for ip: {FIRST_IP}")
+    activate(page, "Exclude outcome: failure")
+    page.wait_for("#rows-state", "Found 3 records")
+    assert column(page, "action") == ["role.grant", "user.create", "login"]
+    assert column(page, "target")[0] == f"user/{SECOND_ACCOUNT}"
+
+    search(page, f"user:{SECOND_ACCOUNT}")
+    page.wait_for("#rows-state", "Found 4 records")
+    assert column(page, "action") == ["supplier.update", "report.export", "setting.update", "login"]
+    assert "bank account" in page.texts("#rows .summary")[0]
+    page.find("#rows .time").click()
+    page.wait_for("#proof", "Proved")
+
+
+def test_the_rarest_values_are_one_click_away(page: Browser, site: Site) -> None:
+    query = post_marked(site, [{"n": number} for number in range(1, 13) for _ in range(number)])
+    visit(page, q=query, by="n")
+    page.wait_for(".top", "Top 10 of 12 values")
+    assert page.texts(".share") == [f"{number} {number}" for number in range(12, 2, -1)]
+    activate(page, "Rarest values of n")
+    page.wait_for(".top", "Rarest 10 of 12 values")
+    assert page.texts(".share") == [f"{number} {number}" for number in range(1, 11)]
+    assert page.value("document.activeElement.ariaLabel") == "Rarest values of n"
+
+
+def test_records_without_a_value_are_counted_apart(page: Browser, site: Site) -> None:
+    values = [{"n": number} for number in range(12)] * 4
+    query = post_marked(site, [*values, {}, {"n": None}, {"n": {"inner": 1}}])
+    for rare in ("", "n"):  # their row is among the rarest, but not among the top
+        visit(page, q=f'"no such words"OR {query}', by="n", rare=rare)
+        page.wait_for(".values", "absent")
+        page.wait_for(".top", "10 of 12 values")
+        assert page.texts(".share")[10:] == ["absent 2", "an object 1"]
+    activate(page, "Include records without n")
+    wait_for_total(page, 2)
+    page.wait_for(".top", "0 values")
+
+
+def test_white_space_and_invisible_characters_tell_values_apart(page: Browser, site: Site) -> None:
+    users = ["a b", "a b ", " a b", "a  b", "a\tb", "a\xa0b", "a b\ufe0f", "a b\u034f", "a b\u3164", "a b\n"]
+    visit(page, q=post_marked(site, [{"user": user} for user in users]), by="user")
+    page.wait_for(".top", "10 values")
+    for texts in (column(page, "user"), page.texts(".share .value")):
+        seen = {" ".join(re.sub("[\ufe0f\u034f\u3164]", "", text).split()) for text in texts}
+        assert len(seen) == len(users)
+    open_record(page, int(page.texts("#rows .offset")[-2]))
+    assert page.texts("#record-fields .value") == ["a b\N{OPEN BOX}"]
+
+
+def test_a_forged_time_is_not_taken_for_sorted_and_can_be_found(page: Browser, site: Site) -> None:
+    query = post_marked(site, [{"time": "9999-12-31T23:59:59Z"}, {"time": "2023-05-01T10:00:00Z"}])
+    visit(page, q=query, clock="event")
+    wait_for_total(page, 2)
+    assert page.texts("th.clock") == ["Happened (UTC), unsorted"]
+    page.wait_for("#chart-note", "1 second a bar")
+    activate(page, "Not in the chart: 1 record dated in the future")
+    page.wait_for("#rows-state", "Found 1 record")
+    page.wait_for("#rows", "9999-12-31")
+    visit(page, q=query, clock="event", until="2024-01-01", live="true")  # it would never show a new record
+    wait_for_total(page, 1)
+
+
+def test_implausible_dates_do_not_flatten_the_chart(page: Browser, site: Site) -> None:
+    days = ["1970-01-02", "2023-05-01", "2023-05-02", "2023-05-03", "2100-01-01", "9999-01-01"]
+    visit(page, q=post_marked(site, [{"time": f"{day}T10:00:00Z"} for day in days]), clock="event")
+    wait_for_total(page, 6)
+    page.wait_for("#chart-note", "Drag to zoom")
+    assert len(page.texts("#bars .has-matches")) == 3
+    page.wait_for("#outliers", "2 records dated in the future")
+    activate(page, "Not in the chart: 1 record dated years earlier")
+    wait_for_total(page, 1)
+
+
+def test_a_csv_with_fewer_records_than_the_total_says_so(page: Browser, site: Site, tmp_path: Path) -> None:
+    visit(page, q=post_marked(site, ["dropped", "kept"]))
+    wait_for_total(page, 2)
+    change_requests(page, 'url.replace("format=csv", "format=csv&text=kept")')
+    page.driver.execute_cdp_cmd("Browser.setDownloadBehavior", {"behavior": "allow", "downloadPath": str(tmp_path)})
+    activate(page, "Download CSV")
+    page.wait_for("#csv-state", "Saved records-incomplete.csv with 1 record.")
+
+
+def test_the_keyboard_gets_past_the_fields_and_back(page: Browser, site: Site) -> None:
+    query = post_marked(site, ["one"])
+    visit(page, q=query)
+    wait_for_total(page, 1)
+    page.find("#live").send_keys(Keys.TAB)
+    page.press(Keys.ENTER)
+    assert page.value("document.activeElement.ariaLabel").startswith("Open record")
+    page.press("/", Keys.END, "/")
+    assert page.value("document.activeElement.value") == f"{query}/"
+
+
+def test_the_query_box_completes_names_and_values(page: Browser, site: Site) -> None:
+    query = post_marked(site, [{"zip code": "A 1"}, {"zip code": "B 2"}, {"unzipped": 1}])
+    visit(page, q=query)
+    page.wait_for("#rows-state", "Found 3 records")
+    box = page.find("#query")
+    box.send_keys(' "a zip')
+    assert page.texts("#offers") == []
+    box.send_keys(Keys.BACKSPACE * 6, "-ZIP")
+    assert page.texts("#offers .offer") == ["zip code", "unzipped"]
+    page.press(Keys.ESCAPE)
+    assert box.get_attribute("aria-expanded") == "false"
+    page.press(Keys.ARROW_DOWN, Keys.ENTER)
+    assert page.texts("#offers .offer") == ["A 1", "B 2"]
+    page.touch("#offer-1", 0.1)
+    eventually_true(lambda: box.get_property("value") == f'{query} -zip\\ code:"B 2" ', what="the value is completed")
+    page.press(Keys.ENTER)
+    page.wait_for("#rows-state", "Found 2 records")
+
+
+def test_an_invalid_query_is_shown_with_its_place(page: Browser, site: Site) -> None:
+    mark = new_id()
+    post_and_wait(site, [NewMessage("-Failed from 10.0.0.1", headers={"mark": mark, "path": "/*"})])
+    visit(page, q="none")
+    search(page, ' "\U00020000<b>" -Failed')
+    page.wait_for("#fault-text", "position 9")
+    assert page.texts("#fault-place mark") == ["-"]
+    assert page.value("document.activeElement.selectionStart") == 9  # one character has two units of UTF-16
+    assert page.texts("#rows tr, #bars, #explanation, b") == []
+    for query in ("unit=ssh.service", "author=shop", '"id"="a b"', 'user="Anna B"', "user=system:admin"):
+        page.driver.get(f"{site.proxy.url}#{urlencode({'q': query})}")
+        page.wait_for("#fault-place", query)
+        assert ("@author:" in page.texts("#fault-text")[0]) == (query == "author=shop")
+    search(page, f'mark:{mark} "-Failed" 10.0.0.0/8 path:"/*" NOT (from AND x)')
+    page.wait_for("#rows-state", "Found 1 record")
+    assert page.texts("#query-fault") == []
+    assert page.texts("#rows .payload mark") == ["Failed"]
+
+
+def test_a_doubt_on_a_field_is_shown_once_and_ends_with_a_page_that_lacks_it(page: Browser, site: Site) -> None:
+    def notes(records: int, *names: str) -> tuple[str, ...]:
+        unknown = [pb.UnknownField(name=name, searched_records=records) for name in names]
+        return explanation_of(pb.Explanation(unknown_fields=unknown)).notes
+
+    script = """return import(new URL("explanation.js", document.querySelector("script[type=module]").src))
+        .then(({ joinedNotes }) => joinedNotes(...arguments))"""
+    joined = page.driver.execute_script(script, notes(5, "a", "b"), [*notes(9, "a", "c"), "other"])
+    assert joined == [*notes(5, "a"), "other"]
+
+
+def test_the_list_of_fields_says_how_to_find_an_older_one(page: Browser, site: Site) -> None:
+    query = post_marked(site, [{"outcome": "failure"}, *["plain text"] * 500])
+    visit(page, q=query)
+    page.wait_for("#fields-state", "the newest 500 matches. For another, search for NAME:*")
+    search(page, f"{query} outcome:*")
+    page.wait_for("#field-lists", "outcome")
+    assert page.texts("#fields-state") == []
+
+
+def test_csv_marks_an_event_without_a_time(page: Browser, site: Site, tmp_path: Path) -> None:
+    query = post_marked(site, [{"time": "2025-03-01T10:00:00Z"}, "undated"])
+    visit(page, q=query, clock="event")
+    wait_for_total(page, 2)
+    assert [line[2] for line in downloaded_csv(page, tmp_path)] == ["'@undated", "true", "false"]
+
+
+def test_a_record_says_that_a_reserved_key_is_no_field(page: Browser, site: Site) -> None:
+    name = f"urn:x:{new_id()}"
+    [offset] = post_and_wait(site, [NewMessage({"@id": name})])
+    visit(page, q=f'"{name}"', record=offset)
+    page.wait_for("#record-fields", "keys such as @id are no fields")
+    wait_for_total(page, 1)
+
+
+def test_rows_counts_and_csv_are_of_one_moment(page: Browser, site: Site, tmp_path: Path) -> None:
+    mark = new_id()
+    offsets = post_and_wait(site, [NewMessage(f"={number}", headers={"mark": mark}) for number in range(1030)])
+    visit(page, q=f"mark:{mark} @author:token", since="1h")
+    page.wait_for("#rows-state", "The 50 matches that arrived last.")
+    assert page.texts("#rows .offset") == list(map(str, offsets[:-51:-1]))
+    post_and_wait(site, [NewMessage("too late", headers={"mark": mark})])
+    wait_for_total(page, 1030)
+    page.value("document.getElementById('older').scrollIntoView()")
+    page.wait_for("#rows-state", "The 100 matches that arrived last.")
+    activate(page, "Values of @author")
+    page.wait_for(".values", "token 1,030")
+
+    head, *lines = downloaded_csv(page, tmp_path)
+    page.wait_for("#csv-state", "Saved records.csv with 1,030 records.")
+    assert head == ["'@offset", "'@time", "mark", "'@payload"]
+    assert [line[-1] for line in lines] == [f"'={number}" for number in reversed(range(1030))]
+    [since] = {parse_qs(urlsplit(url).query)["since"][0] for url in site.proxy.urls if mark in url and "since=" in url}
+    assert since.endswith("Z")
+    activate(page, "Search")
+    wait_for_total(page, 1031)
+
+
+def test_rows_do_not_wait_for_counts_and_a_new_search_cancels_them(page: Browser, site: Site) -> None:
+    query = post_marked(site, ["one"])
+    visit(page, q=query, by="@author")
+    page.wait_for(".values", "token 1")
+    visit(page, q=f"{query} NOT {ENDLESS}", by=["@author", *"abcdefg"])  # more counts than a browser has connections
+    page.wait_for("#rows tr")
+    eventually_true(lambda: len(site.proxy.endless_counts) == 2, what="two counts run")
+    open_record(page, int(page.texts("#rows .offset")[0]))
+    close_record(page)
+    assert page.texts("#total, #bars, .share") == ["Counting…"]
+    began = time.monotonic()
+    search(page, query)
+    wait_for_total(page, 1)
+    eventually_true(lambda: not site.proxy.endless_counts, what="the counts have ended")
+    assert time.monotonic() - began < 30  # after 35 s, the page would give up anyway
+
+
+def test_the_fields_of_few_matches_cost_no_search_of_their_own(page: Browser, site: Site) -> None:
+    query = post_marked(site, ["one", "two", "three"])
+    page.value("window.urls = []")
+    change_requests(page, "(urls.push(url), url.replace(/limit=[0-9]+/, 'limit=1'))")  # as if they were far apart
+    visit(page, q=query)
+    page.wait_for("#rows-state", "Found 3 records")
+    assert "v1/fields" not in page.value("urls.join()")
+
+
+def test_a_failed_count_leaves_the_rows_and_no_number(page: Browser, site: Site) -> None:
+    visit(page, q=post_marked(site, ["one"]), by="@author")
+    page.wait_for(".values", "token 1")
+    change_requests(page, 'url.replace("v1/count", "v1/none")')
+    activate(page, "Search")
+    page.wait_for("#total", "Not counted")
+    page.wait_for(".top", "Not counted")
+    page.wait_for("#rows-state", "Found 1 record")
+    assert page.texts("#bars, .share") == []
+
+
+def test_a_range_that_hides_matches_leads_to_them(page: Browser, site: Site) -> None:
+    times = ["2023-05-01T10:00:00Z", "2023-05-01T10:00:02Z", "2023-05-09T10:00:00Z"]
+    query = post_marked(site, [{"time": text} for text in times])
+    visit(page, q=query, since="2023-05-01 10:00:01", until="2023-06-01")
+    page.wait_for("#rows-state", "No record matches")
+    page.wait_for("#notes", "use the clock 'event'")
+    activate(page, "Switch the clock")
+    page.wait_for("#canonical", "AND @event_time:")
+    wait_for_total(page, 2)
+    page.wait_for("#rows-state", "Found 2 records")
+    assert page.texts("#rows .time") == ["2023-05-09 10:00:00", "2023-05-01 10:00:02"]
+    assert page.texts("th.clock") == ["Happened (UTC)"]
+    assert "use the clock" not in "".join(page.texts("#notes"))
+    page.find("#bars").send_keys(Keys.HOME, Keys.ENTER)  # its bucket also has the event before `since`
+    page.wait_for("#rows-state", "Found 1 record")
+    page.wait_for("#outside", "2 more outside this time range")
+    activate(page, "Search all time")
+    wait_for_total(page, 3)
+    page.find("#time-menu summary").click()
+    activate(page, "Last 7 days")
+    wait_for_total(page, 0)
+    assert state_of(page)["since"] == ["7d"]
+    visit(page, since="yesterday")
+    page.wait_for("#failure", "is not a time")
+
+
+@pytest.mark.parametrize("device", ["mouse", "finger", "keyboard"])
+def test_the_chart_zooms_and_back_returns(page: Browser, site: Site, device: str) -> None:
+    query = post_marked(site, [{"time": f"2023-05-01T10:00:{second:02}Z"} for second in range(30)])
+    visit(page, q=query, clock="event")
+    wait_for_total(page, 30)
+    bars = page.find("#bars")
+    if device == "mouse":  # from right to left
+        ActionChains(page.driver).drag_and_drop(
+            page.find("#bars :nth-child(4)"), page.find("#bars :nth-child(2)")
+        ).perform()
+    elif device == "finger":
+        page.touch("#bars", 1.5 / 30, 2.5 / 30, 3.5 / 30)
+    else:
+        bars.send_keys(Keys.HOME, Keys.ARROW_RIGHT, Keys.SHIFT, Keys.ARROW_RIGHT * 2)
+        assert bars.get_attribute("aria-valuetext") == "2023-05-01 10:00:01 to 2023-05-01 10:00:04: 3 records"
+        page.press(Keys.ENTER)
+    page.wait_for("#rows-state", "Found 3 records")
+    assert state_of(page)["since"] == ["2023-05-01T10:00:01Z"]
+    page.driver.back()
+    page.wait_for("#rows-state", "Found 30 records")
+
+
+def test_local_times_follow_summer_time(page: Browser, site: Site) -> None:
+    times = ["2023-10-28T22:30:00Z", "2023-10-29T00:30:00Z", "2023-10-29T01:30:00Z"]
+    page.driver.execute_cdp_cmd("Emulation.setTimezoneOverride", {"timezoneId": "Europe/Berlin"})
+    visit(page, q=post_marked(site, [{"time": text} for text in times]), clock="event")
+    page.find("#time-menu summary").click()
+    page.find("#since").send_keys("2023-03-26 02:30")  # the clocks have skipped it
+    Select(page.find("#zone")).select_by_value("local")
+    page.find("#since").send_keys(Keys.ENTER)
+    page.wait_for("#range-fault", "is not a time in Europe/Berlin")
+    page.find("#since").clear()
+    page.find("#since").send_keys("2023-10-29 01:00")
+    page.find("#until").send_keys("2023-10-30", Keys.ENTER)
+    page.wait_for("#rows-state", "Found 2 records")
+    assert page.texts("#rows .time") == ["2023-10-29 02:30:00 +01:00", "2023-10-29 02:30:00 +02:00"]
+    assert state_of(page)["since"] == ["2023-10-28T23:00:00Z"]
+    assert state_of(page)["until"] == ["2023-10-29T23:00:00Z"]
+    page.wait_for("#ticks", "12:00")
+
+
+LOGINS = [
+    {"seq": n, "zone": "a", "region": "b", "app": "c", "pod": "d", "v": 1, "user": "bo", "rc": n % 2} for n in range(4)
+]
+KUBERNETES = {"auditID": "1", "verb": "delete", "user": {"username": "mira"}, "responseStatus": {"code": 403}}
+CLOUDTRAIL = {"eventVersion": "1", "eventSource": "s3", "eventName": "GetObject", "errorCode": "AccessDenied"}
+OPENTELEMETRY = {"body": "paid", "severity_text": "INFO", "resource": {"service.name": "shop"}, "attributes": {"n": 7}}
+
+
+@pytest.mark.parametrize(
+    ("payloads", "headers", "cells"),
+    [
+        ([KUBERNETES], {}, ["mira", "delete", "", "", "403", ""]),
+        ([CLOUDTRAIL], {}, ["", "GetObject", "AccessDenied", "", "eventSource: s3"]),
+        ([OPENTELEMETRY], {}, ["shop", "INFO", "paid attributes.n: 7"]),
+        (["paid"], {"logger": "shop", "level": "INFO", "time": "2023-05-01"}, ["INFO", "shop", "paid"]),
+        (["plain text"], {}, ["token", "plain text"]),
+        (LOGINS, {}, ["bo", "1", "3", "c", "d", "b", "v: 1 zone: a"]),
+        (["text", CLOUDTRAIL, KUBERNETES], {}, ["token", "user.username: mira verb: delete responseStatus.code: 403"]),
+        ([KUBERNETES, KUBERNETES, "among others"], {}, ["among others"]),
+        ([KUBERNETES, KUBERNETES, {"verb": "pay", "eur": 9}], {}, ["verb: pay eur: 9"]),
+    ],
+)
+def test_the_default_columns_fit_the_source(
+    page: Browser, site: Site, payloads: list[Any], headers: dict[str, str], cells: list[str]
+) -> None:
+    visit(page, q=post_marked(site, payloads, **headers))
+    page.wait_for("#rows-state", "Found")
+    assert [text.strip() for text in page.texts("#rows tr:first-child :is(.field, .summary)")] == cells
+
+
+def test_journal_entries_are_found_marked_and_narrowed(page: Browser, site: Site) -> None:
+    mark = 'a "b" ' + new_id()
+    entries = entries_of(parse_journal, (VECTORS / "journal-upload.export").read_bytes())
+    offsets = post_and_wait(
+        site, [NewMessage(entry.payload, headers={**entry.headers, "id": mark}) for entry in entries]
+    )
+    visit(page, q='"LOGIN failed" host:web-1')
+    page.wait_for(row(offsets[3]), "login failed")
+    assert titles(page) == ["_HOSTNAME", "SYSLOG_IDENTIFIER", "PRIORITY", "Summary"]
+    assert page.texts(f"{row(offsets[3])} mark") == ["login failed", "web-1"]
+
+    search(page, "lines")  # it follows an escape in the payload
+    page.wait_for(f"{row(offsets[4])} mark", "lines")
+    open_record(page, offsets[4])
+    page.wait_for("#payload", '\n  "TAG": [\n    "a",\n')
+    assert page.texts("#payload mark") == ["lines"]
+    activate(page, f"Include id: {mark}")
+    page.wait_for("#rows-state", "Found 1 record,")
+    wait_for_total(page, 1)  # no further note moves the row
+    ActionChains(page.driver).move_to_element(page.find("#rows .field")).perform()
+    activate(page, "Include _HOSTNAME: web-1", "#rows")
+    assert page.find("#query").get_property("value") == f'lines id:{json.dumps(mark)} _HOSTNAME:"web-1"'
+
+
+def test_a_link_has_the_whole_view_and_survives_the_sign_in(page: Browser, site: Site, sample: list[int]) -> None:
+    visit(page, q=f"user:{SECOND_ACCOUNT}", clock="event", zone="local", since="2025-03-01", by="action")
+    page.wait_for("#rows-state", "Found 4 records")
+    for label in ("Column detail", "Column ip", "Remove the column Summary", "Move detail to the left"):
+        activate(page, label)
+    assert titles(page) == ["user", "action", "outcome", "detail", "target"]
+    rows = page.texts("#rows tr")
+    open_record(page, int(page.texts("#rows .offset")[0]))
+
+    url = page.driver.current_url  # for a colleague
+    close_record(page)
+    page.find("#sign-out").click()
+    page.wait_for("#sign-in")
+    assert (TOKEN in url, page.driver.current_url) == (False, site.proxy.url)
+    sign_in(page, url)
+    page.wait_for("#record-fields", "supplier.update")
+    page.wait_for(".values", "report.export 1")
+    page.wait_for("#rows-state", "Found 4 records")
+    assert page.texts("#rows tr") == rows
+    close_record(page)
+    activate(page, "Reset")
+    assert titles(page)[-2:] == ["ip", "Summary"]
+
+
+def test_a_record_has_a_link_and_neighbours(page: Browser, site: Site, sample: list[int]) -> None:
+    visit(page, q="id:(evt-00101 OR evt-00201)", clock="event")
+    page.wait_for("#rows-state", "Found 2 records")
+    open_record(page, sample[200])
+    activate(page, "Older")
+    page.wait_for("#record-fields", "evt-00101")
+    time = state_of(page)["record_time"][0].replace(":", "%3A")
+    assert (
+        page.find("#record-link").get_attribute("href") == f"{site.proxy.url}#record={sample[100]}&record_time={time}"
+    )
+    activate(page, "Records around it")
+    page.wait_for("#newer")
+    assert page.texts("#rows [aria-current] .offset") == [str(sample[100])]
+    activate(page, "Load newer records")
+    activate(page, "Load older records")
+    page.wait_for("#rows tr:nth-child(101)")
+    assert page.texts("#rows .offset") == list(map(str, sample[150:49:-1]))
+    activate(page, "Back to the matches")
+    wait_for_total(page, 2)
+
+
+@pytest.mark.parametrize(("width", "scheme"), [(1366, "light"), (1366, "dark"), (360, "dark")])
+def test_all_views_are_accessible_and_fit(page: Browser, site: Site, width: int, scheme: str) -> None:
+    def check(selector: str, text: str = "") -> None:
+        page.wait_for(selector, text)
+        assert page.accessibility_faults() == []
+        assert page.value("document.documentElement.scrollWidth") <= width
+
+    query = post_marked(site, [{"user": "bo", "outcome": "failure"}, {"user": "x" * 300, "outcome": "ok"}, "text"])
+    page.emulate(width=width, height=768, scheme=scheme)
+    check("#nodes li")
+    visit(page, q=f"{query} (user:bo OR NOT unknown:1)", since="1h", by="user")
+    if page.texts("#fields-toggle"):
+        activate(page, "Fields and columns")
+    page.wait_for(".values li")
+    check("#outside-count", "outside")
+    offset = page.texts("#rows .offset")[-1]
+    visit(page, q="a b OR c")
+    page.wait_for("#fault-text")
+    page.press(Keys.END, " us", Keys.ARROW_DOWN)
+    check("#offers")
+    for menu in ("#time-menu", "#streams-menu"):
+        page.find(f"{menu} summary").send_keys(Keys.ENTER)
+        check(f"{menu} form")
+        page.press(Keys.ESCAPE)
+    visit(page, q=query, live="true")
+    check("#rows tr")
+    visit(page, stream=query.removeprefix("@stream:"), around=offset)
+    check("#rows tr:nth-child(3)")
+    open_record(page, int(offset))
+    check("#proof", "Proved")
+    close_record(page)
+    page.find("#sign-out").click()
+    check("#sign-in")
