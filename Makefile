@@ -8,9 +8,9 @@ DOCS_VENV ?= .venv-docs
 ACTIONLINT_ENV ?= .venv-actionlint
 # The Debian releases that packages are tested on.
 RELEASES ?= bullseye bookworm trixie
-# The architectures of `make deb`: amd64, arm64 or both. The default is this machine's.
+# Target architectures for `make deb`: amd64, arm64 or both. The default is this machine's.
 ARCHS ?=
-# The Python of `make test-portability`: the newest for which the pinned grpcio has a wheel.
+# The Python version for `make test-portability`: the newest for which the pinned grpcio has a wheel.
 TEST_PYTHON ?= 3.15
 # Arguments for the target's program: make test ARGS="tests/unit -k tree", make run ARGS="--base-port 51052"
 ARGS ?=
@@ -21,7 +21,7 @@ SECONDS ?= 60
 NODES ?=
 KEY ?=
 
-# The environments are installed without bytecode. If Python may not write it, every process compiles all its imports again.
+# The environments are installed without bytecode. Unless Python can cache it, every process recompiles all its imports.
 unexport PYTHONDONTWRITEBYTECODE
 
 PY := $(VENV)/bin/python
@@ -36,7 +36,7 @@ ACTIONLINT_READY := $(ACTIONLINT_ENV)/.ready
 
 # The parts of `make test-release`. With `make test`, `make test-simulation` and `make test-cluster`, they run every test.
 RELEASE_TESTS := test-thorough test-fuzz test-faults test-sources test-archive test-runtime test-hosts test-containers test-dist test-molecule
-# The tests of the packages on hosts with systemd, and those of them that need only one host at a time.
+# Package tests that run on systemd hosts, and the subset that needs only one host.
 HOST_TESTS := tests/packaging/test_?_*.py
 ONE_HOST_TESTS := tests/packaging/test_[abcg]_*.py
 
@@ -45,8 +45,17 @@ ONE_HOST_TESTS := tests/packaging/test_[abcg]_*.py
 .PHONY: help run check format format-check lint lint-ansible lint-workflows types proto check-proto man docs deb dist release molecule
 .PHONY: test test-simulation test-portability test-cluster test-deb test-programs test-release $(RELEASE_TESTS) bench sim faults fuzz audit lock clean
 
-help:  ## show this list
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+# `make help` lists these first, followed by every other target that has a `##` description.
+EVERYDAY := run test check format test-cluster docs
+DESCRIBE := awk -F ':.*\#\# ' '/^[a-z-]+:.*\#\# / { printf "  make %-16s %s\n", $$1, $$2 }'
+
+help:
+	@echo "Everyday targets:"
+	@for target in $(EVERYDAY); do grep "^$$target:" Makefile; done | $(DESCRIBE)
+	@printf '\nOther test suites:\n'
+	@grep -v $(EVERYDAY:%=-e ^%:) Makefile | grep '^test-' | $(DESCRIBE)
+	@printf '\nBuilds and tools:\n'
+	@grep -v $(EVERYDAY:%=-e ^%:) -e '^test-' Makefile | $(DESCRIBE)
 
 # The stamp is written last, so that an interrupted setup is repeated.
 $(READY): requirements/dev.txt pyproject.toml scripts/make_venv.sh
@@ -54,7 +63,7 @@ $(READY): requirements/dev.txt pyproject.toml scripts/make_venv.sh
 	@$(PY) -m pip install -qq --no-deps --no-build-isolation --editable .
 	@touch $(RUN_READY) $@
 
-# Only what the product needs. A target that needs the tools replaces this environment.
+# Runtime dependencies only. Any target that needs the development tools replaces this environment.
 $(RUN_READY): requirements/dev.txt pyproject.toml scripts/make_venv.sh
 	@PYTHON="$(PYTHON)" scripts/make_venv.sh $(VENV) --constraint requirements/dev.txt --editable ".[gateway,archive]"
 	@touch $@
@@ -76,16 +85,16 @@ $(ACTIONLINT_READY): requirements/actionlint.conda.txt
 	micromamba create --quiet --yes --prefix "$(abspath $(ACTIONLINT_ENV))" --channel conda-forge --file $<
 	@touch $@
 
-run: $(RUN_READY)  ## start three nodes, and send, find, prove and archive sample events; Ctrl-C stops them
+run: $(RUN_READY)  ## start a local three-node cluster with a guided tour; Ctrl-C stops it
 	@$(PY) -m scripts.tour $(ARGS)
 
-test: $(READY)  ## run the quick tests, under three minutes (ARGS="..." for pytest)
+test: $(READY)  ## run the quick tests, about three minutes (ARGS="..." is passed to pytest)
 	$(PY) $(PYTEST) $(ARGS)
 
-test-simulation: $(READY)  ## test simulated clusters under faults with fixed seeds
+test-simulation: $(READY)  ## run the deterministic cluster simulations with fixed seeds
 	$(PY) $(PYTEST) tests/simulation $(ARGS)
 
-test-portability:  ## run `make run`, `make test` and the simulations with the newest Python, without root and .git; needs micromamba
+test-portability:  ## run the tour, quick tests and simulations on the newest Python, unprivileged; needs micromamba
 	ARGS="$(ARGS)" scripts/test_portability.sh $(TEST_PYTHON)
 
 test-cluster: $(READY)  ## run the integration tests with real clusters
@@ -95,35 +104,35 @@ test-deb: $(READY) deb  ## test the Debian packages on one host with Debian 12; 
 	packaging/make-test-images.sh bookworm
 	$(PY) -m pytest -m packaging -k bookworm $(ONE_HOST_TESTS) $(ARGS)
 
-# Go: as in docs/use/other-languages.md. npm may have been installed without apt.
-test-programs:  ## install the programs without which some tests are skipped; needs root on Debian
+# The Go packages match docs/use/other-languages.md. npm may have been installed without apt.
+test-programs:  ## install the external programs that optional tests require; needs root on Debian
 	scripts/apt_install.sh curl jq nginx-light faketime prometheus chromium chromium-driver fonts-dejavu-core \
 	    golang-go golang-google-grpc-dev golang-github-golang-protobuf-1-5-dev protoc-gen-go protoc-gen-go-grpc \
 	    golang-golang-x-mod-dev
 	command -v npm >/dev/null || scripts/apt_install.sh npm
 
-test-release: test-programs  ## run all tests that CI leaves out: the next ten targets; needs root
+test-release: test-programs  ## run the next ten targets, which cover everything that CI omits; needs root
 	$(MAKE) --no-print-directory --jobs=1 --keep-going $(RELEASE_TESTS)
 
-test-thorough: $(READY)  ## run the tests that are marked slow, and the property tests with more examples
+test-thorough: $(READY)  ## run the slow tests, and the property tests with more examples
 	$(PY) $(PYTEST) -m "slow or hypothesis" --hypothesis-profile=thorough --ignore=tests/fuzz tests $(ARGS)
 
 test-fuzz: $(READY)  ## fuzz all parsers with fixed seeds
 	$(PY) $(PYTEST) --hypothesis-profile=thorough tests/fuzz $(ARGS)
 
-test-faults: $(READY)  ## test real nodes under real faults with fixed seeds; needs root
+test-faults: $(READY)  ## inject faults into real nodes with fixed seeds; needs root
 	scripts/apt_install.sh iproute2 iptables e2fsprogs strace faketime
 	$(PY) $(PYTEST) tests/faults $(ARGS)
 
-test-sources: $(READY)  ## test the gateway with real log shippers, kills and a failing proxy; needs root
+test-sources: $(READY)  ## test the gateway with real log shippers, crashes and a faulty proxy; needs root
 	PYTHON="$(PYTHON)" scripts/install_shippers.sh
 	$(PY) $(PYTEST) tests/third_party/sources $(ARGS)
 
-test-archive: $(READY)  ## test the archive with a real bucket, query engines and kills; needs root and micromamba
+test-archive: $(READY)  ## test the archive with MinIO, query engines and crashes; needs root and micromamba
 	PYTHON="$(PYTHON)" scripts/install_engines.sh
 	$(PY) $(PYTEST) tests/third_party/archive $(ARGS)
 
-test-runtime: $(READY) deb  ## run the quick tests, or those in ARGS, on the Python and the libraries of the Debian packages
+test-runtime: $(READY) deb  ## run the quick tests (or ARGS) on the bundled Python runtime
 	scripts/test_runtime.sh $(VENV) $(ARGS)
 
 test-hosts: $(READY) dist  ## test the Debian packages on hosts with Debian 11, 12 and 13; needs root and micromamba
@@ -139,10 +148,10 @@ test-dist: $(READY) dist  ## test the tutorial, the wheel, the Ansible collectio
 	packaging/make-test-images.sh $(RELEASES)
 	$(PY) $(PYTEST) -m packaging tests/packaging --ignore-glob='$(HOST_TESTS)' --ignore=tests/packaging/test_containers.py $(ARGS)
 
-test-molecule: molecule  ## run the Molecule scenarios (ARGS="default rotation" for some); needs root
+test-molecule: molecule  ## run the Molecule scenarios (select with ARGS="default rotation"); needs root
 	PATH="$(abspath $(ANSIBLE_VENV))/bin:$$PATH" RELEASES="$(RELEASES)" scripts/test_molecule.sh $(ARGS)
 
-check: format-check lint types check-proto test test-simulation  ## run the formatter, linters, type checker, quick tests and simulations
+check: format-check lint types check-proto test test-simulation  ## check formatting, lint and types, then run the quick tests and simulations
 
 format: $(READY)  ## format the code
 	$(PY) -m ruff format
@@ -164,7 +173,7 @@ proto: $(READY)  ## generate the Python modules from proto/
 man: $(READY)  ## generate the man pages in build/man
 	$(PY) scripts/generate_man.py build/man
 
-docs: $(DOCS_READY)  ## build the documentation as a site in build/docs; a warning or a broken link fails
+docs: $(DOCS_READY)  ## build the documentation site in build/docs; fails on warnings and broken links
 	$(DOCS_VENV)/bin/python -m scripts.docs_site
 
 check-proto: $(READY)  ## check that the generated code is up to date
@@ -173,7 +182,7 @@ check-proto: $(READY)  ## check that the generated code is up to date
 deb:  ## build the Debian packages in build/deb (ARCHS="amd64 arm64" for both architectures)
 	@packaging/build-deb.sh $(ARCHS)
 
-dist: $(RELEASE_READY)  ## build all packages of the last commit in dist (KEY=FINGERPRINT signs them)
+dist: $(RELEASE_READY)  ## build all release artifacts from HEAD in dist (KEY=FINGERPRINT signs them)
 	PATH="$(abspath $(RELEASE_VENV))/bin:$$PATH" KEY="$(KEY)" packaging/build-release.sh
 
 release:  ## check that the last commit is a tagged release, and build it in dist
@@ -191,10 +200,10 @@ lint-ansible: $(ANSIBLE_READY)  ## run yamllint and ansible-lint
 	cd ansible && PATH="$(abspath $(ANSIBLE_VENV))/bin:$$PATH" ansible-lint --offline
 
 # actionlint checks the scripts in the workflows only if shellcheck is on PATH.
-lint-workflows: $(ACTIONLINT_READY)  ## check the workflows for GitHub with actionlint; needs micromamba
+lint-workflows: $(ACTIONLINT_READY)  ## lint the GitHub workflows; needs micromamba
 	PATH="$(abspath $(ACTIONLINT_ENV))/bin:$$PATH" actionlint .github/workflows/*.yml
 
-bench: $(READY)  ## run the benchmarks on a cluster of three nodes (ARGS=--help for options)
+bench: $(READY)  ## benchmark a three-node cluster (ARGS=--help lists the other benchmarks and options)
 	$(PY) -m benchmarks $(ARGS)
 
 sim: $(READY)  ## simulate clusters: SECONDS=60 or SEEDS=2000; SEED=8123 repeats a run [NODES=5]

@@ -1,3 +1,3 @@
-"""replicad: a signed audit log, replicated from a master to its workers over gRPC."""
+"""replicad: a tamper-evident audit log, replicated from a master to workers over gRPC."""
 
 __version__ = "0.6.0"

@@ -1,10 +1,10 @@
-"""The ``replicad`` command, also run by ``python -m replicad``.
+"""Entry point for ``replicad`` and ``python -m replicad``.
 
-The order of the steps matters:
+Startup order matters:
 
-1. Catch SIGHUP. It asks for a reload, but would end the process if it came during the slow imports.
-2. Open the standard streams that are closed, so that no other file gets their descriptors.
-3. Set gRPC's environment variables, and only then import the modules that load gRPC, which reads them once.
+1. Install a SIGHUP handler, so that a reload requested during the slow imports does not kill the process.
+2. Reopen any closed standard streams, so that other files cannot reuse their descriptors.
+3. Set gRPC's environment variables before importing anything that loads gRPC, because it reads them only once.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ def main(tuning: Tuning | None = None) -> int:
     """Run the command and return its exit code. Only tests pass ``tuning``."""
     hangup = EarlySighup()
     try:
-        from replicad.files import fill_standard_streams  # noqa: PLC0415 - what they import takes 20 ms
+        from replicad.files import fill_standard_streams  # noqa: PLC0415 - these imports take 20 ms
         from replicad.net import grpc_tuning  # noqa: PLC0415
 
         fill_standard_streams()
@@ -32,8 +32,8 @@ def main(tuning: Tuning | None = None) -> int:
         from replicad.daemon import command  # noqa: PLC0415 - gRPC reads its environment at import
 
         return command.main(hangup=hangup, tuning=tuning)
-    except KeyboardInterrupt:  # before the node handles the signal itself
-        return 128 + signal.SIGINT  # as a shell reports Ctrl-C
+    except KeyboardInterrupt:  # the node has not installed its signal handler yet
+        return 128 + signal.SIGINT  # shell convention for Ctrl-C
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Addresses of the form HOST:PORT."""
+"""Parsing and formatting of HOST:PORT addresses."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ DEFAULT_ADDRESS = "127.0.0.1:50052"
 
 
 class HostPort(NamedTuple):
-    """The parts of an address."""
+    """A parsed HOST:PORT address."""
 
-    host: str  # a name or an IP address; IPv6 without brackets
+    host: str  # hostname or IP address (IPv6 without brackets)
     port: int
 
 
 def split_address(text: str) -> HostPort | None:
-    """Return the host (IPv6 without brackets) and the port of HOST:PORT, or None if ``text`` has another form."""
+    """Parse HOST:PORT, stripping the brackets from an IPv6 host. Return None if ``text`` is malformed."""
     host, colon, port = text.rpartition(":")
     if host.startswith("[") and host.endswith("]"):
         host = host[1:-1]
@@ -31,7 +31,7 @@ def split_address(text: str) -> HostPort | None:
 
 
 def is_port(text: str) -> bool:
-    """Return whether the text is the number of a TCP port."""
+    """Return whether ``text`` is a valid TCP port number."""
     return re.fullmatch(r"[0-9]{1,5}", text) is not None and 1 <= int(text) <= 65535
 
 
@@ -41,31 +41,31 @@ def join_address(host: str, port: int) -> str:
 
 
 def canonical_host(host: str) -> str:
-    """Return an IPv6 address as RFC 5952 writes it, and any other host unchanged.
+    """Normalize an IPv6 address to its RFC 5952 form. Other hosts are returned unchanged.
 
-    gRPC compares the IP addresses in certificates as text, so 0:0:0:0:0:0:0:1 must become ::1.
+    gRPC compares IP addresses in certificates as strings, so 0:0:0:0:0:0:0:1 must become ::1.
     """
     return str(ipaddress.ip_address(host)) if _is_ip(host, version=6) else host
 
 
 def is_loopback(host: str) -> bool:
-    """Return whether only this machine can reach ``host``: 127.0.0.0/8, ::1 or localhost."""
+    """Return whether ``host`` is a loopback host: 127.0.0.0/8, ::1 or localhost."""
     if host.lower() == "localhost":
         return True
     return (_is_ip(host, version=4) or _is_ip(host, version=6)) and ipaddress.ip_address(host).is_loopback
 
 
 def is_local(address: str) -> bool:
-    """Return whether HOST:PORT is valid and has a loopback host.
+    """Return whether ``address`` is a valid HOST:PORT on the loopback interface.
 
-    Only to such an address does a client send its token without TLS.
+    Clients require TLS before they send a token to any other address.
     """
     split = split_address(address)
     return split is not None and is_loopback(split.host)
 
 
 def _is_ip(text: str, *, version: int) -> bool:
-    """Return whether the text is an IP address of this version, without a scope such as ``%eth0``."""
+    """Return whether ``text`` is an IP address of the given version, without a scope such as ``%eth0``."""
     try:
         return ipaddress.ip_address(text).version == version and "%" not in text
     except ValueError:

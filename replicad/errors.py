@@ -1,16 +1,11 @@
-"""All exceptions of replicad, with their status codes and exit codes.
+"""The replicad exception hierarchy, with status codes and exit codes.
 
-Each branch of the tree has its own cause: the configuration (:class:`OperatorError`), another node
-(:class:`PeerError`), the disk (:class:`StorageError`), a request (:class:`ServiceError`), a proof
-(:class:`VerificationError`) or a bug in replicad (:class:`InvariantError`).
+Exceptions are grouped by cause: the configuration (:class:`OperatorError`), another node (:class:`PeerError`), the disk
+(:class:`StorageError`), a request (:class:`ServiceError`), a proof (:class:`VerificationError`) or a bug in replicad
+(:class:`InvariantError`).
 
-Service errors are the same classes on both sides of the wire: the server raises them, the
-codec turns them into a gRPC status with an ``ErrorDetail``, and the client library raises the same class again.
-
-The master is the node that accepts posts. The write concern is how many nodes must have a message before its post
-succeeds. Retention drops old records, and the begin of a log is the oldest offset that it keeps. A checkpoint is a
-signed statement of the log's size and hash, a receipt proves one record, and a policy lists the keys that a verifier
-trusts. A promise is a node's vote for a master, kept on disk.
+Servers and clients share the service error classes. When the server raises one, the codec encodes it as a gRPC status
+with an ``ErrorDetail``, and the client library re-raises it as the same class.
 
 Example:
     >>> posted = await client.post("first", id="order-19")
@@ -28,13 +23,13 @@ from typing import Any, ClassVar
 
 
 class Applied(StrEnum):
-    """Whether the message of a failed post is in the log.
+    """Whether a message is in the log after its post failed.
 
     Attributes:
-        NO: It is not in the log, and this post will not add it.
-        YES: It is in the master's log, but the write concern was not met in time.
-        UNKNOWN: Call ``outcome(id)``, or post the message again with the same id.
-        NOT_A_POST: The call that has failed was no post.
+        NO: The message is not in the log, and this post will not add it.
+        YES: The message is in the master's log, but the write concern was not met in time.
+        UNKNOWN: Call ``outcome(id)`` to find out, or retry with the same ID.
+        NOT_A_POST: The failed request was not a post.
     """
 
     NO = "no"
@@ -47,36 +42,36 @@ class ExitCode(IntEnum):
     """Exit codes of ``replicad`` and ``replicad-cli``."""
 
     OK = 0
-    FAILED = 1  # a bug in replicad, or an internal error of the server
-    USAGE = 2  # the command line or the request is wrong
-    CONFIG = 3  # the config, a key file or the data directory has an error
-    DENIED = 4  # credentials are missing or wrong, or the role is missing
+    FAILED = 1  # a bug in replicad, or an internal server error
+    USAGE = 2  # invalid command line or request
+    CONFIG = 3  # invalid config, key file or data directory
+    DENIED = 4  # missing or invalid credentials, or a missing role
     NOT_FOUND = 5
-    CONFLICT = 6  # the log has another message with this id
+    CONFLICT = 6  # the ID belongs to a different message
     TRY_AGAIN = 7  # nothing was applied: no master, unavailable, rate limited or disk full
     CONCERN_TIMEOUT = 8  # applied, but the write concern was not met within the timeout
     UNKNOWN_OUTCOME = 9  # the message may or may not be in the log
-    VERIFY_FAILED = 10  # verification of a log, a backup, a receipt or a checkpoint failed
-    STORAGE = 11  # the disk failed, or the data on it is damaged
-    NO_POSTS = 12  # the nodes answer, but a post with the default write concern cannot commit, or the log has forked
-    CHECK_FAILED = 13  # a check of `replicad-cli doctor` failed
-    POLICY_OUTDATED = 14  # the proof is consistent, but the policy does not know the keys that have signed it
-    DROPPED = 15  # an auditor's check has found dropped records, and has no retention period to judge them by
+    VERIFY_FAILED = 10  # verification of a log, backup, receipt or checkpoint failed
+    STORAGE = 11  # disk failure or corrupt data
+    NO_POSTS = 12  # nodes respond, but posts with the default write concern cannot commit, or the log has forked
+    CHECK_FAILED = 13  # a `replicad-cli doctor` check failed
+    POLICY_OUTDATED = 14  # the proof is consistent, but was signed by keys that are not in the policy
+    DROPPED = 15  # an auditor found deleted records but has no retention period to check them against
 
 
 class ReplicadError(Exception):
-    """Base class of all exceptions of replicad.
+    """Base class for all replicad exceptions.
 
     Attributes:
-        exit_code: The code with which a program of replicad exits after this error.
-        applied: Whether the message of a failed post is in the log.
+        exit_code: The exit code that replicad programs use for this error.
+        applied: For a failed post, whether the message is in the log.
     """
 
     exit_code: ExitCode = ExitCode.FAILED
     applied: Applied = Applied.NOT_A_POST
 
     def __reduce__(self) -> tuple[Any, ...]:
-        """Support pickle, which would call ``__init__`` with the text only."""
+        """Support pickling. The default implementation would call ``__init__`` with only the message."""
         return _restored, (type(self), self.args, self.__dict__)
 
 
@@ -88,20 +83,20 @@ def _restored(kind: type[ReplicadError], args: tuple[object, ...], attributes: d
 
 
 class InvariantError(ReplicadError):
-    """A bug in replicad: one of its own invariants is broken. The node stops."""
+    """An internal invariant was violated, which indicates a bug in replicad. The node stops."""
 
 
 def invariant(condition: bool, text: str) -> None:
-    """Raise InvariantError unless ``condition`` is true, also under ``python -O``."""
+    """Raise InvariantError unless ``condition`` is true. Unlike ``assert``, this also runs under ``python -O``."""
     if not condition:
         raise InvariantError(text)
 
 
 class CommandRejected(ReplicadError):
-    """An operator's command is not possible in the current state of the cluster, and has changed nothing.
+    """An operator command cannot run in the cluster's current state. Nothing was changed.
 
     Attributes:
-        remedy: What the operator can do, or "".
+        remedy: The suggested fix, or an empty string.
     """
 
     def __init__(self, message: str, *, remedy: str = "", exit_code: ExitCode = ExitCode.TRY_AGAIN) -> None:
@@ -114,16 +109,16 @@ class CommandRejected(ReplicadError):
 
 
 class OperatorError(ReplicadError):
-    """An operator must correct the config, a key or the data directory."""
+    """A problem with the config, a key or the data directory that an operator must fix."""
 
     exit_code = ExitCode.CONFIG
 
 
 class ConfigError(OperatorError):
-    """The config has errors, or the TLS files of a client cannot be used.
+    """The config is invalid, or a client's TLS files are unusable.
 
     Attributes:
-        faults: A line for each error, with its key, line number and remedy.
+        faults: One line per error, with its config key, line number and remedy.
     """
 
     def __init__(self, faults: list[str]) -> None:
@@ -132,23 +127,23 @@ class ConfigError(OperatorError):
 
 
 class CertificateDateError(ConfigError):
-    """The only error is a certificate that is not valid yet, or has expired, by this host's clock."""
+    """The config is valid except for a certificate that is expired or not yet valid according to the local clock."""
 
 
 class KeyFileError(OperatorError):
-    """A key is missing or malformed, or its file can't be read or is open to other users."""
+    """A key is missing or malformed, or its file is unreadable or accessible to other users."""
 
 
 class DataDirectoryError(OperatorError):
-    """The data directory can't be used, or belongs to another cluster, node or release."""
+    """The data directory is unusable or belongs to another cluster, node or release."""
 
 
 class DirectoryInUseError(DataDirectoryError):
-    """Another process uses the data directory."""
+    """The data directory is in use by another process."""
 
 
 class ExcludedError(OperatorError):
-    """The cluster has removed this node, or has another instance of it. ``event`` names the log event."""
+    """This node was removed from the cluster or is a duplicate instance. ``event`` is the log event to emit."""
 
     def __init__(self, event: str, text: str) -> None:
         super().__init__(text)
@@ -156,7 +151,7 @@ class ExcludedError(OperatorError):
 
 
 class BusyError(OperatorError):
-    """The data directory or the listen address is in use, or not available yet."""
+    """The data directory or listen address is in use or not yet available."""
 
     exit_code = ExitCode.TRY_AGAIN
 
@@ -165,10 +160,10 @@ class BusyError(OperatorError):
 
 
 class PeerError(ReplicadError):
-    """Data from a peer failed a check. It was not applied, and the stream ends.
+    """Data from a peer failed validation. The data is not applied, and the gRPC stream is closed.
 
     Attributes:
-        reason: A stable name of the check, such as "signature", "gap" or "malformed".
+        reason: A stable identifier for the failed check, such as "signature", "gap" or "malformed".
     """
 
     def __init__(self, reason: str, text: str) -> None:
@@ -180,11 +175,12 @@ class PeerError(ReplicadError):
 
 
 class VerificationError(ReplicadError):
-    """Verification of a receipt or a checkpoint failed.
+    """A receipt or checkpoint failed verification.
 
     Attributes:
-        check: A stable name of the failed check. docs/use/receipts.md lists them.
-        checkpoint: The note that a cluster has just sent, if it was refused; otherwise "". Keep it as evidence.
+        check: A stable identifier for the failed check, as listed in docs/use/receipts.md.
+        checkpoint: The rejected checkpoint if it was just received from the cluster, otherwise an empty string. Keep it
+            as evidence.
     """
 
     exit_code = ExitCode.VERIFY_FAILED
@@ -196,11 +192,11 @@ class VerificationError(ReplicadError):
 
 
 class BadSignatureError(VerificationError):
-    """A checkpoint carries an invalid signature of a trusted key, which no key rotation can explain."""
+    """A checkpoint carries an invalid signature from a trusted key, which key rotation cannot explain."""
 
 
 class OutdatedPolicyError(VerificationError):
-    """A checkpoint is consistent, but was signed by other keys or voters than the policy's. Nothing is proved."""
+    """A checkpoint is consistent but cannot be verified, because its signing keys or voters differ from the policy."""
 
     exit_code = ExitCode.POLICY_OUTDATED
 
@@ -209,7 +205,7 @@ class OutdatedPolicyError(VerificationError):
 
 
 class StorageError(ReplicadError):
-    """Base class of disk errors."""
+    """Base class for storage errors."""
 
     exit_code = ExitCode.STORAGE
 
@@ -223,10 +219,10 @@ class DiskFailedError(StorageError):
 
 
 class CorruptionError(StorageError):
-    """Data on disk is not what was written.
+    """Data on disk differs from what was written.
 
     Attributes:
-        offset: The first record that cannot be read; None if the damage is outside the records.
+        offset: The offset of the first unreadable record, or None if the corruption is outside the records.
     """
 
     def __init__(self, text: str, *, offset: int | None = None) -> None:
@@ -235,18 +231,18 @@ class CorruptionError(StorageError):
 
 
 class DerivedDataCorruptionError(CorruptionError):
-    """Data that is computed from the records is damaged. A scrub finds the place, and repairs it."""
+    """Data derived from the records is corrupt. A scrub locates and repairs the corruption."""
 
 
 class TreeCorruptionError(DerivedDataCorruptionError):
-    """The stored Merkle tree does not match the signed roots, or a part of it is lost."""
+    """The stored Merkle tree is incomplete or does not match the signed roots."""
 
 
 class RootMismatchError(TreeCorruptionError):
-    """Records with valid checksums do not give the signed root, so somebody has edited the file.
+    """Records have valid checksums but do not hash to the signed root, which means that the file was edited.
 
     Attributes:
-        offsets: Those of the edited batch; empty if only a scrub can tell the place.
+        offsets: The offsets of the modified batch, or an empty range if a scrub is needed to locate it.
     """
 
     def __init__(self, text: str, *, offsets: range = range(0)) -> None:
@@ -255,75 +251,75 @@ class RootMismatchError(TreeCorruptionError):
 
 
 class IdIndexCorruptionError(CorruptionError):
-    """A bucket of the index of ids is damaged or missing. The node rebuilds it from its own records."""
+    """An ID index bucket is corrupt or missing. The node rebuilds it from its own records."""
 
     def __init__(self, row: int) -> None:
-        super().__init__(f"bucket {row} of the index of ids is damaged")
+        super().__init__(f"bucket {row} of the ID index is corrupt")
 
 
 class PromiseLostError(CorruptionError):
-    """The record of the node's promises and acknowledgements is lost, so its vote could contradict an earlier one."""
+    """The node's stored promises and acknowledgments are lost, so a new vote could contradict an earlier one."""
 
     def __init__(self, text: str) -> None:
         super().__init__(
             f"{text}; keep the files, which may be the only copy; if other nodes have the log, start the node with an "
-            "empty data directory: it gets the log from them; otherwise restore a backup"
+            "empty data directory so that it replicates from them; otherwise restore a backup"
         )
 
 
 class TargetError(StorageError):
-    """The directory or bucket of an archive cannot be read or written. Nothing is lost; try again."""
+    """The archive directory or bucket cannot be read or written. No data is lost, and the operation can be retried."""
 
     exit_code = ExitCode.TRY_AGAIN
 
 
 class UnreadableFileError(TargetError):
-    """One version of one file of an archive cannot be read. Others may be."""
+    """A specific version of an archive file is unreadable. Other files and versions may still be readable."""
 
 
 class ColdFileError(UnreadableFileError):
-    """The file is in cold storage, such as the class GLACIER of S3."""
+    """The file is in cold storage, such as the S3 GLACIER storage class."""
 
 
 class SpoolError(StorageError):
-    """The spool of an AuditHandler is full, or has a damaged entry. The log record is lost."""
+    """An AuditHandler's spool is full or contains a corrupt entry. The affected log record is lost."""
 
 
 # --- requests -------------------------------------------------------------------------------------------------------
 
 
 class ErrorVariant(StrEnum):
-    """A special case of a class of ServiceError, which needs another remedy than the rest of its class."""
+    """Identifies a special case of a ServiceError class that calls for a different remedy."""
 
-    SOURCE_EVENT_ID = "SOURCE_EVENT_ID"  # NotFound: a sender's id of an event, which is stored under a longer id
+    SOURCE_EVENT_ID = "SOURCE_EVENT_ID"  # NotFound: the sender's event ID is only part of the stored record ID
     NOT_OWNER = "NOT_OWNER"  # Forbidden: the caller has the role, but the consumer belongs to another principal
     LIMITED = "LIMITED"  # Forbidden: the caller has the role, but is limited to other streams
-    LOCKED_OUT = "LOCKED_OUT"  # RateLimited: this node refuses the address after too many failed authentications
-    OLD_RELEASE = "OLD_RELEASE"  # the node or its master does not know the method, or a part of the request
-    EVENT_TIME_DIFFERS = "EVENT_TIME_DIFFERS"  # Unavailable: the nodes differ in the setting search.event_time
-    STREAMS_DIFFER = "STREAMS_DIFFER"  # Unavailable: the token's streams have changed between two parts of an answer
-    INVALID_QUERY = "INVALID_QUERY"  # BadRequest: ``offset`` is the number of the query's characters before the fault
+    LOCKED_OUT = "LOCKED_OUT"  # RateLimited: the node blocked this address after too many failed authentications
+    OLD_RELEASE = "OLD_RELEASE"  # the node or its master does not support the method or part of the request
+    EVENT_TIME_DIFFERS = "EVENT_TIME_DIFFERS"  # Unavailable: the nodes have different search.event_time settings
+    STREAMS_DIFFER = "STREAMS_DIFFER"  # Unavailable: the token's streams changed partway through the results
+    INVALID_QUERY = "INVALID_QUERY"  # BadRequest: ``offset`` is the character index of the error in the query
 
 
 class ServiceError(ReplicadError):
-    """Base class of the errors that a request can end with.
+    """Base class for request errors.
 
     Attributes:
-        code: The HTTP status code of the class.
-        name: The stable name of the class on the wire, such as "ID_CONFLICT".
-        grpc_status: The name of its gRPC status code.
-        applied: Whether the message is in the log. Read it from the error, not from its class: an earlier attempt
-            without an answer can make it UNKNOWN.
-        from_node: It is the answer of a node, not a failure on the way there.
-        message: What has happened and what to do, for people.
-        offset: After a post, the offset of the record if it is in the log. After a read that has met damaged or dropped
-            records, the offset at which to continue. Otherwise None.
+        code: The HTTP status code.
+        name: The stable error name used on the wire, such as "ID_CONFLICT".
+        grpc_status: The name of the gRPC status code.
+        applied: Whether the message is in the log. Read this from the instance rather than the class, because an
+            earlier attempt that received no response can make it UNKNOWN.
+        from_node: True if a node returned the error, as opposed to a failure in transit.
+        message: A human-readable description of what happened and what to do.
+        offset: For a post, the record's offset if it is in the log. For a read that hit corrupt or deleted records, the
+            offset at which to resume. Otherwise None.
         nodes: The number of nodes that have the record on disk.
-        master: The name of the master, or "" if the node that answered does not name one.
-        master_address: Its HOST:PORT, or "".
-        retry_after_s: How many seconds to wait before a retry, or None.
-        id: The id of the posted message; "" if it has none yet.
-        variant: The stable name of a special case of the class (see ``ErrorVariant``), or "".
+        master: The master's name, or "" if the responding node did not report one.
+        master_address: The master's HOST:PORT, or "".
+        retry_after_s: Seconds to wait before retrying, or None.
+        id: The ID of the posted message, or "" if none has been assigned yet.
+        variant: A stable identifier for a special case (see ``ErrorVariant``), or "".
     """
 
     code: ClassVar[int] = 500
@@ -356,7 +352,7 @@ class ServiceError(ReplicadError):
 
 
 class BadRequest(ServiceError):
-    """The request is invalid. Sending it again does not help."""
+    """The request is invalid and should not be retried."""
 
     code = 400
     name = "BAD_REQUEST"
@@ -366,7 +362,7 @@ class BadRequest(ServiceError):
 
 
 class Unauthorized(ServiceError):
-    """The token or the certificate is missing, or is not accepted."""
+    """The token or certificate is missing or was rejected."""
 
     code = 401
     name = "UNAUTHORIZED"
@@ -376,7 +372,7 @@ class Unauthorized(ServiceError):
 
 
 class Forbidden(ServiceError):
-    """The caller is known, but may not do this. Usually it lacks a role."""
+    """The caller is authenticated but not authorized, usually because a role is missing."""
 
     code = 403
     name = "FORBIDDEN"
@@ -386,7 +382,10 @@ class Forbidden(ServiceError):
 
 
 class NotFound(ServiceError):
-    """There is no such id, offset or consumer. For an id, ``offset`` is the begin of a log that has dropped records."""
+    """The ID, offset or consumer does not exist.
+
+    For an ID lookup, ``offset`` is the log's start offset if retention has deleted any records.
+    """
 
     code = 404
     name = "NOT_FOUND"
@@ -396,7 +395,7 @@ class NotFound(ServiceError):
 
 
 class IdConflict(ServiceError):
-    """The log has another message with this id, at ``offset``."""
+    """A different message with the same ID is already in the log, at ``offset``."""
 
     code = 409
     name = "ID_CONFLICT"
@@ -406,7 +405,7 @@ class IdConflict(ServiceError):
 
 
 class OffsetExpired(ServiceError):
-    """Retention has dropped the records. ``offset`` is the begin of the log on the node that answered."""
+    """Retention has deleted the requested records. ``offset`` is the responding node's start offset."""
 
     code = 410
     name = "OFFSET_EXPIRED"
@@ -416,7 +415,7 @@ class OffsetExpired(ServiceError):
 
 
 class SizeMismatch(ServiceError):
-    """The log does not have the ``expected_size`` of a conditional post."""
+    """The log size does not match the ``expected_size`` of a conditional post."""
 
     code = 412
     name = "SIZE_MISMATCH"
@@ -426,7 +425,7 @@ class SizeMismatch(ServiceError):
 
 
 class TooLarge(ServiceError):
-    """The payload or the request is larger than a limit. The message names the limit."""
+    """The payload or request exceeds a size limit, which the error message identifies."""
 
     code = 413
     name = "TOO_LARGE"
@@ -436,7 +435,7 @@ class TooLarge(ServiceError):
 
 
 class NotMaster(ServiceError):
-    """The node is not the master. ``master`` and ``master_address`` name the master if the node knows it."""
+    """The node is not the master. ``master`` and ``master_address`` identify the master, if known."""
 
     code = 421
     name = "NOT_MASTER"
@@ -446,7 +445,7 @@ class NotMaster(ServiceError):
 
 
 class RateLimited(ServiceError):
-    """The caller has exceeded one of its limits. Try again, after ``retry_after_s`` if that is set."""
+    """The caller has exceeded a limit. Retry later, waiting ``retry_after_s`` if it is set."""
 
     code = 429
     name = "RATE_LIMITED"
@@ -456,7 +455,7 @@ class RateLimited(ServiceError):
 
 
 class InternalError(ServiceError):
-    """A node or the client has a bug, or a node has sent an error that this release does not know."""
+    """A node or the client hit a bug, or a node returned an error that this release does not recognize."""
 
     code = 500
     name = "INTERNAL_SERVER_ERROR"
@@ -465,7 +464,7 @@ class InternalError(ServiceError):
 
 
 class Unavailable(ServiceError):
-    """No node can be reached, or the cluster cannot serve the request now. Try again later."""
+    """No node is reachable, or the cluster is temporarily unable to serve the request. Retry later."""
 
     code = 503
     name = "UNAVAILABLE"
@@ -475,9 +474,9 @@ class Unavailable(ServiceError):
 
 
 class WriteConcernTimeout(ServiceError):
-    """The message is in the master's log at ``offset``, but only ``nodes`` nodes had it on disk in time.
+    """The message is in the master's log at ``offset``, but only ``nodes`` nodes stored it before the timeout.
 
-    Replication goes on. Until a majority has the record, it can be lost if another node becomes the master
+    Replication continues. Until the record reaches a majority, it can be lost if the master changes
     (docs/understand/semantics.md, "Posting").
     """
 
@@ -489,7 +488,7 @@ class WriteConcernTimeout(ServiceError):
 
 
 class StorageFull(ServiceError):
-    """The disk has no room for the message. Reads still work."""
+    """There is not enough disk space for the message. Reads still work."""
 
     code = 507
     name = "STORAGE_FULL"
@@ -499,7 +498,7 @@ class StorageFull(ServiceError):
 
 
 class OutcomeUnknown(ServiceError):
-    """No answer came within the timeout, or the master stopped meanwhile: the message may or may not be in the log."""
+    """The request timed out or the master stopped before responding, so the message may or may not be in the log."""
 
     code = 500
     name = "OUTCOME_UNKNOWN"
@@ -508,5 +507,5 @@ class OutcomeUnknown(ServiceError):
     exit_code = ExitCode.UNKNOWN_OUTCOME
 
 
-#: All service errors by their name on the wire.
+#: Service error classes, keyed by wire name.
 SERVICE_ERRORS: dict[str, type[ServiceError]] = {cls.name: cls for cls in ServiceError.__subclasses__()}

@@ -1,7 +1,7 @@
-"""Helpers for files that all programs share.
+"""File system helpers shared by all programs.
 
-They test for files without hiding errors, write them atomically, lock them, check who else can access them, and word
-the errors. The last ones know where systemd and ``replicad dev`` keep their files.
+They cover existence checks that do not hide errors, atomic writes, locking, permission checks, error messages, and the
+file locations used by systemd and ``replicad dev``.
 """
 
 from __future__ import annotations
@@ -19,38 +19,38 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 DEFAULT_CONFIG = "/etc/replicad.yaml"
-# The names under which systemd hands the signing key and the TLS key to the daemon: LoadCredential= in the unit.
+# Names of the systemd credentials for the signing key and TLS key (LoadCredential= in the unit).
 CREDENTIAL = "node.key"
 TLS_CREDENTIAL = "tls.key"
 
 ROOT_UID = 0
-KEEP_ID = -1  # as the user id or group id of an owner: chown(2) leaves that id as it is
+KEEP_ID = -1  # a UID or GID that tells chown(2) to leave the current value unchanged
 
 
 def exists(path: Path) -> bool:
-    """Return whether the path leads to a file of any type. Raises OSError if that is unknown.
+    """Return whether ``path`` exists. Raises OSError if that cannot be determined.
 
-    From Python 3.14 on, ``Path.exists``, ``is_dir`` and ``is_file`` return False after any error. A log or a key that
-    cannot be reached, for lack of permission or on a failing disk, would count as missing.
+    Since Python 3.14, ``Path.exists``, ``is_dir`` and ``is_file`` return False on any error, so a permission problem or
+    failing disk would make a log or key appear to be missing.
     """
     return _file_type(path) is not None
 
 
 def is_dir(path: Path) -> bool:
-    """Return whether the path leads to a directory. Raises OSError as :func:`exists` does."""
+    """Return whether ``path`` is a directory. Raises OSError like :func:`exists`."""
     return _file_type(path) == stat.S_IFDIR
 
 
 def is_file(path: Path) -> bool:
-    """Return whether the path leads to a regular file. Raises OSError as :func:`exists` does."""
+    """Return whether ``path`` is a regular file. Raises OSError like :func:`exists`."""
     return _file_type(path) == stat.S_IFREG
 
 
 def _file_type(path: Path) -> int | None:
-    """Return the type of the file as one of ``stat.S_IF*``, or None if it certainly does not exist."""
+    """Return the file type as a ``stat.S_IF*`` constant, or None if the file definitely does not exist."""
     try:
         return stat.S_IFMT(path.stat().st_mode)
-    except ValueError:  # no file has such a name, for example one with a NUL
+    except ValueError:  # invalid filename, for example one containing NUL
         return None
     except OSError as exc:
         if exc.errno in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP):
@@ -61,14 +61,14 @@ def _file_type(path: Path) -> int | None:
 def replace_atomically(
     path: Path, content: bytes, *, mode: int, owner: tuple[int, int] | None = None, follow_link: bool = True
 ) -> None:
-    """Create or replace a file. After a crash or power loss it has either the old or the new content.
+    """Atomically create or replace a file. A crash or power loss leaves either the old or the new content.
 
     Args:
-        path: The file.
-        content: Its new content.
-        mode: Its permissions. It has them before it has content, so a secret is never exposed.
-        owner: Its user id and group id. They are ignored if this process may not set them.
-        follow_link: If ``path`` is a symbolic link, whether to replace its target instead of the link itself.
+        path: The file to write.
+        content: The new content.
+        mode: The permissions, which are set before writing so that secrets are never exposed.
+        owner: The UID and GID. Ignored if this process is not permitted to set them.
+        follow_link: If ``path`` is a symlink, whether to replace its target instead of the link itself.
 
     Raises:
         OSError: The file cannot be written.
@@ -79,11 +79,11 @@ def replace_atomically(
 
 
 def write_new(path: Path, content: bytes, *, owner: tuple[int, int] | None = None, mode: int = 0o600) -> None:
-    """Create a new file atomically, with ``mode`` and the user id and group id ``owner``.
+    """Atomically create a new file with the given ``mode`` and ``owner`` (UID and GID).
 
     Raises:
-        FileExistsError: The path exists. It is not changed.
-        OSError: The file cannot be written, or cannot be given to ``owner``.
+        FileExistsError: The path already exists and was left unchanged.
+        OSError: The file cannot be written, or its owner cannot be set.
     """
     if not path.name:  # "." or "/"
         raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(path))
@@ -93,13 +93,13 @@ def write_new(path: Path, content: bytes, *, owner: tuple[int, int] | None = Non
 
 @contextlib.contextmanager
 def _draft(path: Path, content: bytes, *, mode: int, owner: tuple[int, int] | None, must_own: bool) -> Iterator[Path]:
-    """Yield a synced temporary file beside ``path``, for the caller to rename or link. Then sync the directory.
+    """Yield a synced temporary file next to ``path`` for the caller to rename or link, then sync the directory.
 
-    ``must_own`` says whether it is an error if this process may not give the file to ``owner``.
+    A permission error while setting ``owner`` is ignored unless ``must_own`` is true.
     """
     draft = path.with_name(f".{path.name}.{os.getpid()}.new")
     try:
-        draft.unlink(missing_ok=True)  # left by a killed process with the same pid
+        draft.unlink(missing_ok=True)  # may be left over from a killed process with the same PID
         descriptor = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
         with os.fdopen(descriptor, "wb") as file:
             try:
@@ -114,7 +114,7 @@ def _draft(path: Path, content: bytes, *, mode: int, owner: tuple[int, int] | No
             os.fsync(descriptor)
         yield draft
     except OSError as exc:
-        # The error names the temporary file, or no file. The user knows only ``path``.
+        # Report ``path``, because the original error names the temporary file or no file at all.
         raise OSError(exc.errno, exc.strerror, str(path)) from exc
     finally:
         with contextlib.suppress(OSError):
@@ -125,7 +125,7 @@ def _draft(path: Path, content: bytes, *, mode: int, owner: tuple[int, int] | No
 def take_lock(path: Path) -> int:
     """Wait for an exclusive lock on a file and return its descriptor. Close the descriptor to release the lock.
 
-    The file is created if it is missing, and is never deleted: two processes could then lock two different files.
+    The file is created if necessary. It is never deleted, because two processes could then lock different files.
 
     Raises OSError.
     """
@@ -146,13 +146,13 @@ def take_lock(path: Path) -> int:
 
 
 def read_with_stat(path: Path, *, at_most: int) -> tuple[os.stat_result, bytes]:
-    """Return the status and the first ``at_most`` bytes of a file; b"" if it is not a regular file.
+    """Return a file's stat result and its first ``at_most`` bytes (empty if it is not a regular file).
 
-    Both come from one open file, so the file can't be exchanged between a check of its mode and the read.
+    Both come from the same descriptor, so the file cannot be swapped between a permission check and the read.
 
     Raises OSError.
     """
-    descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)  # does not wait for a writer if it is a FIFO
+    descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)  # avoid blocking on a FIFO
     try:
         status = os.fstat(descriptor)
         if not stat.S_ISREG(status.st_mode):
@@ -163,11 +163,11 @@ def read_with_stat(path: Path, *, at_most: int) -> tuple[os.stat_result, bytes]:
 
 
 def access_of_others(path: Path, status: os.stat_result) -> int:
-    """Return the permission bits that a file gives to other users than its owner, root and the user of this process.
+    """Return the permission bits granted to users other than the file's owner, root and the current user.
 
-    The bits of the group do not count if it is this process's own, as in a volume of Kubernetes with ``fsGroup``.
+    Group bits are ignored if the group is private to this process, as on a Kubernetes volume with ``fsGroup``.
 
-    The checks of key files, the tokens file and the data directory use this to refuse unsafe permissions.
+    Used to reject unsafe permissions on key files, the tokens file and the data directory.
     """
     of_group = status.st_mode & stat.S_IRWXG
     of_world = status.st_mode & stat.S_IRWXO
@@ -177,9 +177,9 @@ def access_of_others(path: Path, status: os.stat_result) -> int:
 
 
 def _is_own_group(gid: int) -> bool:
-    """Return whether this process is in the group, and no other user but root is.
+    """Return whether this process belongs to the group and no other non-root user does.
 
-    Root runs the tools for the daemon's user, so for root the group of any one user counts, too.
+    Because root runs tools on behalf of the daemon user, any single-user group qualifies when running as root.
     """
     try:
         members = grp.getgrgid(gid).gr_mem
@@ -195,7 +195,7 @@ def _is_own_group(gid: int) -> bool:
 
 
 def _has_acl(path: Path) -> bool:
-    """Return whether the file has an access control list. The bits of its group are then those of all its entries."""
+    """Return whether the file has an ACL, in which case its group bits are the mask for all ACL entries."""
     try:
         return "system.posix_acl_access" in os.listxattr(path)
     except OSError:
@@ -203,10 +203,10 @@ def _has_acl(path: Path) -> bool:
 
 
 def unreadable(path: Path, exc: OSError, *, remedy: str) -> str:
-    """Return the text of an error for a file that can't be read.
+    """Format the error message for an unreadable file.
 
-    ``remedy`` is used if the owner or mode of the file is wrong. Its {user} is replaced by the user of this process,
-    and {path} by the path.
+    ``remedy`` is included if the file's owner or mode is the cause. It can contain {user} and {path} placeholders for
+    the current user and the path.
     """
     if not isinstance(exc, PermissionError):
         return f"cannot be read ({exc.strerror}); check the path"
@@ -218,14 +218,14 @@ def unreadable(path: Path, exc: OSError, *, remedy: str) -> str:
 
 
 def unwritable(path: Path, exc: OSError, *, remedy: str) -> str:
-    """Return the text of an error for a file that can't be written. ``remedy`` is used unless the disk is full."""
+    """Format the error message for an unwritable file. ``remedy`` is included unless the disk is full."""
     if exc.errno in (errno.ENOSPC, errno.EDQUOT):
         remedy = "free some space on its disk"
     return f"{path}: cannot be written ({exc.strerror}); {remedy}"
 
 
 def our_user() -> str:
-    """Return the name of the user that this process runs as, or the user id if it has no name."""
+    """Return the effective user's name, or the numeric UID if it has no name."""
     try:
         return pwd.getpwuid(os.geteuid()).pw_name
     except KeyError:
@@ -233,7 +233,7 @@ def our_user() -> str:
 
 
 def sync_directory(directory: Path) -> None:
-    """Sync a directory, so that files created, renamed or removed in it stay so after a power loss. Raises OSError."""
+    """Sync a directory so that file creations, renames and deletions survive a power loss. Raises OSError."""
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         os.fsync(descriptor)
@@ -242,7 +242,7 @@ def sync_directory(directory: Path) -> None:
 
 
 def unit_of(config_file: Path) -> str:
-    """Return the package's systemd unit for a config file, replicad or replicad@NAME; "" if there is none."""
+    """Return the packaged systemd unit that uses a config file (replicad or replicad@NAME), or "" if none does."""
     match = re.fullmatch(r"/etc/replicad(?:/(?P<instance>[^/]+))?\.yaml", str(config_file.absolute()))
     if match is None:
         return ""
@@ -251,7 +251,7 @@ def unit_of(config_file: Path) -> str:
 
 
 def has_dev_cluster(directory: Path) -> bool:
-    """Return whether ``replicad dev`` has created a cluster there. It writes the first node's configuration last."""
+    """Return whether ``directory`` contains a complete ``replicad dev`` cluster (node-1's config is written last)."""
     return exists(directory / "node-1" / "replicad.yaml")
 
 
@@ -271,15 +271,15 @@ def credential_file(env: Mapping[str, str] = os.environ, name: str = CREDENTIAL)
 def fill_standard_streams() -> None:
     """Open /dev/null for each standard stream that the parent process has closed (``2>&-``).
 
-    Otherwise the next file or connection would get the descriptor, and with it what libraries write to standard error.
-    ``sys.stdin`` stays None, so that a command can refuse to read a closed standard input.
+    Otherwise, the next file or socket would reuse the descriptor and receive whatever libraries write to standard
+    error. ``sys.stdin`` remains None so that commands can detect a closed standard input.
     """
     for descriptor in (0, 1, 2):  # standard input, output and error
         try:
             os.fstat(descriptor)
         except OSError:
-            os.open(os.devnull, os.O_RDWR)  # returns the lowest free descriptor: this one
+            os.open(os.devnull, os.O_RDWR)  # allocates the lowest free descriptor, which is this one
     if sys.stdout is None:
-        sys.stdout = Path(os.devnull).open("w", encoding="utf-8")  # noqa: SIM115 - open until the process ends
+        sys.stdout = Path(os.devnull).open("w", encoding="utf-8")  # noqa: SIM115 - stays open until exit
     if sys.stderr is None:
         sys.stderr = Path(os.devnull).open("w", encoding="utf-8")  # noqa: SIM115

@@ -1,7 +1,7 @@
-"""The logic of the operator's tools: ``replicad-cli``, the status page and ``replicad dev``. Not a public API.
+"""Logic shared by the operator tools: ``replicad-cli``, the web UI and ``replicad dev``. Not a public API.
 
-status.py asks all nodes and gives the verdict on the cluster. maintenance.py says which nodes may be restarted or
-removed, leadership.py plans a change of the master, rotation.py replaces a signing key, and doctor/ checks a host.
-new_cluster.py creates the keys and configs of a cluster, and bundle.py brings them to its hosts. Nothing here parses
-options or prints.
+status/ queries all nodes and computes the cluster verdict. maintenance.py determines which nodes are safe to restart or
+remove, leadership.py plans promotions and switchovers, rotation.py rotates signing keys, and doctor/ diagnoses a host.
+new_cluster.py generates a cluster's keys and configs, which bundle.py packages and installs. Option parsing and output
+are left to the callers.
 """

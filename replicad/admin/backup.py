@@ -1,7 +1,7 @@
-"""Back up a running node, together with a checkpoint of the cluster that proves the copy.
+"""Back up a running node, along with a checkpoint against which the backup can be verified.
 
-A checkpoint is the log's size and root, signed by a majority of the nodes. A backup must also be possible without a
-majority, so it may lack one. :mod:`replicad.storage.backup` copies the records.
+The checkpoint is optional because backups must also work when no majority is available to sign one.
+:mod:`replicad.storage.backup` copies the records.
 """
 
 from __future__ import annotations
@@ -28,16 +28,16 @@ class BackupResult(NamedTuple):
     """A finished backup."""
 
     backup: Backup
-    why_no_checkpoint: str  # "" if it has one
+    why_no_checkpoint: str  # "" if the backup includes a checkpoint
 
 
 def back_up_node(config: Config, config_file: Path, target: Path) -> BackupResult:
-    """Copy the log of a node on this host. Raises the errors of :func:`replicad.storage.backup.back_up`.
+    """Back up a local node's log. Raises the same errors as :func:`replicad.storage.backup.back_up`.
 
     Args:
-        config: The node's config. It needs no credentials.
-        config_file: The file of that config. It is read again for the credentials with which to ask the cluster.
-        target: A new file, or a directory in which the file is named CLUSTER-NODE-TIME.backup.
+        config: The node's config, which need not include credentials.
+        config_file: The path of the config. It is reloaded to obtain credentials for the checkpoint request.
+        target: The file to create, or a directory in which to create CLUSTER-NODE-TIME.backup.
     """
     if is_dir(target):
         target /= f"{config.cluster}-{config.node}-{datetime.now(UTC):%Y%m%dT%H%M%SZ}.backup"
@@ -45,7 +45,7 @@ def back_up_node(config: Config, config_file: Path, target: Path) -> BackupResul
         try:
             return _back_up_once(config, config_file, target)
         except OffsetExpired:
-            continue  # Retention dropped records while we copied them. The next attempt starts at the new begin.
+            continue  # Retention deleted records during the copy. Retry from the new start offset.
     return _back_up_once(config, config_file, target)
 
 
@@ -59,13 +59,13 @@ def _back_up_once(config: Config, config_file: Path, target: Path) -> BackupResu
     keyring = keyring_of(config)
     backup = back_up(Path(config.data_dir), target, cluster=config.cluster, keyring=keyring, checkpoint=checkpoint)
     if checkpoint is not None and backup.checkpoint is None:
-        why_none = "this node lacks records of the cluster's checkpoint"
+        why_none = "this node is missing records covered by the cluster's checkpoint"
     return BackupResult(backup, why_none)
 
 
 def _verified_checkpoint(config_file: Path) -> Checkpoint:
-    """Return the cluster's newest checkpoint, verified with the keys of the config. Raises ReplicadError."""
-    # Nothing is signed here, so the config may lack the node's signing key.
+    """Fetch the latest checkpoint and verify it against the configured keys. Raises ReplicadError."""
+    # Nothing is signed here, so the node's signing key is not required.
     config = load_config(config_file, signs=False, unused=["PORT"])
     checkpoint = asyncio.run(repair_client(config).checkpoint())
     config_policy(config, checkpoint).verify(checkpoint)

@@ -1,15 +1,11 @@
-"""Bundles: all files of one host of a new cluster, in one file (docs/understand/adr/0048).
+"""Bundles: single files that contain everything a host of a new cluster needs (docs/understand/adr/0048).
 
-A bundle is a line with MAGIC and the SHA-256 of the rest, and then a JSON object with the text of each file. Its keys
-are those of FILES, so a bundle chooses no path, owner or mode.
+The first line contains MAGIC and the SHA-256 of the body. The body is a JSON object that maps file names to contents.
+Only the names in FILES are allowed, so a bundle cannot control paths, owners or modes.
 
-:func:`create` runs on the operator's machine, and writes a bundle for each host. The operator copies it there, and runs
-:func:`install` as root. That writes the node's config last, so a host without the config has at most an interrupted
-installation, which can be repeated.
-
-The *id key* is a secret that all gateways share. They hash each event with it to make the event's id, so a retry gets
-the same id, but an outsider cannot use that id to test guesses of the content. KEY is another secret: the node's own
-signing key.
+:func:`create` runs on the operator's machine and writes one bundle per host. The operator copies each bundle to its
+host and runs :func:`install` as root. The node's config is written last, so an interrupted installation can be
+recognized and safely retried.
 """
 
 from __future__ import annotations
@@ -45,7 +41,7 @@ from replicad.security.pki import SERVER, BadName
 from replicad.storage.bootstrap import mark_new_cluster
 
 MAGIC = b"replicad-bundle-1"
-BUNDLE_BYTES = 1 << 20  # a bundle of a cluster with 31 nodes has about 12 KiB
+BUNDLE_BYTES = 1 << 20  # a bundle for a 31-node cluster is about 12 KiB
 PORT = 50052
 MUTUAL_PORT = 50152
 GATEWAY_PORT = 8443
@@ -57,13 +53,13 @@ DATA = "var/lib/replicad"
 GATEWAY_CONFIG = "etc/default/replicad-gateway"
 ID_KEY = "etc/replicad-gateway/id.key"
 
-# Each is the name of a systemd unit, of its user and of its package.
+# Each name is shared by a systemd unit, its user and its package.
 DAEMON = "replicad"
 GATEWAY = "replicad-gateway"
 
-_OWNER_READS = 0o600  # the file belongs to its reader
-_GROUP_READS = 0o640  # it belongs to root, and to the reader's group
-_ALL_READ = 0o644  # it belongs to root
+_OWNER_READS = 0o600  # owned by the service user
+_GROUP_READS = 0o640  # owned by root and the service user's group
+_ALL_READ = 0o644  # owned by root
 
 
 class FileAccess(NamedTuple):
@@ -84,21 +80,21 @@ FILES = {
     "etc/replicad-gateway/ca.crt": FileAccess(GATEWAY, _ALL_READ),
     ID_KEY: FileAccess(GATEWAY, _OWNER_READS),
     GATEWAY_CONFIG: FileAccess(GATEWAY, _ALL_READ),
-    CONFIG: FileAccess(DAEMON, _ALL_READ),  # last: it marks a complete installation
+    CONFIG: FileAccess(DAEMON, _ALL_READ),  # must be last: marks the installation as complete
 }
 _EXAMPLE = "usr/share/replicad/replicad.yaml"  # the package copies it to CONFIG
-#: A link to KEY that the package installs. With it, systemd reads the key, and gives the daemon a copy.
+#: A symlink to KEY, installed by the package, through which systemd passes the key to the daemon as a credential.
 _CREDENTIAL_LINK = "usr/lib/credstore/replicad.key"
-#: Files that the host must not have: they would replace the bundle's keys or settings, or add a token.
+#: Files that must not exist on the host, because they would override the bundle's keys or settings or add a token.
 _OVERRIDES = ("etc/credstore/replicad.key", "etc/credstore/replicad.tls.key", "etc/replicad/node.env")
 
 
 @dataclass(frozen=True, slots=True)
 class Bundle:
-    """A checked bundle.
+    """A validated bundle.
 
-    1. ``files`` has all files of the daemon, and all or none of the gateway, in the order of FILES.
-    2. ``config`` is the content of CONFIG, and its data directory is DATA.
+    1. ``files`` contains all daemon files and either all or none of the gateway files, ordered as in FILES.
+    2. ``config`` is parsed from CONFIG, and its data directory is DATA.
     """
 
     config: model.Config
@@ -106,20 +102,20 @@ class Bundle:
 
     @property
     def host(self) -> str:
-        """The name or IP address of the host that the bundle is for."""
+        """The name or IP address of the target host."""
         endpoint = split_address(self.config.this_node.address)
         return endpoint.host if endpoint else ""
 
     @property
     def services(self) -> list[str]:
-        """The systemd units that the bundle is for. Each runs as the user of its name."""
+        """The systemd units that the bundle configures. Each runs as the user of the same name."""
         return list(dict.fromkeys(FILES[name].reader for name in self.files))
 
 
 def host_settings(*, any_host: str = "0.0.0.0") -> dict[str, object]:  # noqa: S104 - a node serves other hosts
-    """Return the keys of the config of a node whose files are at the paths of FILES.
+    """Return the config settings for a node that uses the paths in FILES.
 
-    ``any_host`` is the address to listen on: 0.0.0.0, or :: for IPv6 too.
+    ``any_host`` is the listen address: 0.0.0.0, or :: to include IPv6.
     """
     tls = {"certificate": "/etc/replicad/tls.crt", "key": "/etc/replicad/tls.key", "ca": "/etc/replicad/ca.crt"}
     return {
@@ -134,7 +130,7 @@ def host_settings(*, any_host: str = "0.0.0.0") -> dict[str, object]:  # noqa: S
 
 
 def tls_files(directory: Path, name: str, *, user: str = DAEMON) -> dict[str, bytes]:
-    """Return the key and certificate of ``name`` and the CA bundle from the CA's directory, by their keys in FILES."""
+    """Read the key and certificate for ``name`` and the CA bundle from a CA directory, keyed as in FILES."""
     files = {"tls.key": f"{name}.key", "tls.crt": f"{name}.crt", "ca.crt": "ca.crt"}
     return {f"etc/{user}/{target}": (directory / source).read_bytes() for target, source in files.items()}
 
@@ -143,23 +139,23 @@ def tls_files(directory: Path, name: str, *, user: str = DAEMON) -> dict[str, by
 
 
 def create(directory: Path, *, cluster: str, hosts: Sequence[Sequence[str]], gateway: bool) -> dict[Path, Bundle]:
-    """Create the bundles of a new cluster, and return them by their paths.
+    """Create the bundles for a new cluster and return them keyed by path.
 
     Args:
-        directory: Gets the bundles, a CA, an id key, a tokens file and the client's environment. It must not exist, and
-            appears complete or not at all.
-        cluster: The cluster's name.
-        hosts: For each host, its names and IP addresses. Its node is called at the first one.
+        directory: The output directory for the bundles, CA, ID key, tokens file and client environment. It must not
+            exist and is created atomically.
+        cluster: The cluster name.
+        hosts: The names and IP addresses of each host. The first is used as the node's address.
         gateway: Whether each host also runs the HTTP gateway.
 
     Raises:
-        OperatorError: The directory exists, or a host is not valid.
+        OperatorError: The directory already exists, or a host is invalid.
         OSError: A file cannot be written.
     """
     if os.path.lexists(directory):
         raise OperatorError(
-            f"{directory} exists, and new bundles would not fit the hosts that have the old ones; use another --dir,"
-            " or delete it if no host has its bundles; to add a node to a cluster, see docs/operate/nodes.md"
+            f"{directory} already exists, and new bundles would be incompatible with the old ones; use another --dir,"
+            " or delete it if none of its bundles is installed; to add a node to a cluster, see docs/operate/nodes.md"
         )
     nodes = {
         f"node-{number}": [canonical_host(host.strip("[]").lower()) for host in names]
@@ -168,13 +164,13 @@ def create(directory: Path, *, cluster: str, hosts: Sequence[Sequence[str]], gat
     _check_hosts(nodes, gateway=gateway)
     directory.parent.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix=f".{directory.name}.", dir=directory.parent) as temporary:
-        draft = Path(temporary, "cluster")  # becomes ``directory`` when it is complete
+        draft = Path(temporary, "cluster")  # renamed to ``directory`` when complete
         draft.mkdir(mode=0o700)
         issue_certificates(draft / "pki", nodes)
         if gateway:
             issue_certificates(draft / "pki", {f"gateway-{name}": names for name, names in nodes.items()}, kind=SERVER)
         token = create_operator_token(draft / "tokens.yaml")
-        # The signing keys are created outside the draft, so that they remain only in the bundles.
+        # Generate the signing keys outside ``draft``, so that the bundles hold the only copies.
         members = _members(nodes, key_directory=Path(temporary), id_key_file=draft / id_key.FILE_NAME)
         configs = create_configs(cluster, members)
         addresses = ",".join(member.address for member in members)
@@ -186,7 +182,7 @@ def create(directory: Path, *, cluster: str, hosts: Sequence[Sequence[str]], gat
                 files |= _gateway_files(draft, member, addresses)
             content = encode_bundle(files)
             file_name = f"{member.name}.bundle"
-            bundles[directory / file_name] = parse_bundle(content)  # also checks the config, as the host will
+            bundles[directory / file_name] = parse_bundle(content)  # also validates the config, as the host will
             write_new(draft / file_name, content)
 
         env = {"REPLICAD_ADDRESS": addresses, "REPLICAD_CA": str(directory.absolute() / "pki/ca.crt")}
@@ -201,7 +197,7 @@ def create(directory: Path, *, cluster: str, hosts: Sequence[Sequence[str]], gat
 
 
 def _members(nodes: Mapping[str, Sequence[str]], *, key_directory: Path, id_key_file: Path) -> list[Member]:
-    """Create the id key, and return the addresses and settings of each node. ``nodes`` has the names of its host."""
+    """Generate the ID key and return the cluster members. ``nodes`` maps node names to host names."""
     has_ipv6 = any(":" in host for hosts in nodes.values() for host in hosts)
     settings = host_settings(any_host="::") if has_ipv6 else host_settings()
     settings |= id_key_settings(id_key_file, is_new_cluster=True)
@@ -212,7 +208,7 @@ def _members(nodes: Mapping[str, Sequence[str]], *, key_directory: Path, id_key_
 
 
 def _daemon_files(directory: Path, member: Member, config: str) -> dict[str, bytes]:
-    """Return the files of a host's node, by their keys in FILES. ``directory`` has the cluster's shared files."""
+    """Return a host's daemon files, keyed as in FILES. ``directory`` contains the cluster's shared files."""
     files = tls_files(directory / "pki", member.name)
     files[KEY] = member.key_file.read_bytes()
     files["etc/replicad/tokens.yaml"] = (directory / "tokens.yaml").read_bytes()
@@ -221,7 +217,7 @@ def _daemon_files(directory: Path, member: Member, config: str) -> dict[str, byt
 
 
 def _gateway_files(directory: Path, member: Member, addresses: str) -> dict[str, bytes]:
-    """Return the files of a host's gateway, by their keys in FILES."""
+    """Return a host's gateway files, keyed as in FILES."""
     files = tls_files(directory / "pki", f"gateway-{member.name}", user=GATEWAY)
     files[ID_KEY] = (directory / id_key.FILE_NAME).read_bytes()
     files[GATEWAY_CONFIG] = _gateway_config(addresses)
@@ -229,27 +225,27 @@ def _gateway_files(directory: Path, member: Member, addresses: str) -> dict[str,
 
 
 def _check_hosts(nodes: Mapping[str, Sequence[str]], *, gateway: bool) -> None:
-    """Raise BadName if a host is repeated, or if its name would let a certificate act as that of another node."""
+    """Raise BadName if a host is listed twice or its certificate could impersonate another node."""
     hosts = [host for names in nodes.values() for host in names]
     for name, names in nodes.items():
         for host in names:
             if not host:
                 raise BadName(
-                    "a host has an empty name; separate hosts by spaces, and only the names of one host by commas"
+                    "empty host name; separate hosts with spaces, and use commas only between names of the same host"
                 )
             if hosts.count(host) > 1:
-                raise BadName(f"{host!a} is given twice; each node needs a host of its own")
-            # Nodes recognize each other by a DNS name in the certificate, and a host's names go into its certificates.
-            # The pattern also covers nodes that are added later.
+                raise BadName(f"{host!a} is specified twice; each node needs a separate host")
+            # Nodes identify each other by a DNS name in the certificate, and certificates also include the host's
+            # names. The pattern covers nodes that may be added later.
             if re.fullmatch(r"node-[0-9]+", host) and (gateway or host != name):
                 raise BadName(
-                    f"the host {host} has the name of a node, so {'its gateway' if gateway else name} could act as"
-                    " that node; give the host's full name or its IP address"
+                    f"host {host} is named like a node, so {'its gateway' if gateway else name} could impersonate"
+                    " that node; specify the host's fully qualified name or IP address"
                 )
 
 
 def _gateway_config(addresses: str) -> bytes:
-    """Return the environment file of the gateway's unit. ``addresses`` are those of the nodes, with commas."""
+    """Return the gateway unit's environment file. ``addresses`` is a comma-separated list of node addresses."""
     return f"""\
 # Settings of replicad-gateway.service; see replicad-gateway(8). After a change, run systemctl restart replicad-gateway.
 REPLICAD_ADDRESS={addresses}
@@ -262,24 +258,24 @@ REPLICAD_GATEWAY_ID_KEY=/{ID_KEY}
 
 
 def encode_bundle(files: Mapping[str, bytes]) -> bytes:
-    """Return the bundle with these files."""
+    """Serialize ``files`` as a bundle."""
     body = json.dumps({name: content.decode() for name, content in files.items()}, indent=1).encode() + b"\n"
     return _first_line(body) + b"\n" + body
 
 
 def _first_line(body: bytes) -> bytes:
-    """Return the line that precedes the JSON. Its checksum finds damage, not forgery."""
+    """Return the header line. Its checksum detects corruption but not tampering."""
     return MAGIC + b" " + hashlib.sha256(body).hexdigest().encode()
 
 
 def parse_bundle(content: bytes) -> Bundle:
-    """Return the bundle in ``content``. Raises OperatorError, whose text never contains a private key."""
+    """Parse and validate a bundle. Raises OperatorError, whose message never contains a private key."""
     head, _, body = content.partition(b"\n")
     if not head.startswith(MAGIC + b" ") or len(content) > BUNDLE_BYTES:
-        raise OperatorError("this is not a bundle; use a file NODE.bundle of `replicad-cli bundle create`")
+        raise OperatorError("this is not a bundle; use a NODE.bundle file from `replicad-cli bundle create`")
     if head != _first_line(body):
-        raise OperatorError("the bundle is incomplete or damaged: its checksum is wrong; copy it again")
-    foreign = OperatorError("the bundle has other contents than `replicad-cli bundle create` writes; do not use it")
+        raise OperatorError("the bundle is incomplete or corrupt: checksum mismatch; copy it again")
+    foreign = OperatorError("the bundle's contents were not written by `replicad-cli bundle create`; do not use it")
     try:
         files = {name: text.encode() for name, text in json.loads(body).items()}
     except (ValueError, AttributeError, RecursionError):
@@ -301,26 +297,26 @@ def is_this_host(host: str) -> bool:
     with suppress(OSError, UnicodeError):
         for family, kind, _, _, address in socket.getaddrinfo(host, 0, type=socket.SOCK_STREAM):
             with suppress(OSError), socket.socket(family, kind) as probe:
-                probe.bind(address)  # fails for the address of another machine
+                probe.bind(address)  # fails unless the address is local
                 return True
     return False
 
 
 def install(bundle: Bundle, root: Path) -> None:
-    """Write the bundle's files below ``root``; on the first master, also do what ``replicad-cli init`` does.
+    """Install the bundle under ``root``. On the initial master, also do the work of ``replicad-cli init``.
 
-    It changes nothing on a host that is in use, and completes an interrupted installation of the same bundle. Raises
-    OperatorError and OSError.
+    A host that is already in use is left unchanged, but an interrupted installation of the same bundle is resumed.
+    Raises OperatorError or OSError.
     """
     config = bundle.config
     owners = {name: owner_of(name) for name in bundle.files}
     if (root / _CREDENTIAL_LINK).is_symlink():
-        owners[KEY] = (KEEP_ID, KEEP_ID)  # the daemon gets a copy, so the file can stay root's
+        owners[KEY] = (KEEP_ID, KEEP_ID)  # systemd passes the daemon a copy, so root can keep ownership
     _check_unused(bundle, root)
-    umask = os.umask(0o022)  # the daemons must reach their files through each new directory
+    umask = os.umask(0o022)  # the daemons must be able to traverse new directories
     try:
         for name, content in bundle.files.items():
-            if name == CONFIG:  # the last file: all else must be complete before it
+            if name == CONFIG:  # everything else must be in place before this last file
                 create_data_dir(root / DATA)
                 if config.role == "master":
                     mark_new_cluster(root / DATA, cluster=config.cluster, node=config.node)
@@ -330,9 +326,9 @@ def install(bundle: Bundle, root: Path) -> None:
 
 
 def _write(path: Path, content: bytes, *, mode: int, owner: tuple[int, int]) -> None:
-    """Write a file atomically. It may exist, as the example of a package or from an interrupted installation."""
+    """Write a file atomically, replacing any packaged example or leftover from an interrupted installation."""
     path.parent.mkdir(parents=True, exist_ok=True)
-    for draft in path.parent.glob(f".{path.name}.*.new"):  # of an interrupted installation
+    for draft in path.parent.glob(f".{path.name}.*.new"):  # left by an interrupted installation
         draft.unlink()
     if exists(path):
         replace_atomically(path, content, mode=mode, owner=owner, follow_link=False)
@@ -341,15 +337,15 @@ def _write(path: Path, content: bytes, *, mode: int, owner: tuple[int, int]) -> 
 
 
 def owner_of(name: str) -> tuple[int, int]:
-    """Return the user id and group id for a file in FILES; KEEP_ID for one that stays root's.
+    """Return the UID and GID for a file in FILES. KEEP_ID leaves the owner or group as root.
 
-    Raises OperatorError if the file's reader is not a user of this host.
+    Raises OperatorError if the service user does not exist on this host.
     """
     user, mode = FILES[name]
     try:
         account = pwd.getpwnam(user)
     except KeyError:
-        raise OperatorError(f"this host has no user {user}; install the package {user} first") from None
+        raise OperatorError(f"user {user} does not exist on this host; install the {user} package first") from None
     if mode == _OWNER_READS:
         return account.pw_uid, account.pw_gid
     if mode == _GROUP_READS:
@@ -358,14 +354,14 @@ def owner_of(name: str) -> tuple[int, int]:
 
 
 def create_data_dir(path: Path) -> None:
-    """Create a data directory unless it exists, and give it to the daemon's user. Raises OSError."""
+    """Create the data directory if needed and make the daemon user its owner. Raises OSError."""
     path.mkdir(mode=0o700, parents=True, exist_ok=True)
     os.chown(path, *owner_of(KEY))
     path.chmod(0o700)
 
 
 def _check_unused(bundle: Bundle, root: Path) -> None:
-    """Raise OperatorError if the host has a key, data or a config, other than from a part of this bundle."""
+    """Raise OperatorError if the host has keys, data or a config, unless left by a partial install of this bundle."""
     existing = [name for name in (*bundle.files, *_OVERRIDES) if os.path.lexists(root / name)]
     contents = {name: (root / name).read_bytes() for name in existing if is_file(root / name)}
     installed = {name for name in contents if contents[name] == bundle.files.get(name)}
@@ -373,23 +369,23 @@ def _check_unused(bundle: Bundle, root: Path) -> None:
         raise OperatorError(
             f"this bundle is already installed; to start it: systemctl enable --now {' '.join(bundle.services)}"
         )
-    # We may replace what an interrupted installation has written, and the unedited examples of the packages.
+    # Files from an interrupted installation and unmodified packaged examples are safe to replace.
     replaceable = installed - {CONFIG}
     if exists(root / _EXAMPLE) and contents.get(CONFIG) == (root / _EXAMPLE).read_bytes():
         replaceable.add(CONFIG)
     if GATEWAY_CONFIG in contents and _has_only_comments(contents[GATEWAY_CONFIG]):
         replaceable.add(GATEWAY_CONFIG)
     used = [name for name in existing if name not in replaceable]
-    # On the first master, install() marks the data directory as that of a new cluster just before it writes CONFIG. If
-    # only CONFIG is missing, the data may be that mark. This is safe: marking it again fails if there are records.
+    # On the initial master, install() initializes the data directory just before writing CONFIG, which can explain
+    # existing data if only CONFIG is missing. Proceeding is safe because initialization fails if there are records.
     may_be_marked = installed == bundle.files.keys() - {CONFIG} and bundle.config.role == "master"
     data_files = {file.name for file in (root / DATA).iterdir()} if exists(root / DATA) else set()
     if data_files - {"lost+found"} and not may_be_marked:
         used.append(DATA)
     if used:
         raise OperatorError(
-            f"this host is in use: it has {', '.join(str(root / name) for name in used)}; nothing was changed; use a"
-            " new host, or move these away if no cluster needs them"
+            f"this host is in use: found {', '.join(str(root / name) for name in used)}; nothing was changed; use a"
+            " new host, or move these files away if no cluster needs them"
         )
 
 

@@ -1,4 +1,4 @@
-"""How a tool reports to its user without knowing the command line. ``replicad.cli.output`` implements this."""
+"""Output interfaces that decouple the tools from the command line. Implemented by ``replicad.cli.output``."""
 
 from __future__ import annotations
 
@@ -7,26 +7,26 @@ from typing import Protocol
 
 
 class ProgressDisplay(Protocol):
-    """Shows how much of long work is done."""
+    """Displays the progress of a long-running operation."""
 
     def show(self, part: float) -> None:
-        """Show the part that is done, from 0 to 1."""
+        """Show the completed fraction, from 0 to 1."""
 
     def close(self) -> None:
-        """Remove the display until the next call of :meth:`show`, so that other output can be printed."""
+        """Hide the display until the next call to :meth:`show`, so that other output can be printed."""
 
 
 class Console(Protocol):
-    """Takes results and notes. Each result is given as text and as JSON fields; the user has chosen which to get."""
+    """Prints results and messages. Callers supply each result as both text and JSON; the user selects the format."""
 
     def show(self, text: str, fields: Mapping[str, object]) -> None:
         """Print a result."""
 
     def show_completed(self, text: str, fields: Mapping[str, object]) -> None:
-        """Print the result of a change at once. If that fails, the error also says that the change was made."""
+        """Print the result of a change immediately. If printing fails, the error states that the change was applied."""
 
     def note(self, text: str) -> None:
-        """Print a remark that is not a result."""
+        """Print an informational message."""
 
     def progress_line(self, work: str) -> ProgressDisplay:
-        """Return a display for the progress of ``work``, which is a word such as "archiving"."""
+        """Return a progress display labeled ``work``, for example "archiving"."""

@@ -1,9 +1,7 @@
-"""Give the records of a named consumer to a shell command, each at least once.
+"""Deliver a consumer's records to a shell command, with at-least-once semantics.
 
-The command is started for each group of records, and reads them as JSON lines. The consumer's position moves only after
-the command has ended with status 0. So a failure or a crash can repeat records, but never skips one.
-
-A *consumer* is a named reader whose *position*, the offset of its next record, is stored in the log.
+The command runs once per group of records and reads them as JSON lines. The consumer's position advances only after the
+command exits with status 0, so a failure or crash can cause records to be redelivered but never skipped.
 """
 
 from __future__ import annotations
@@ -23,26 +21,26 @@ from replicad.errors import CommandRejected, NotMaster, StorageFull, Unavailable
 from replicad.net.backoff import backoff_s
 from replicad.wire.json_text import record_json
 
-RETRY_S = 1.0  # the pause after the first failure of the command; it doubles with each further one
+RETRY_S = 1.0  # initial retry delay; doubles after each failure
 RETRY_MAX_S = 60.0
-STOP_S = 3.0  # from SIGTERM to SIGKILL for the command
+STOP_S = 3.0  # grace period between SIGTERM and SIGKILL
 _MFD_CLOEXEC = 1
 
 
 async def deliver(
     subscription: AsyncSubscription, shell_command: str, *, max_attempts: int | None, note: Callable[[str], None]
 ) -> None:
-    """Give all records to the command, until the subscription ends or the task is cancelled.
+    """Deliver records to the command until the subscription ends or the task is canceled.
 
     Args:
-        subscription: The consumer's records.
-        shell_command: Reads records on its standard input.
-        max_attempts: How often the command may fail for the same records; None for no limit.
-        note: Gets a text for each failure that is tried again.
+        subscription: The consumer's subscription.
+        shell_command: A command that reads records from standard input.
+        max_attempts: The maximum number of attempts per group of records, or None for no limit.
+        note: Called with a message before each retry.
 
     Raises:
-        CommandRejected: The command has failed ``max_attempts`` times.
-        ServiceError: For example, an admin or another instance has changed the consumer.
+        CommandRejected: The command failed ``max_attempts`` times.
+        ServiceError: A request failed, for example because an admin or another instance modified the consumer.
     """
     async for records in subscription:
         await _deliver_group(records, subscription, shell_command, max_attempts=max_attempts, note=note)
@@ -63,20 +61,20 @@ async def _deliver_group(
         status = await _run(shell_command, lines)
         if status == 0:
             return
-        text = f"the command ended with status {status} for offsets {records[0].offset} to {records[-1].offset}"
+        text = f"the command exited with status {status} for offsets {records[0].offset} to {records[-1].offset}"
         if attempt == max_attempts:
-            raise CommandRejected(text, remedy="correct the cause; the position is before them")
+            raise CommandRejected(text, remedy="fix the command; these records will be redelivered")
         delay_s = backoff_s(attempt - 1, low_s=RETRY_S, high_s=RETRY_MAX_S, rng=Random())  # noqa: S311 - jitter
-        note(f"{text}; trying again in {delay_s:.1f} s")
+        note(f"{text}; retrying in {delay_s:.1f} s")
         await asyncio.sleep(delay_s)
-        # An admin may have moved the position past records that always fail. flush() then raises, and ends the retries.
+        # If an admin has moved the position past the failing records, flush() raises and stops the retries.
         with suppress(Unavailable, NotMaster, StorageFull):
             await subscription.flush()
 
 
 async def _run(shell_command: str, lines: bytes) -> int:
-    """Run the command once, and return its exit status. If the task is cancelled, stop the command."""
-    child = _start(shell_command, lines)  # not with asyncio: a cancellation during that await would lose the child
+    """Run the command once and return its exit status. Canceling the task terminates the command."""
+    child = _start(shell_command, lines)  # synchronous, because cancellation during an await would leak the child
     try:
         return await asyncio.to_thread(child.wait)
     finally:
@@ -85,18 +83,18 @@ async def _run(shell_command: str, lines: bytes) -> int:
 
 
 def _start(shell_command: str, lines: bytes) -> subprocess.Popen[bytes]:
-    """Start the command in a session of its own, so that :func:`_stop` can signal all its processes.
+    """Start the command in a new session, so that :func:`_stop` can signal all of its processes.
 
-    Its input is a complete file, not a pipe, so it never sees a part of a line if this process is killed.
+    Standard input is a file rather than a pipe, so the command never sees a truncated line if this process is killed.
     """
     with os.fdopen(_memfd_create(), "w+b") as file:
         file.write(lines)
         file.seek(0)
-        return subprocess.Popen(shell_command, shell=True, stdin=file, start_new_session=True)  # noqa: S602 - as asked
+        return subprocess.Popen(shell_command, shell=True, stdin=file, start_new_session=True)  # noqa: S602 - intended
 
 
 def _memfd_create() -> int:
-    """Return an in-memory file. The packages' Python is built for an old glibc, so its os module omits this call."""
+    """Create an in-memory file. The packaged Python targets an old glibc and does not provide os.memfd_create."""
     descriptor: int = ctypes.CDLL(None, use_errno=True).memfd_create(b"records", _MFD_CLOEXEC)
     if descriptor < 0:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
@@ -104,7 +102,7 @@ def _memfd_create() -> int:
 
 
 def _stop(child: subprocess.Popen[bytes]) -> None:
-    """End the command and all that it has started, so that it never runs beside that of the next ``consume``."""
+    """Terminate the command and its children, so that they cannot overlap with the next ``consume`` run."""
     with suppress(ProcessLookupError):
         os.killpg(child.pid, signal.SIGTERM)
         with suppress(subprocess.TimeoutExpired):

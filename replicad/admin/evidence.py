@@ -1,8 +1,7 @@
-"""Choose the policy and the checkpoints with which a copy of the log is compared.
+"""Select the policy and checkpoints against which a copy of the log is verified.
 
-A *checkpoint* is the log's name (its *origin*), size and Merkle root, signed by the master and *cosigned* by the nodes.
-A *policy* lists the public keys that a verifier trusts, and how many cosignatures it requires. ``verify`` and
-``restore`` need them, because one node's key suffices to rewrite a copy and sign its batches again.
+``verify`` and ``restore`` cannot rely on batch signatures alone, because a single node's key is enough to rewrite a
+copy and re-sign its batches.
 """
 
 from __future__ import annotations
@@ -22,12 +21,12 @@ from replicad.storage.evidence import Evidence
 
 
 def gather_evidence(config: Config | None, policy_files: Sequence[Path], checkpoint_files: Sequence[Path]) -> Evidence:
-    """Return what the operator has outside the copy. Raises KeyFileError, VerificationError, OSError.
+    """Load the operator's external evidence. Raises KeyFileError, VerificationError or OSError.
 
     Args:
-        config: Its current keys verify the checkpoints if there are no ``policy_files``.
-        policy_files: Any of these may verify a checkpoint. With them, a copy without a valid checkpoint fails.
-        checkpoint_files: Checkpoints that were kept elsewhere. The copy must have their records.
+        config: Supplies the current keys for verifying checkpoints if ``policy_files`` is empty.
+        policy_files: Policies, any one of which may verify a checkpoint. If specified, a valid checkpoint is required.
+        checkpoint_files: Checkpoints stored separately from the copy, which must contain the records they cover.
     """
     kept = {str(path): read_checkpoint(path) for path in checkpoint_files}
     if policy_files:
@@ -39,22 +38,22 @@ def gather_evidence(config: Config | None, policy_files: Sequence[Path], checkpo
 
 
 def fixed_policy(policy: Policy) -> PolicyFor:
-    """Wrap the policy of a file. Unlike a config's policy, it does not depend on the checkpoint."""
+    """Wrap a policy loaded from a file. Unlike one derived from a config, it is the same for every checkpoint."""
     return lambda _checkpoint: policy
 
 
 def config_policy(config: Config, checkpoint: Checkpoint) -> Policy:
-    """Return the policy of the config's current keys for this checkpoint's log.
+    """Build a policy for the checkpoint's log from the currently configured keys.
 
     Raises:
-        OutdatedPolicyError: The checkpoint predates a key rotation or a membership change. Retired keys are not
-            trusted, because the config does not say whether they were stolen.
-        VerificationError: The checkpoint is for another cluster, or was not signed by a majority of its nodes.
+        OutdatedPolicyError: The checkpoint predates a key rotation or membership change. Retired keys are not trusted,
+            because the config does not record whether they were compromised.
+        VerificationError: The checkpoint is for another cluster or was not signed by a majority of the nodes.
     """
     if cluster_of(checkpoint.origin) != config.cluster:
-        raise VerificationError("origin", f"it is of the log {checkpoint.origin[:200]!r}, not of {config.cluster}")
+        raise VerificationError("origin", f"it belongs to log {checkpoint.origin[:200]!r}, not to {config.cluster}")
     policy = parse_policy(policy_of(config, checkpoint.origin))
-    if policy.lacks_signatures(checkpoint):
+    if policy.is_missing_signatures(checkpoint):
         with suppress(KeyFileError):  # the config lists more retired keys than a policy can hold
             parse_policy(historical_policy_of(config, checkpoint.origin)).verify(checkpoint)
             raise OutdatedPolicyError(

@@ -1,13 +1,8 @@
-"""Plan a promotion or a switchover from a survey of the cluster.
+"""Plan a promotion or switchover based on the status of all nodes.
 
-A *promotion* replaces a failed master, and needs the votes of a majority. In a *switchover*, a running master hands its
-role over. A *partial* node has a new or restored disk, and cannot vote until it is in sync.
-
-Whether a node may become the master is that node's decision, and its refusal is shown. The plan adds what no single
-node knows and the operator must see before anything changes: which voters answer, and what can be lost.
-
-A *row* is what is known about one node after all nodes were asked for their status. The *quarantine* keeps the records
-that a node must remove from its log because the new master lacks them.
+The candidate node itself decides whether it can become master, and any rejection is shown to the operator. The plan
+adds the cluster-wide information that the operator needs beforehand: which voters are reachable and which records could
+be lost.
 """
 
 from __future__ import annotations
@@ -22,19 +17,19 @@ from replicad.log.voters import commit_quorum
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """What will happen. ``address`` is that of the node to ask; None if there is nothing to do."""
+    """A planned change of master. ``address`` is where to send the request, or None if there is nothing to do."""
 
-    node: str  # the next master; "" if it is not known yet
+    node: str  # the new master, or "" if not yet known
     address: str | None
     text: str
 
 
 class _Voters:
-    """The voters of a survey, grouped by whether they can vote now."""
+    """The cluster's voters, grouped by whether they can currently vote."""
 
     def __init__(self, rows: Sequence[Row]) -> None:
         self.rows = [row for row in rows if row.voter]
-        self.sizes: dict[str, int] = {}  # by name: the number of records of each voter that can vote
+        self.sizes: dict[str, int] = {}  # log size of each voter that can vote, by name
         self.partial: list[str] = []
         self.unreachable: list[str] = []
         for row in self.rows:
@@ -49,20 +44,20 @@ class _Voters:
 
 
 def plan_promotion(rows: Sequence[Row], name: str, *, accept_data_loss: bool = False) -> Plan:
-    """Return the plan to make ``name`` the master. Raises CommandRejected if that is not possible now."""
+    """Plan the promotion of ``name``. Raises CommandRejected if it is not currently possible."""
     row = _row(rows, name)
     master = open_master(rows)
     if row.status is None:
-        raise _refused(f"{name} does not answer at {row.address}: {row.error}", "start it, or promote another node")
+        raise _rejection(f"{name} is unreachable at {row.address}: {row.error}", "start it, or promote another node")
     if master is not None and not master.is_open:
         remedy = "replicad-cli switchover" if row is master else f"replicad-cli switchover --to {name}"
-        raise _refused(f"{master.name} is the master and read-only; promote is for a failed master", remedy)
+        raise _rejection(f"{master.name} is the master and is read-only; promote is for a failed master", remedy)
     if master is not None and row is not master:
         remedy = f"replicad-cli switchover --to {name}"
-        raise _refused(f"{master.name} is still the master; promote is for a failed master", remedy)
+        raise _rejection(f"{master.name} is still the master; promote is for a failed master", remedy)
 
     voters = _Voters(rows)
-    # The master itself is promoted only to continue after so many voters have lost their disks that it has no quorum.
+    # Promoting the current master is useful only when too many voters have lost their disks to form a majority.
     overrides_lost_disks = accept_data_loss and bool(voters.partial) and not voters.have_quorum
     if row is master and not overrides_lost_disks:
         return Plan(name, None, f"{name} is already the master; nothing to do")
@@ -73,23 +68,23 @@ def plan_promotion(rows: Sequence[Row], name: str, *, accept_data_loss: bool = F
 
 
 def _require_electable(candidate: Row, voters: _Voters) -> None:
-    """Raise CommandRejected if the candidate is partial, or too few voters can vote."""
+    """Raise CommandRejected if the candidate is recovering or too few voters are available."""
     needs = f"{candidate.name} needs the votes of {voters.quorum} of {len(voters.rows)} voters"
     can_vote = _names(voters.sizes)
     unreachable = _names(voters.unreachable)
     if voters.partial and not voters.have_quorum:
-        remedy = "to continue with the records that are left, see --accept-data-loss in replicad-cli promote --help"
+        remedy = "to continue with the remaining records, see --accept-data-loss in replicad-cli promote --help"
         if voters.unreachable:
             remedy = f"start one of the unreachable nodes; {remedy}"
-        raise _refused(
-            f"{needs}; can vote: {can_vote}; unreachable: {unreachable}; partial: {_names(voters.partial)}. "
-            "A partial node has a new or restored disk, and may have lost acknowledged records",
+        raise _rejection(
+            f"{needs}; can vote: {can_vote}; unreachable: {unreachable}; recovering: {_names(voters.partial)}. "
+            "A recovering node has a new or restored disk and may have lost acknowledged records",
             remedy,
         )
     if candidate.partial:
-        raise _refused(f"{candidate.name} is partial: it has a new or restored disk", f"promote one of {can_vote}")
+        raise _rejection(f"{candidate.name} is recovering: it has a new or restored disk", f"promote one of {can_vote}")
     if not voters.have_quorum:
-        raise _refused(
+        raise _rejection(
             f"{needs}; reachable: {can_vote}; unreachable: {unreachable}",
             "start one of the unreachable nodes, or repair its network; if they are lost permanently, see "
             "--accept-data-loss in replicad-cli promote --help",
@@ -97,29 +92,29 @@ def _require_electable(candidate: Row, voters: _Voters) -> None:
 
 
 def _promotion_text(name: str, size: int, voters: _Voters) -> str:
-    """Return what happens if a quorum promotes the node ``name``, which has ``size`` records."""
+    """Describe the effects of a majority promoting node ``name``, whose log size is ``size``."""
     sentences = [
-        f"{name} becomes the master.",
+        f"{name} will become the master.",
         f"Reachable voters: {_names(voters.sizes)}; required: {voters.quorum} of {len(voters.rows)}.",
     ]
     fullest = max(voters.sizes, key=lambda voter: voters.sizes[voter])
-    lacking = voters.sizes[fullest] - size
-    if lacking > 0:
-        sentences.append(f"{name} has {size} records and copies {lacking} more from {fullest}.")
+    missing = voters.sizes[fullest] - size
+    if missing > 0:
+        sentences.append(f"{name} has {size} records and will copy {missing} more from {fullest}.")
     else:
         sentences.append(f"{name} has {size} records; no reachable voter has more.")
     if voters.partial:
-        sentences.append(f"Partial voters, which do not count: {_names(voters.partial)}.")
+        sentences.append(f"Recovering voters, which cannot vote yet: {_names(voters.partial)}.")
     if voters.unreachable:
         sentences.append(f"Unreachable voters: {_names(voters.unreachable)}. Committed records are kept.")
-        sentences.append("Records that only these voters have go to their quarantine when they return.")
+        sentences.append("Records stored only on these voters will be quarantined when they rejoin.")
     return " ".join(sentences)
 
 
 def _data_loss_text(voters: Sequence[Row], missing: Sequence[str]) -> str:
-    """Return what can be lost without a quorum. Raises CommandRejected if a voter does not answer."""
+    """Describe what a promotion without a majority can lose. Raises CommandRejected if a voter is unreachable."""
     if missing:
-        raise _refused(
+        raise _rejection(
             "--accept-data-loss requires all voters in the config, because any of them may have the most records; "
             f"unreachable: {_names(missing)}",
             "start them; if they are lost permanently, remove them from `nodes` in the config of every remaining node, "
@@ -133,29 +128,29 @@ def _data_loss_text(voters: Sequence[Row], missing: Sequence[str]) -> str:
         unsure = f"Offsets {commit_size} to {size - 1} are kept, but lost voters may have had other records there. "
     return (
         f"DATA CAN BE LOST. All voters in the config are reachable: {_names(voter.name for voter in voters)}. "
-        f"They have {size} records. {unsure}Records from offset {size} on that only lost voters acknowledged are lost; "
-        "their number is unknown. Never start a lost voter with its old data again: there would be two different logs. "
-        "If a quorum of the voters recorded in the log is reachable after all, nothing is lost."
+        f"They have {size} records. {unsure}Records from offset {size} onward that only lost voters acknowledged will "
+        "be lost; their number is unknown. Never restart a lost voter with its old data, or the log will fork. "
+        "If a majority of the voters recorded in the log turns out to be reachable, nothing is lost."
     )
 
 
 def plan_switchover(rows: Sequence[Row], to: str) -> Plan:
-    """Return the plan to make ``to`` the master. With "", the master chooses; the plan shows its current choice."""
+    """Plan a switchover to ``to``. If ``to`` is empty, the master chooses, and the plan shows its current choice."""
     master = open_master(rows)
     chosen = _row(rows, to) if to else None
     if master is None or master.status is None:
-        raise _refused("no master accepts posts", f"replicad-cli promote {to or 'NODE'}")
+        raise _rejection("no master is accepting posts", f"replicad-cli promote {to or 'NODE'}")
     if chosen is master:
         return Plan(to, None, f"{to} is already the master; nothing to do")
-    if chosen is None and not master.status.successor:  # ask anyway: if still no worker is ready, it says why
-        return Plan("", master.address, f"switchover from {master.name} to the worker that it chooses, if one is ready")
+    if chosen is None and not master.status.successor:  # try anyway; if no worker is ready, the master reports why
+        return Plan("", master.address, f"switchover from {master.name} to a worker of its choice, if one is ready")
     chosen = chosen or _row(rows, master.status.successor)
     lag = f"{chosen.lag} records behind" if chosen.lag else "in sync"
     return Plan(chosen.name, master.address, f"switchover from {master.name} to {chosen.name}, which is {lag}")
 
 
 def _row(rows: Sequence[Row], name: str) -> Row:
-    """Return the row of the node that the operator has named. Raises CommandRejected."""
+    """Return the row for the named node. Raises CommandRejected if there is no such node."""
     for row in rows:
         if row.name == name:
             return row
@@ -167,5 +162,5 @@ def _names(names: Iterable[str]) -> str:
     return ", ".join(names) or "none"
 
 
-def _refused(text: str, remedy: str) -> CommandRejected:
+def _rejection(text: str, remedy: str) -> CommandRejected:
     return CommandRejected(text, remedy=remedy)

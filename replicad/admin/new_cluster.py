@@ -1,7 +1,6 @@
-"""Create the keys, certificates and configs of a new cluster: for bundles, ``replicad dev`` and compose.yaml.
+"""Generate a new cluster's keys, certificates and configs. Used by bundles, ``replicad dev`` and compose.yaml.
 
-The *id key* is a secret that all gateways share. They hash each event with it to make the event's id, so a retry gets
-the same id, but an outsider cannot use that id to test guesses of the content. The nodes get only its fingerprint.
+The ID key is shared only among gateways; node configs contain just its fingerprint.
 """
 
 from __future__ import annotations
@@ -29,19 +28,19 @@ OPERATOR = Principal("operator", frozenset({Role.READER, Role.WRITER, Role.ADMIN
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """A node of a new cluster. ``settings`` are the keys of its config other than cluster, node, role and nodes."""
+    """A node in a new cluster. ``settings`` holds all config keys except cluster, node, role and nodes."""
 
     name: str
     key_file: Path
     address: str
-    mutual_address: str = ""  # with TLS
+    mutual_address: str = ""  # only used with TLS
     settings: Mapping[str, object] = field(default_factory=dict)
 
 
 def create_configs(cluster: str, members: Sequence[Member]) -> dict[str, str]:
-    """Create the signing keys that are missing, and return the text of each node's config by its name.
+    """Generate any missing signing keys and return each node's config as YAML, keyed by node name.
 
-    The first member is the first master. Raises KeyFileError.
+    The first member becomes the initial master. Raises KeyFileError.
     """
     nodes = []
     for member in members:
@@ -52,7 +51,7 @@ def create_configs(cluster: str, members: Sequence[Member]) -> dict[str, str]:
             entry["mutual_address"] = member.mutual_address
         entry["public_key"] = signing_key.load_signer(member.key_file, member.name).verifier.line
         nodes.append(entry)
-    # The list comes last and is indented as in docs/operate/nodes.md, so an operator can append an entry from there.
+    # Put the list last and indent it as in docs/operate/nodes.md, so that operators can append the example entry.
     nodes_text = "nodes:\n" + textwrap.indent(yaml.safe_dump(nodes, sort_keys=False), "  ")
     configs = {}
     for member in members:
@@ -62,12 +61,12 @@ def create_configs(cluster: str, members: Sequence[Member]) -> dict[str, str]:
 
 
 def id_key_settings(key_file: Path, *, is_new_cluster: bool) -> dict[str, object]:
-    """Return the keys of a node's config that name the id key; none if the cluster has no id key.
+    """Return the config settings that identify the ID key, or an empty dict if the cluster has none.
 
     Args:
-        key_file: The id key. An existing file is never replaced.
-        is_new_cluster: Whether to create a missing key. In a cluster that has events, a new key would store those
-            that are sent again twice.
+        key_file: The ID key file. An existing file is never replaced.
+        is_new_cluster: Whether to generate the key if it is missing. In an existing cluster, a new key would cause
+            resent events to be stored twice.
 
     Raises:
         KeyFileError: The file cannot be read or written.
@@ -80,9 +79,9 @@ def id_key_settings(key_file: Path, *, is_new_cluster: bool) -> dict[str, object
 
 
 def issue_certificates(directory: Path, hosts: Mapping[str, Sequence[str]], *, kind: str = pki.NODE) -> None:
-    """Create the CA in ``directory`` and a certificate for each name in ``hosts``; renew those that expire soon.
+    """Create a CA in ``directory`` and issue a certificate for each name in ``hosts``, renewing any near expiry.
 
-    Each is of ``kind``, but a name without hosts is a client. Raises OperatorError.
+    Names without hosts receive a client certificate; all others receive one of type ``kind``. Raises OperatorError.
     """
     now = datetime.now(UTC)
     authority, _ = pki.Authority.create(directory, name="replicad CA", days=pki.CA_DAYS, now=now)
@@ -95,14 +94,14 @@ def issue_certificates(directory: Path, hosts: Mapping[str, Sequence[str]], *, k
 
 
 def create_operator_token(path: Path) -> str:
-    """Add a token that may read, write and administer to the tokens file, and return it. Raises OperatorError."""
+    """Add a token with the reader, writer and admin roles to the tokens file and return it. Raises OperatorError."""
     token = new_token()
     tokens_file.add(path, Principal(OPERATOR.name, OPERATOR.roles, hash=hash_of(token)))
     return token
 
 
 def write_env(path: Path, env: Mapping[str, str], *more_lines: str) -> None:
-    """Write a shell script that sets a client's environment. It is private: it has the token. Raises OSError."""
+    """Write the client environment script, with mode 0600 because it contains the token. Raises OSError."""
     exports = [f"export {name}={shlex.quote(value)}" for name, value in env.items()]
     lines = ["# Source this file to use replicad-cli with this cluster.", *exports, *more_lines, ""]
     replace_atomically(path, "\n".join(lines).encode(), mode=0o600)

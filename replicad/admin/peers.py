@@ -1,4 +1,4 @@
-"""Connect a tool on a node's host to the other nodes, as that node."""
+"""Connect a tool to a node's peers using that node's identity."""
 
 from __future__ import annotations
 

@@ -1,9 +1,4 @@
-"""Read and write the files of proofs: policies, checkpoints, receipts and payloads. Any of them may be a pipe.
-
-A *checkpoint* is the log's name (its *origin*), size and Merkle root, signed by the master and *cosigned* by the nodes.
-A *policy* lists the public keys that a verifier trusts, and how many cosignatures it requires. A *receipt* proves
-offline that one record is in the log.
-"""
+"""Read and write policy, checkpoint, receipt and payload files. Any of them may be a pipe."""
 
 from __future__ import annotations
 
@@ -18,35 +13,35 @@ from replicad.log.policy import Policy, parse_policy
 
 
 class PolicyFile(NamedTuple):
-    """The public keys that a verifier trusts. The client library takes the ``text``, offline checks the ``policy``."""
+    """A policy in two forms: ``text`` for the client library and the parsed ``policy`` for offline checks."""
 
     text: bytes
     policy: Policy
 
 
 def read_file(path: Path, at_most: int = MAX_TEXT_BYTES) -> bytes:
-    """Return the content of a file. Raises OSError.
+    """Return the contents of a file. Raises OSError.
 
-    A file above ``at_most`` bytes is cut one byte after that, so that the caller can see that it is too long.
+    Reads up to ``at_most + 1`` bytes, so that the caller can detect an oversized file.
     """
     with path.open("rb") as file:
         return file.read(at_most + 1)
 
 
 def write_file(path: Path, content: bytes) -> None:
-    """Write and sync a file. Raises OSError, which always names the file."""
+    """Write and fsync a file. Any OSError raised includes the file name."""
     try:
         with path.open("wb") as file:
             file.write(content)
             file.flush()
             os.fsync(file.fileno())
     except OSError as exc:
-        if exc.errno != errno.EINVAL:  # EINVAL only means that a pipe or a terminal cannot be synced
+        if exc.errno != errno.EINVAL:  # EINVAL is expected for pipes and terminals, which cannot be synced
             raise OSError(exc.errno, exc.strerror, str(path)) from exc
 
 
 def read_policy(path: Path) -> PolicyFile:
-    """Return the text of a policy, and its meaning. Raises KeyFileError, OSError."""
+    """Read and parse a policy file. Raises KeyFileError or OSError."""
     text = read_file(path)
     try:
         return PolicyFile(text, parse_policy(text))
@@ -55,7 +50,7 @@ def read_policy(path: Path) -> PolicyFile:
 
 
 def read_checkpoint(path: Path) -> Checkpoint:
-    """Return the checkpoint in a file, unverified. Raises VerificationError, OSError."""
+    """Read a checkpoint file without verifying its signatures. Raises VerificationError or OSError."""
     try:
         return parse_checkpoint(read_file(path))
     except VerificationError as exc:

@@ -1,7 +1,6 @@
-"""Read the quarantine of a node on this host.
+"""Read a local node's quarantine.
 
-A node moves records there when it removes them from its log, because the cluster went on without them. Each such move
-is an *entry*: a file with the records, and a *manifest* that describes them and is signed by the node.
+Each truncation creates one entry, consisting of a file with the removed records and a manifest signed by the node.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ from replicad.wire.records import Record, body_records
 
 
 def quarantine_entries(config: Config) -> list[QuarantineEntry]:
-    """Return all entries, each verified with the public keys in the config."""
+    """Return all entries, verified against the configured public keys."""
     return entries(Path(config.data_dir), cluster=config.cluster, keys=keys_by_node(config))
 
 
@@ -42,7 +41,7 @@ def require_proven(entry: QuarantineEntry) -> None:
 
 
 def entry_batches(config: Config, entry: QuarantineEntry) -> Iterator[list[Record]]:
-    """Yield the records of an entry, one batch at a time. Raises CorruptionError if they do not match its manifest."""
+    """Yield an entry's records in batches. Raises CorruptionError if they do not match the manifest."""
 
     if entry.manifest is not None:
         for batch in read_quarantine(Path(config.data_dir), entry.manifest, decode=decode_batch):
@@ -50,7 +49,7 @@ def entry_batches(config: Config, entry: QuarantineEntry) -> Iterator[list[Recor
 
 
 def entry_messages(config: Config, entry: QuarantineEntry) -> Iterator[Record]:
-    """Yield the records of an entry that clients have posted, without replicad's own. Raises CorruptionError."""
+    """Yield an entry's client records, skipping system records. Raises CorruptionError."""
     for records in entry_batches(config, entry):
         for record in records:
             if not record.is_system:

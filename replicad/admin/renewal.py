@@ -1,4 +1,4 @@
-"""Choose and renew certificates of the private CA. :mod:`replicad.security.pki` issues them."""
+"""Select and renew certificates issued by the private CA (:mod:`replicad.security.pki`)."""
 
 from __future__ import annotations
 
@@ -13,18 +13,18 @@ from replicad.security.pki import CA, Authority, StoredCertificate
 def renew_certificates(
     authority: Authority, names: Sequence[str], *, within_days: int | None, days: int, keep_key: bool, now: datetime
 ) -> list[StoredCertificate]:
-    """Renew certificates, and return the new ones.
+    """Renew certificates and return the new ones.
 
     Args:
-        authority: The CA, opened for changes.
-        names: The certificates to renew; if it is empty, all but those of the CA itself.
-        within_days: Leave out those that are valid for longer than this; None leaves out none.
+        authority: The CA, opened for writing.
+        names: The certificates to renew. If empty, all except the CA's own are renewed.
+        within_days: If set, renew only certificates that expire within this many days.
         days: The lifetime of the new certificates.
-        keep_key: Whether they keep their private keys.
+        keep_key: Whether to reuse the existing private keys.
         now: The current time.
 
     Raises:
-        OperatorError: A name is unknown. Nothing was renewed then.
+        OperatorError: A name is unknown, in which case nothing is renewed.
     """
     if names:
         entries = [_entry(authority, name) for name in names]

@@ -1,13 +1,9 @@
-"""Discard a node's log in favor of another node's, after a fork (``replicad-cli reset --follow``).
+"""Resolve a fork by discarding a node's log in favor of another node's (``replicad-cli reset --follow``).
 
-The node then behaves as if it had a new disk: it gets the log id and the log from the master, and has no vote until it
-is in sync. It keeps no promise, because an epoch may mean different things in the two logs.
+The node then behaves as if it had a new disk: it receives the log ID and records from the master and cannot vote until
+it is in sync. Its promise is discarded too, because epochs are not comparable between the two logs.
 
-A *fork* means that two nodes have different committed records. Those that only this node has are not lost: they go to
-the *quarantine*, a signed copy in the data directory.
-
-A *promise* is a node's stored vow to accept no master of a lower epoch. The *begin* is the oldest offset that a log
-still keeps.
+Records that exist only on this node are preserved in its quarantine.
 """
 
 from __future__ import annotations
@@ -32,34 +28,34 @@ from replicad.wire.frames import encode_batch
 
 @dataclass(frozen=True, slots=True)
 class ResetResult:
-    """The number of records that both nodes had, the number quarantined, and their quarantine entry, if any."""
+    """The numbers of shared and quarantined records, and the name of the quarantine entry, if any."""
 
     common: int
     quarantined: int
     entry: str | None
-    are_dropped: bool = False  # the other log begins after all quarantined records
+    are_dropped: bool = False  # all quarantined records are below the other log's start offset
 
 
 async def follow(config: Config, name: str, *, fetch: Fetch, signer: Signing) -> ResetResult:
-    """Copy the records that another node has not committed to quarantine, then empty the local log.
+    """Quarantine the records that node ``name`` has not committed, then empty the local log.
 
-    After an error, including those of :func:`replicad.storage.salvage.emptying`, the log is unchanged.
+    Any error, including one from :func:`replicad.storage.salvage.emptying`, leaves the log unchanged.
 
     Args:
         config: The config of this node, which must be stopped.
-        name: The node whose log is kept.
+        name: The node whose log to keep.
         fetch: Returns a node's committed batches between two offsets.
         signer: Signs the quarantine entry.
 
     Raises:
-        ServiceError, PeerError: That node supplies no records.
+        ServiceError, PeerError: No records could be fetched from ``name``.
         CorruptionError: The local records cannot be read.
     """
     data_dir = Path(config.data_dir)
     with emptying(data_dir, cluster=config.cluster, node=config.node) as old:
         begin = await _begin_on(name, fetch)
         common = await _common_size(old, max(begin, old.begin), name, fetch)
-        # Never give up this log for an empty one.
+        # Never discard this log in favor of an empty one.
         if not common and not begin and not await fetch(name, 0, MAX_INT64):
             raise Unavailable(f"{name} has no committed records; choose a node that has the log")
         first = max(common, old.begin)
@@ -80,7 +76,7 @@ async def follow(config: Config, name: str, *, fetch: Fetch, signer: Signing) ->
 
 
 async def _begin_on(name: str, fetch: Fetch) -> int:
-    """Return the oldest offset that a node keeps. If it has dropped offset 0, its error names that offset."""
+    """Return a node's start offset, which it reports in the error if offset 0 has been deleted."""
     try:
         await fetch(name, 0, 1)
     except OffsetExpired as error:
@@ -89,9 +85,9 @@ async def _begin_on(name: str, fetch: Fetch) -> int:
 
 
 async def _common_size(local_log: OldLog, begin: int, name: str, fetch: Fetch) -> int:
-    """Return the size of the common prefix of both logs, by binary search: a root covers all records before it.
+    """Return the size of the logs' common prefix, or 0 if no batch at or after ``begin`` matches.
 
-    Return 0 if they have no equal batch from ``begin`` on.
+    Binary search works because each root covers all preceding records.
     """
     common = 0
     low = begin
@@ -108,7 +104,7 @@ async def _common_size(local_log: OldLog, begin: int, name: str, fetch: Fetch) -
 
 
 def _batches(log: OldLog, offset: int) -> Iterator[Batch]:
-    """Yield the batches from ``offset`` to the end, without holding all in memory."""
+    """Yield the batches from ``offset`` onward without loading them all into memory."""
     while batches := log.read(offset, max_bytes=READ_BYTES):
         yield from batches
         offset = batches[-1].end

@@ -1,9 +1,6 @@
-"""Restore a node from a backup, but only while its whole cluster is stopped.
+"""Restore a node from a backup after checking that the whole cluster is stopped.
 
 :mod:`replicad.storage.restore` verifies and copies the records.
-
-A *checkpoint* is the log's name (its *origin*), size and Merkle root, signed by the master and *cosigned* by the nodes.
-A *policy* lists the public keys that a verifier trusts, and how many cosignatures it requires.
 """
 
 from __future__ import annotations
@@ -20,28 +17,28 @@ from replicad.storage.evidence import Evidence
 from replicad.storage.restore import check_source, restore
 from replicad.storage.verify import VerificationReport
 
-_CONNECT_TIMEOUT_S = 2.0  # a node that accepts no connection in this time counts as stopped
+_CONNECT_TIMEOUT_S = 2.0  # a node that does not accept a connection within this time is considered stopped
 
 
 def restore_node(
     config: Config, backup: Path, *, log_id: int, evidence: Evidence, unproved: bool
 ) -> VerificationReport:
-    """Verify a backup, and make it the log of the config's node.
+    """Verify a backup and install it as the node's log.
 
     Args:
-        config: The config of the node. Its data directory must be missing or empty.
-        backup: A file of ``replicad-cli backup``.
-        log_id: The same new number on all restored nodes. They never follow a node with another one.
-        evidence: The policy and the checkpoints that must prove the backup.
-        unproved: Also restore records that no checkpoint proves.
+        config: The node's config. Its data directory must be missing or empty.
+        backup: A file created by ``replicad-cli backup``.
+        log_id: The new log ID. It must be the same on all restored nodes, or they will not replicate from each other.
+        evidence: The policy and checkpoints to verify the backup against.
+        unproved: Whether to also restore records that are not covered by a verified checkpoint.
 
     Returns:
-        The result of the verification. If it has a fault, nothing was restored.
+        The verification report. If it contains a fault, nothing was restored.
 
     Raises:
-        CommandRejected: A node of the cluster runs.
-        DataDirectoryError: The file is not a backup of this cluster, or the data directory cannot be used.
-        CorruptionError: The file is damaged or incomplete.
+        CommandRejected: A node in the cluster is running.
+        DataDirectoryError: The file is not a backup of this cluster, or the data directory is unusable.
+        CorruptionError: The file is corrupt or incomplete.
     """
     check_source(backup, config.cluster)
     _require_stopped(config)
@@ -59,7 +56,7 @@ def restore_node(
 
 
 def _require_stopped(config: Config) -> None:
-    """Raise CommandRejected if an address of a configured node accepts a connection. This needs no credentials."""
+    """Raise CommandRejected if any configured node address accepts connections. Requires no credentials."""
     node_at = {}
     for node in config.nodes:
         node_at[node.address] = node.name
@@ -69,7 +66,7 @@ def _require_stopped(config: Config) -> None:
         for address, is_listening in zip(node_at, pool.map(_is_listening, node_at), strict=True):
             if is_listening:
                 raise CommandRejected(
-                    f"Nothing was restored: {node_at[address]} answers at {address}",
+                    f"Nothing was restored: {node_at[address]} is listening at {address}",
                     exit_code=ExitCode.CONFIG,
                     remedy="stop all nodes first; "
                     "to replace one of several nodes, start it with an empty data directory; "

@@ -1,7 +1,4 @@
-"""Post quarantined records again under their old ids, so that the log recognizes those that it has already.
-
-The *quarantine* has the records that a node removed from its log, because the cluster went on without them.
-"""
+"""Repost quarantined records under their original IDs, so that any already in the log are deduplicated."""
 
 from __future__ import annotations
 
@@ -16,23 +13,23 @@ from replicad.client.streams import require_all_streams
 from replicad.errors import IdConflict
 from replicad.wire import rpcs
 
-CONCURRENT_POSTS = 512  # the client sends them together in a few frames
+CONCURRENT_POSTS = 512  # the client combines these into a few frames
 
 
 class RepostResult(StrEnum):
-    """What the log did with a record that was posted again."""
+    """The outcome of reposting a record."""
 
     POSTED = "posted"
-    PRESENT = "present"  # it had this message already
-    CONFLICT = "conflict"  # it has the id with different content
+    PRESENT = "present"  # the log already contained this message
+    CONFLICT = "conflict"  # the log contains this ID with different content
 
 
 class Repost(NamedTuple):
-    """The answer for one record."""
+    """A reposted record and its outcome."""
 
     record: Record
     result: RepostResult
-    offset: int | None  # at which the log has its id now
+    offset: int | None  # the offset at which the ID is now stored
 
 
 async def repost_records(
@@ -43,36 +40,37 @@ async def repost_records(
     report: Callable[[Repost], None],
     confirm_dropped: Callable[[int], None] | None,
 ) -> None:
-    """Post the records, many at a time.
+    """Repost records concurrently.
 
     Args:
-        client: A client that may post to all streams.
-        records: In the order of their former offsets.
-        write_concern: For each post.
-        report: Gets each answer, in the order of the records.
-        confirm_dropped: Called with the log's oldest offset if the records are older than that, before any is posted.
-            The log may have had and dropped them, and would not recognize duplicates. It raises to stop the work.
+        client: A client that is allowed to post to all streams.
+        records: The records, ordered by original offset.
+        write_concern: The write concern for each post.
+        report: Called with each result, in record order.
+        confirm_dropped: Called with the log's start offset, before anything is posted, if the records precede that
+            offset. Retention may have deleted copies of them, in which case they cannot be deduplicated. The callback
+            can raise an exception to abort.
 
     Raises:
-        ServiceError: The first error other than a conflict. The concurrent posts that succeeded are reported first.
+        ServiceError: The first error other than a conflict. Concurrent posts that succeeded are reported first.
     """
     principal = await client.principal()
     require_all_streams(principal, work="resubmit")
-    may_ask_status = any(role in principal.roles for role in rpcs.FULL_STATUS.roles)
+    may_read_status = any(role in principal.roles for role in rpcs.FULL_STATUS.roles)
     remaining = iter(records)
     group = list(islice(remaining, CONCURRENT_POSTS))
-    if group and confirm_dropped is not None and may_ask_status:
+    if group and confirm_dropped is not None and may_read_status:
         begin = (await client.status()).begin
         if group[0].offset < begin:
             confirm_dropped(begin)
     while group:
         posts = [_repost(client, record, write_concern) for record in group]
         errors = []
-        for answer in await asyncio.gather(*posts, return_exceptions=True):
-            if isinstance(answer, BaseException):
-                errors.append(answer)
+        for response in await asyncio.gather(*posts, return_exceptions=True):
+            if isinstance(response, BaseException):
+                errors.append(response)
             else:
-                report(answer)
+                report(response)
         if errors:
             raise errors[0]
         group = list(islice(remaining, CONCURRENT_POSTS))

@@ -1,17 +1,19 @@
-"""Replace a node's signing key: the steps of ``replicad-cli keys rotate``, and what to do between them.
+"""Signing key rotation: the steps of ``replicad-cli keys rotate`` and the operator instructions between them.
 
-Nodes refuse batches that are signed with a key that their config lacks. So the order is (docs/understand/adr/0021):
+Nodes reject batches signed with a key that is not in their config, which dictates the order of the steps
+(docs/understand/adr/0021):
 
-1. ``prepare`` creates the next key. The operator adds its public key to the config of every node.
-2. ``activate`` checks that the nodes know that key, and moves it into the key file. The operator reloads the node.
-3. ``retire`` finds the offset up to which the old key has signed. The operator writes it into every config as that
-   key's `until`. The old key then still verifies the old records, but no new ones.
+1. ``prepare`` generates the next key. The operator adds its public key to every node's config.
+2. ``activate`` checks that the nodes have loaded that key and moves it into the key file. The operator reloads the
+   node.
+3. ``retire`` finds the offset up to which the old key signed. The operator sets it as the key's `until` in every
+   config, after which the key is valid only for existing records.
 
-No progress is stored. Each step derives it from the key files, the config and the nodes' answers (:class:`KeyView`), so
-each can be repeated. A *line* is a public key as the config has it: NAME+ID+KEY.
+Progress is not stored but derived from the key files, the config and the nodes' statuses (:class:`KeyView`), so every
+step is idempotent. In this module, a "line" is a public key in config format: NAME+ID+KEY.
 
-:mod:`replicad.security.key_rotation` changes the key files. :mod:`replicad.storage.signatures` finds up to which offset
-a key has signed.
+:mod:`replicad.security.key_rotation` modifies the key files, and :mod:`replicad.storage.signatures` finds the last
+offset that a key signed.
 """
 
 from __future__ import annotations
@@ -21,7 +23,7 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from pathlib import Path
 
-from replicad.admin.status import Ask, ask_all, reaches_size
+from replicad.admin.status import StatusFetcher, fetch_statuses, reaches_size
 from replicad.client import Status
 from replicad.config.model import Config, NodeEntry
 from replicad.errors import CommandRejected, ExitCode, Forbidden, ServiceError, Unauthorized
@@ -32,18 +34,19 @@ from replicad.storage.signatures import last_signed
 
 
 class RotationState(StrEnum):
-    """How far a rotation has come."""
+    """The stage that a rotation has reached."""
 
-    STEADY = "steady"  # none is under way
-    PREPARED = "prepared"  # the next key exists, but is not in the key file yet
-    ACTIVATED = "activated"  # it is, but an old key still has a file or lacks its `until`
+    STEADY = "steady"  # no rotation in progress
+    PREPARED = "prepared"  # the next key exists but is not yet in the key file
+    ACTIVATED = "activated"  # the new key is in place, but an old key is still on disk or has no `until`
 
 
 @dataclass(frozen=True, slots=True)
 class KeyView:
-    """The keys of a node, and the answers of all nodes.
+    """A snapshot of one node's keys and the status of all nodes.
 
-    ``old`` has the former keys that still have a file, by id. Every node is in ``statuses`` or ``unreachable``.
+    ``old`` maps the IDs of former keys that are still on disk to their files. Every node appears in either ``statuses``
+    or ``unreachable``.
     """
 
     config: Config
@@ -52,9 +55,9 @@ class KeyView:
     following: Signer | None  # the next key, between `prepare` and `activate`
     old: Mapping[str, Path]
     statuses: Mapping[str, Status]
-    unreachable: Mapping[str, str]  # the reasons by node
+    unreachable: Mapping[str, str]  # error messages, by node name
     options: str  # --config and --key, for the next command
-    has_all_records: Callable[[], Awaitable[bool]]  # waits until this node has as many records as any other had
+    has_all_records: Callable[[], Awaitable[bool]]  # waits for this node to reach the largest reported log size
     untils: Mapping[str, int] | None = None  # the new `until` of former keys, by public key; None before `retire`
 
     @property
@@ -68,7 +71,7 @@ class KeyView:
 
     @property
     def signs_with(self) -> str | None:
-        """The id of the key that the daemon signs with; None if unknown."""
+        """The ID of the daemon's current signing key, or None if unknown."""
         status = self.statuses.get(self.node.name)
         if status is None or not status.key_id:
             return None
@@ -76,7 +79,7 @@ class KeyView:
 
     @property
     def old_lines(self) -> list[str]:
-        """The public keys of ``old``."""
+        """The public keys of the files in ``old``."""
         return [self.files.old_signer(path).verifier.line for path in self.old.values()]
 
     @property
@@ -94,51 +97,51 @@ class KeyView:
 
     @property
     def unaware(self) -> list[str]:
-        """The nodes that answer, but whose config lacks the newest key of this node or one that is still valid."""
-        return self._nodes_lacking(
+        """The reachable nodes whose config is missing this node's newest key or one that is still valid."""
+        return self._nodes_missing(
             {(_key_id(line), None) for line in (self.newest.verifier.line, *self.node.signing_keys)}
         )
 
     @property
-    def lacking_until(self) -> list[str]:
-        """The nodes that answer, but whose config lacks the `until` of a former key of this node."""
-        return self._nodes_lacking({(_key_id(former.public_key), former.until) for former in self.node.former_keys})
+    def missing_until(self) -> list[str]:
+        """The reachable nodes whose config is missing the `until` for one of this node's former keys."""
+        return self._nodes_missing({(_key_id(former.public_key), former.until) for former in self.node.former_keys})
 
-    def _nodes_lacking(self, keys: set[tuple[str, int | None]]) -> list[str]:
-        """Return the nodes that answer, but whose config lacks one of these keys of this node: (id, until)."""
-        lacking = []
+    def _nodes_missing(self, keys: set[tuple[str, int | None]]) -> list[str]:
+        """Return the reachable nodes whose config is missing any of these (key ID, until) pairs for this node."""
+        missing = []
         for name, status in self.statuses.items():
             known: set[tuple[str, int | None]] = set()
             for node in status.nodes:
                 if node.name == self.node.name:
                     known.update((key.key_id, key.until) for key in node.keys)
             if not keys.issubset(known):
-                lacking.append(name)
-        return lacking
+                missing.append(name)
+        return missing
 
     @property
     def edit_configs(self) -> str:
-        """The instruction to edit the configs."""
+        """The message that tells the operator how to update the configs."""
         return (
-            f"in every node's config, set public_key and former_keys of {self.node.name} as "
-            f"`replicad-cli keys rotate status {self.options}` shows them"
+            f"in every node's config, set public_key and former_keys of {self.node.name} as shown by "
+            f"`replicad-cli keys rotate status {self.options}`"
         )
 
     def reloaded(self) -> KeyView:
-        """Return the state after a change of the key files."""
+        """Return a copy with the key files reread from disk."""
         files = self.files
         return replace(self, current=files.current(), following=files.following(), old=files.old())
 
     @property
     def entry(self) -> dict[str, object]:
-        """public_key and former_keys for every node's config."""
+        """This node's public_key and former_keys, as they should appear in every config."""
         newest = self.newest.verifier.line
         configured = {key.public_key: key.until for key in self.node.former_keys}
         untils = {**configured, **(self.untils or {})}
-        # Every key that the files or the config know must stay, because it may have signed records.
+        # Keep every key found in the files or the config, because any of them may have signed records.
         lines = [self.current.verifier.line, *self.old_lines, self.node.public_key, *configured]
         former_keys = []
-        for line in dict.fromkeys(lines):  # each once, in this order
+        for line in dict.fromkeys(lines):  # deduplicate, preserving order
             if line == newest:
                 continue
             former_key: dict[str, object] = {"public_key": line}
@@ -149,41 +152,47 @@ class KeyView:
 
 
 async def fetch_view(
-    config: Config, files: KeyFiles, ask: Ask, addresses: Mapping[str, str], *, options: str, timeout_s: float
+    config: Config,
+    files: KeyFiles,
+    fetch_status: StatusFetcher,
+    addresses: Mapping[str, str],
+    *,
+    options: str,
+    timeout_s: float,
 ) -> KeyView:
-    """Read the key files, and ask every node which keys it knows.
+    """Read the key files and query every node for its configured keys.
 
     Args:
-        config: The config of the node whose key is replaced.
-        files: Its key files.
-        ask: Fetches the status of the node at an address.
-        addresses: The address of each node, by its name.
-        options: The options of the command line, to repeat them in the instructions.
+        config: The config of the node whose key is being rotated.
+        files: The node's key files.
+        fetch_status: Fetches the status of the node at an address.
+        addresses: Node addresses, keyed by name.
+        options: The command-line options to include in suggested commands.
         timeout_s: How long a step may wait for this node to catch up.
 
     Raises:
-        Unauthorized, Forbidden: A node refuses the operator's credentials.
+        Unauthorized, Forbidden: A node rejected the operator's credentials.
     """
     current = files.current()
     following = files.following()
     old = files.old()
-    answers = await ask_all(ask, addresses.values())
+    responses = await fetch_statuses(fetch_status, addresses.values())
     statuses = dict[str, Status]()
     unreachable = dict[str, str]()
     for name, address in addresses.items():
-        answer = answers[address]
-        if isinstance(answer, Unauthorized | Forbidden):
-            raise answer
-        if isinstance(answer, ServiceError):
-            unreachable[name] = answer.message
-        elif (answer.cluster, answer.node) == (config.cluster, name):
-            statuses[name] = answer
+        response = responses[address]
+        if isinstance(response, Unauthorized | Forbidden):
+            raise response
+        if isinstance(response, ServiceError):
+            unreachable[name] = response.message
+        elif (response.cluster, response.node) == (config.cluster, name):
+            statuses[name] = response
         else:
-            unreachable[name] = f"{address} is {answer.node} of cluster {answer.cluster}"
+            unreachable[name] = f"{address} is {response.node} of cluster {response.cluster}"
 
     async def has_all_records() -> bool:
         size = max(status.size for status in statuses.values())
-        return await reaches_size(ask, addresses[config.node], size, within_s=timeout_s)
+        return await reaches_size(fetch_status, addresses[config.node], size, within_s=timeout_s)
 
     return KeyView(config, files, current, following, old, statuses, unreachable, options, has_all_records)
 
@@ -196,23 +205,23 @@ def next_step(view: KeyView) -> str:
         return _step_before_activate(view)
     if view.state is RotationState.ACTIVATED:
         return _step_before_retire(view)
-    if late := view.lacking_until:
+    if late := view.missing_until:
         return f"{view.edit_configs}; reload {_join_names(late)}; then the rotation is complete"
     return f"nothing; to start a rotation, run: replicad-cli keys rotate prepare {view.options}"
 
 
 def _step_before_activate(view: KeyView) -> str:
-    """Return what the operator must do so that all nodes know the new key."""
+    """Return instructions for distributing the new public key to all nodes."""
     activate = f"replicad-cli keys rotate activate {view.options}"
     if view.newest.verifier.line not in view.node.signing_keys:
         return f"{view.edit_configs}; reload every node; then run: {activate}"
     if unaware := view.unaware:
         return f"{view.edit_configs}; reload {_join_names(unaware)}; then run: {activate}"
-    return f"all nodes that answer have the new key; run: {activate}"
+    return f"all reachable nodes have the new key; run: {activate}"
 
 
 def _step_before_retire(view: KeyView) -> str:
-    """Return what the operator must do so that the daemon signs with the new key."""
+    """Return instructions for switching the daemon to the new key."""
     name = view.node.name
     retire = f"replicad-cli keys rotate retire {view.options}"
     if view.signs_with is None:
@@ -228,14 +237,14 @@ def _key_id(line: str) -> str:
 
 
 def _join_names(names: Sequence[str]) -> str:
-    """Return ``a, b and c``."""
+    """Format names as ``a, b and c``."""
     if len(names) == 1:
         return names[0]
     return f"{', '.join(names[:-1])} and {names[-1]}"
 
 
 async def _status(view: KeyView) -> KeyView:
-    """Change nothing. If `retire` has deleted the old key file but the config lacks `until`, find that again."""
+    """Read-only step. Recomputes `until` if `retire` deleted the old key file but the config was not updated."""
     is_retired = view.state is RotationState.ACTIVATED and not view.old and view.signs_with == view.current.key_id
     if is_retired and await view.has_all_records():
         return replace(view, untils=_last_signed(view))
@@ -243,7 +252,7 @@ async def _status(view: KeyView) -> KeyView:
 
 
 async def _prepare(view: KeyView) -> KeyView:
-    """Create the next key, unless a rotation is under way."""
+    """Generate the next key unless a rotation is already in progress."""
     if view.state is RotationState.STEADY:
         view.files.prepare()
     return view.reloaded()
@@ -252,26 +261,26 @@ async def _prepare(view: KeyView) -> KeyView:
 async def _activate(view: KeyView) -> KeyView:
     """Move the next key into the key file.
 
-    Raises CommandRejected unless all nodes that answer know that key, and a majority of the voters answers.
+    Raises CommandRejected unless a majority of voters is reachable and every reachable node has loaded the key.
     """
     following = view.following
     if following is None:
         if view.state is RotationState.STEADY:
-            raise _refusal("there is no next key", f"replicad-cli keys rotate prepare {view.options}")
-        return view  # it is activated already
+            raise _rejection("there is no next key", f"replicad-cli keys rotate prepare {view.options}")
+        return view  # already activated
     if following.verifier.line not in view.node.signing_keys:
-        raise _refusal(f"this node's config does not have the new key {following.key_id}", next_step(view))
+        raise _rejection(f"this node's config does not list the new key {following.key_id}", next_step(view))
     if view.unaware:
         names = ", ".join(view.unaware)
-        raise _refusal(
+        raise _rejection(
             f"the new key {following.key_id}, or an older one, is not in the config of {names}", next_step(view)
         )
-    answering = sum(1 for node in view.config.nodes if node.voter and node.name in view.statuses)
-    if answering < view.config.commit_quorum:
+    responding = sum(1 for node in view.config.nodes if node.voter and node.name in view.statuses)
+    if responding < view.config.commit_quorum:
         silent = "; ".join(f"{name}: {reason}" for name, reason in view.unreachable.items())
-        raise _refusal(
-            f"only {answering} of {view.config.voters} voters answer, so it is unknown whether a majority has the new "
-            f"key ({silent})",
+        raise _rejection(
+            f"only {responding} of {view.config.voters} voters responded, so it is unknown whether a majority has the "
+            f"new key ({silent})",
             "start the other nodes or repair their network, then run this command again",
         )
     view.files.activate()
@@ -279,13 +288,13 @@ async def _activate(view: KeyView) -> KeyView:
 
 
 async def _retire(view: KeyView) -> KeyView:
-    """Find the `until` of the old keys. Raises CommandRejected while that offset could still rise."""
+    """Compute `until` for the old keys. Raises CommandRejected if that offset could still increase."""
     if view.following is not None:
-        raise _refusal("the next key is not in use yet", f"replicad-cli keys rotate activate {view.options}")
+        raise _rejection("the next key is not in use yet", f"replicad-cli keys rotate activate {view.options}")
     if view.state is RotationState.STEADY:
         return view
     if view.signs_with != view.current.key_id:
-        raise _refusal(f"{view.node.name} may still sign with the old key", next_step(view))
+        raise _rejection(f"{view.node.name} may still sign with the old key", next_step(view))
     if not await view.has_all_records():
         raise CommandRejected(
             f"{view.node.name} does not have all records yet, and the old key may have signed the "
@@ -296,13 +305,13 @@ async def _retire(view: KeyView) -> KeyView:
 
 
 def delete_retired_keys(view: KeyView) -> None:
-    """Delete the old key files after the step ``retire``, once the operator has seen their `until` offsets."""
+    """Delete the old key files. Call this after ``retire``, once the `until` offsets have been displayed."""
     if view.untils is not None:
         for path in view.old.values():
             view.files.remove(path)
 
 
-#: The steps by name. Each can be repeated safely.
+#: The rotation steps by name. All are idempotent.
 STEPS: dict[str, Callable[[KeyView], Awaitable[KeyView]]] = {
     "status": _status,
     "prepare": _prepare,
@@ -312,7 +321,7 @@ STEPS: dict[str, Callable[[KeyView], Awaitable[KeyView]]] = {
 
 
 def _last_signed(view: KeyView) -> dict[str, int]:
-    """Return for each old public key the end of the last batch that it has signed."""
+    """Map each old public key to the end offset of the last batch that it signed."""
     settled = {former.public_key for former in view.node.former_keys if former.until is not None}
     lines = [line for line in dict.fromkeys([*view.old_lines, *view.still_valid]) if line not in settled]
     keys = {line: node_key(line) for line in lines}
@@ -322,5 +331,5 @@ def _last_signed(view: KeyView) -> dict[str, int]:
     return {line: ends[key.key_id] for line, key in keys.items()}
 
 
-def _refusal(reason: str, remedy: str) -> CommandRejected:
+def _rejection(reason: str, remedy: str) -> CommandRejected:
     return CommandRejected(f"{reason}; nothing was changed", exit_code=ExitCode.CONFIG, remedy=remedy)

@@ -1,4 +1,4 @@
-"""Values as text for people, in the same words in all of the operator's tools."""
+"""Human-readable formatting shared by the operator tools."""
 
 from __future__ import annotations
 
@@ -10,20 +10,20 @@ from replicad.wire.visible import is_visible
 
 _JOINERS = "\u200c\u200d"
 _EMOJI_SELECTOR = "\ufe0f"
-_FIRST_JOINING = "\u0600"  # Arabic begins here. The scripts before it, such as Latin and Cyrillic, need no joiners
+_FIRST_JOINING = "\u0600"  # start of the Arabic block; earlier scripts, such as Latin and Cyrillic, need no joiners
 _SHORT_ESCAPES = {"\n": "\\n", "\r": "\\r", "\t": "\\t", "\\": "\\\\"}
 
 
 def count_text(count: int, what: str) -> str:
-    """Return a count with its noun, which is given in the singular."""
+    """Format a count followed by the noun ``what``, pluralized if necessary."""
     return f"1 {what}" if count == 1 else f"{count} {what}s"
 
 
 def escape_payload(payload: bytes) -> str:
-    """Return the payload as one line of printable text, from which bash's ``printf %b`` restores the bytes.
+    """Escape a payload as one printable line that bash's ``printf %b`` converts back to the original bytes.
 
-    Bytes that are not UTF-8 and characters that are not visible, such as terminal escape sequences, become
-    ``\\xHH``, ``\\n``, ``\\r`` or ``\\t``. A backslash is doubled.
+    Invalid UTF-8 and invisible characters, such as terminal escape sequences, become ``\\xHH``, ``\\n``, ``\\r`` or
+    ``\\t``. Backslashes are doubled.
     """
     return escape_text(payload.decode(errors="surrogateescape"))
 
@@ -46,7 +46,7 @@ def _escape_at(text: str, index: int) -> str:
 
 
 def _shapes_neighbours(text: str, index: int) -> bool:
-    """Return whether this invisible character is in a place where a script or an emoji may need it."""
+    """Return whether the invisible character at ``index`` may be needed to render a script or emoji."""
     if index == 0 or text[index - 1] < _FIRST_JOINING:
         return False
     if text[index] == _EMOJI_SELECTOR:
@@ -56,15 +56,15 @@ def _shapes_neighbours(text: str, index: int) -> bool:
 
 
 def second_text(time_s: int) -> str:
-    """Return seconds since 1970 as ISO 8601 in UTC."""
+    """Format a Unix timestamp as ISO 8601 in UTC."""
     return time_text(time_s * 1000).replace(".000Z", "Z")
 
 
 def cosigners_text(cosigners: Mapping[str, int], nodes: int) -> str:
-    """Return who has cosigned a checkpoint: "2 of 3 nodes (node-1, node-2)".
+    """Describe a checkpoint's cosigners, for example "2 of 3 nodes (node-1, node-2)".
 
     Args:
-        cosigners: The time of each cosignature, by the name of its node.
+        cosigners: Cosignature timestamps, keyed by node name.
         nodes: The number of nodes in the policy.
     """
     if not cosigners:
@@ -74,5 +74,5 @@ def cosigners_text(cosigners: Mapping[str, int], nodes: int) -> str:
 
 
 def cosigners_fields(cosigners: Mapping[str, int]) -> dict[str, str]:
-    """Return the time of each node's cosignature as text, for JSON. The argument has seconds since 1970."""
+    """Convert each node's cosignature time from a Unix timestamp to a string for JSON output."""
     return {node: second_text(time_s) for node, time_s in cosigners.items()}

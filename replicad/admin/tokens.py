@@ -1,4 +1,4 @@
-"""Create and revoke access tokens. One name can have several, so that a client can change its token without a pause."""
+"""Create and revoke access tokens. A principal can hold several, so tokens can be rotated without downtime."""
 
 from __future__ import annotations
 
@@ -17,19 +17,19 @@ from replicad.security.roles import hash_of, new_token
 
 
 class CreatedToken(NamedTuple):
-    """A new token, and its entry for a tokens file, which has only its hash."""
+    """A new token and its tokens file entry, which stores only the hash."""
 
     token: str
     principal: Principal
-    other_limits: list[Streams]  # of the name's earlier tokens, as far as they differ from the new one's
+    other_limits: list[Streams]  # stream limits of the principal's existing tokens that differ from the new one's
 
 
 class Revocation(NamedTuple):
     """The result of :func:`revoke_tokens`."""
 
     revoked: int  # the number of tokens
-    lost_roles: set[Role]  # that the remaining token lacks; empty if none remains
-    changed_streams: Streams | None = None  # those of the remaining token, if a revoked one had others
+    lost_roles: set[Role]  # roles that only the revoked tokens had; empty if no token remains
+    changed_streams: Streams | None = None  # the remaining token's streams, if a revoked token's differed
 
 
 def create_token(
@@ -45,16 +45,17 @@ def create_token(
     """Create a token.
 
     Args:
-        name: The author of the messages that are posted with it.
-        roles: What it may do.
-        streams: Its limit. None takes that of the name's tokens in the file, so that a replacement keeps it.
-        lifetime_s: None if it never expires.
-        rate: Messages per second. None takes the limit of the name's first token in the file, or sets no limit.
-        rate_bytes: Bytes per second, with the same default.
-        path: The tokens file to add it to, which may be new; None to store nothing.
+        name: The principal name, recorded as the author of posted messages.
+        roles: The roles to grant.
+        streams: The accessible streams. None inherits them from the principal's existing tokens, so that rotation
+            preserves the limit.
+        lifetime_s: The token's lifetime, or None for no expiry.
+        rate: The limit in messages per second. None inherits the limit of the principal's first token, if any.
+        rate_bytes: The limit in bytes per second, inherited in the same way.
+        path: The tokens file to create or update, or None to skip storing the token.
 
     Raises:
-        CommandRejected: The earlier tokens leave the streams open, or a role cannot be limited.
+        CommandRejected: The existing tokens have conflicting stream limits, or a role cannot be stream-limited.
     """
     earlier = _entries_of(path, name) if path is not None and exists(path) else []
     if earlier:
@@ -64,7 +65,7 @@ def create_token(
     if streams is None:
         streams = _common_limit(name, limits)
     token = new_token()
-    principal = Principal(  # in which 0 means "no limit"
+    principal = Principal(  # 0 means "no limit" in these fields
         name,
         frozenset(roles),
         hash=hash_of(token),
@@ -76,9 +77,9 @@ def create_token(
     other_roles = principal.roles - LIMITED_ROLES
     if streams.is_limited and other_roles:
         raise CommandRejected(
-            f"{name} is limited to {streams_text(streams.patterns)}, but the role {min(other_roles)} cannot be limited",
+            f"{name} is limited to {streams_text(streams.patterns)}, but the {min(other_roles)} role cannot be limited",
             exit_code=ExitCode.USAGE,
-            remedy="give only the roles reader and writer, or create the token with --all-streams",
+            remedy="grant only the reader and writer roles, or create the token with --all-streams",
         )
     if path is not None:
         tokens_file.add(path, principal)
@@ -86,23 +87,23 @@ def create_token(
 
 
 def _common_limit(name: str, limits: Sequence[Streams]) -> Streams:
-    """Return the only one of a name's different limits, or no limit for a new name. Raises CommandRejected."""
+    """Return the stream limit shared by a principal's tokens, or no limit if it is new. Raises CommandRejected."""
     if len(limits) > 1:
         raise CommandRejected(
-            f"the tokens of {name} differ in their streams: {'; '.join(map(str, limits))}",
+            f"the tokens of {name} have different stream limits: {'; '.join(map(str, limits))}",
             exit_code=ExitCode.USAGE,
-            remedy="choose those of the new token with --stream or --all-streams",
+            remedy="specify the new token's streams with --stream or --all-streams",
         )
     return limits[0] if limits else ALL_STREAMS
 
 
 def revoke_tokens(path: Path, name: str, *, keep_newest: bool) -> Revocation:
-    """Remove the tokens of a name from a tokens file. Raises CommandRejected if that would remove none."""
+    """Remove a principal's tokens from a tokens file. Raises CommandRejected if there are none to remove."""
     entries = _entries_of(path, name)
     if not entries:
         raise CommandRejected(f"{path} has no entry for {name}", exit_code=ExitCode.NOT_FOUND)
     if len(entries) == 1 and keep_newest:
-        remedy = f"to revoke all access of {name}: replicad-cli tokens revoke {name} --all --file {path}"
+        remedy = f"to revoke all access for {name}: replicad-cli tokens revoke {name} --all --file {path}"
         raise CommandRejected(
             f"{name} has only one token; nothing was revoked", exit_code=ExitCode.USAGE, remedy=remedy
         )
@@ -116,5 +117,5 @@ def revoke_tokens(path: Path, name: str, *, keep_newest: bool) -> Revocation:
 
 
 def _entries_of(path: Path, name: str) -> list[Principal]:
-    """Return the entries of a name, the oldest first."""
+    """Return a principal's entries, oldest first."""
     return [entry for entry in tokens_file.load(path) if entry.name == name]

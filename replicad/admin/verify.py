@@ -1,7 +1,6 @@
-"""Verify a copy of the log offline, and tell a damaged copy from a config that lacks a key.
+"""Verify a copy of the log offline, distinguishing corruption from a key that is missing from the config.
 
-The *keyring* has the nodes' public keys, which verify each batch. The *evidence* has checkpoints, the log's size and
-root as several nodes have signed them, which show that the copy was not rewritten.
+The keyring verifies the batch signatures, and the checkpoints in the evidence show that the copy was not rewritten.
 """
 
 from __future__ import annotations
@@ -18,26 +17,26 @@ from replicad.storage.verify import VerificationReport, verify_directory
 
 
 class CopyToVerify(NamedTuple):
-    """A copy of the log, and whose it must be."""
+    """A copy of the log and the cluster that it is expected to belong to."""
 
-    path: Path  # a data directory, or a backup file
+    path: Path  # a data directory or backup file
     cluster: str
-    keyring: Keyring  # the nodes' public keys; NoKeyring if only checkpoints vouch for the records
+    keyring: Keyring  # the nodes' public keys, or NoKeyring to rely on checkpoints alone
 
 
 class CopyVerification(NamedTuple):
     """The result of :func:`verify_copy`."""
 
     report: VerificationReport
-    missing_keys: Sequence[Missing]  # if there are any, they explain the report's fault, and the copy may be intact
-    signatures_checked: bool  # those of the batches
+    missing_keys: Sequence[Missing]  # if not empty, these explain the reported fault and the copy may be intact
+    signatures_checked: bool  # whether batch signatures were verified
 
 
 def verify_copy(copy: CopyToVerify, evidence: Evidence, config: Config | None) -> CopyVerification:
-    """Check every record of the copy, and compare it with the checkpoints in ``evidence``.
+    """Verify every record in the copy and compare the log with the checkpoints in ``evidence``.
 
-    ``config`` is the one that the keyring came from, if any. A bad record is a fault in the report. Raises CorruptionError
-    if the structure of the file is damaged.
+    ``config`` is the source of the keyring, if any. An invalid record is returned as a fault in the report, whereas a
+    corrupt file structure raises CorruptionError.
     """
     report = verify_directory(copy.path, cluster=copy.cluster, keyring=copy.keyring, evidence=evidence)
     missing: Sequence[Missing] = ()

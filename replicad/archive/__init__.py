@@ -1,13 +1,13 @@
-"""The archive: the log as Parquet files that are a table, evidence and a backup (docs/use/archive.md).
+"""The archive: a queryable, verifiable and restorable copy of the log in Parquet files (docs/use/archive.md).
 
-TARGET is the directory or bucket that holds the archive, as the command line calls it.
+As on the command line, TARGET refers to the directory or bucket that holds the archive.
 
-- What is stored: layout.py (paths and footers), parquet.py, structure.py and thrift.py (a file), notes.py (what the
-  log records of each file), keys.py, target.py and s3.py (where).
-- Writing: inventory.py finds the file for an offset, writing.py makes one, position.py records it in the log,
-  archiver.py decides, and service.py repeats.
-- Without a cluster: reading.py reads files, model.py joins them into histories, and verify.py judges those; these two
-  do no I/O. report.py words the result. restore.py and receipt.py use the same model.
+- Storage: layout.py (paths and footers); parquet.py, structure.py and thrift.py (file format); manifest.py (manifest
+  entries); keys.py (public keys); target.py and s3.py (storage backends).
+- Archiving: inventory.py locates the file for an offset, writing.py creates a file, and position.py records it in the
+  log. archiver.py coordinates them in rounds, which service.py schedules.
+- Offline tools: reading.py reads the files, model.py links them into histories, verify.py checks the histories, and
+  report.py formats the result. model.py and verify.py perform no I/O. restore.py and receipt.py use the same model.
 
-Only parquet.py imports pyarrow, and only s3.py imports boto3. Both are the extra ``archive`` of the wheel.
+Only parquet.py imports pyarrow, and only s3.py imports boto3. The ``archive`` extra installs both.
 """

@@ -1,24 +1,22 @@
-"""Keep the archive equal to the log, and let retention drop only what the archive has (docs/understand/adr/0051).
+"""Keep the archive in sync with the log and approve the deletion of archived records (docs/understand/adr/0051).
 
-The archiver is a consumer of the log: the cluster keeps its *position*, the offset up to which it has archived. Each
-commit of the position carries a *note* with the path and the SHA-256 of one file (notes.py). The files are in TARGET, a
-directory or a bucket, and form a *chain*: each begins where the one before ends. The log's *begin* is the oldest offset
-that the nodes still keep.
+The archiver is a consumer whose position marks how much of the log has been archived. Each position commit carries a
+manifest entry with one file's path and SHA-256 (manifest.py). The files form a chain, each starting where the previous
+one ends.
 
-The archiver trusts the files, not its position. Each *round* does three things:
+The files, not the position, are the source of truth. Each round has three steps:
 
-1. **Walk** the chain of files from the begin of the log on. A missing or damaged file is written again from the log.
-   The position is then set to the end of the chain, wherever somebody has moved it.
-2. **Extend** the chain while a file is due.
-3. **Release** the records that have expired: walk again, and this time read their files. The nodes drop nothing else.
+1. **Walk** the chain from the log's start offset, rebuilding missing or corrupt files from the log. Then set the
+   position to the end of the chain, even if someone has moved it.
+2. **Extend** the chain for as long as a new file is due.
+3. **Approve** the deletion of expired records after a second walk that reads their files. Nodes delete only approved
+   records and those below the consumer's ``given_up`` offset.
 
-Two rules make it safe to kill an archiver, and to run several. A file is named by its first offset, and is created only
-if it is missing, so files cannot overlap. Each commit is a compare-and-set, and whoever loses begins a new round.
+A file that cannot be repaired is a *break* in the chain: archiving continues past it, but approval does not.
 
-The *ledger* collects the notes that the log has on the archive's files. A note is *binding* if the archive must still
-have its file. Records below ``given_up`` may be dropped without a release. An *origin* is the name of a log in
-checkpoints; a restore changes it. A file has *parted* from the log if its later records differ, as after a restore from
-an older backup. A *break* is a place in the chain that cannot be mended.
+Two rules make it safe to kill an archiver or run several at once. First, files are named after their first offset and
+created only if absent, so they cannot overlap. Second, each commit is a compare-and-set, and the loser restarts its
+round.
 """
 
 from __future__ import annotations
@@ -49,44 +47,44 @@ from replicad.log.base import check_kept
 from replicad.log.policy import Policy, parse_policy
 from replicad.log.position import NOTE_CHARS
 
-RENEW_MS = 3_600_000  # a release whose records are still kept after this time is checked again
-MAX_RACES = 20  # after this many interrupted rounds without anybody's commit, no other archiver can be the cause
+RENEW_MS = 3_600_000  # recheck approved records that have not been deleted after this long
+MAX_RACES = 20  # this many interrupted rounds without any commit rule out a race with another archiver
 
 
 class RecordedFile(NamedTuple):
-    """A file that is verified, and recorded in the log."""
+    """A file that has been verified and recorded in the log."""
 
-    note: ManifestEntry
-    is_new: bool  # False: it was there, from an interrupted run or another archiver
+    entry: ManifestEntry
+    is_new: bool  # False if it was written by an interrupted run or another archiver
     locked_until: datetime | None
 
 
 class Observer(Protocol):
-    """Receives what the archiver has to tell its user."""
+    """Receives progress reports and warnings from the archiver."""
 
     def progress(self, offset: int) -> None:
-        """The file that is being written has reached this offset."""
+        """Report that the current file has been written up to ``offset``."""
 
     def on_file_recorded(self, file: RecordedFile) -> None:
-        """A file is complete."""
+        """Report a completed file."""
 
     def warn(self, text: str) -> None:
-        """Something was wrong, and the archiver goes on."""
+        """Report a non-fatal problem."""
 
 
 class _Break(NamedTuple):
-    """The first place in the chain that cannot be mended."""
+    """The first point in the chain that cannot be repaired."""
 
     offset: int
     text: str
 
 
 class _FileChanged(Exception):
-    """A file is not as it was listed, usually because of another archiver. The argument is its place."""
+    """A file changed after it was listed, usually because of another archiver. The argument is its location."""
 
 
-def is_release_due(consumer: Consumer) -> bool:
-    """Return whether retention waits for the archiver to read files again."""
+def is_approval_due(consumer: Consumer) -> bool:
+    """Return whether retention is waiting for a new or renewed deletion approval."""
     size = min(consumer.expired, consumer.position)
     if size <= first_held_offset(consumer):
         return False
@@ -94,10 +92,10 @@ def is_release_due(consumer: Consumer) -> bool:
 
 
 class Archiver:
-    """Archives the log of one cluster as the consumer ``name``.
+    """Archives a cluster's log as the consumer ``name``.
 
-    Its methods raise TargetError, PeerError and ServiceError, after which it is safe to try again; and
-    VerificationError and CommandRejected, which need an operator.
+    Methods may raise TargetError, PeerError or ServiceError, which are safe to retry, and VerificationError or
+    CommandRejected, which require operator action.
     """
 
     def __init__(self, client: Client, target: Target, name: str, observer: Observer) -> None:
@@ -105,19 +103,19 @@ class Archiver:
         self._target = target
         self._observer = observer
         self._position = ArchivePosition(client, name)
-        self._checked_policy = ""  # the last policy with which the newest file was checked
+        self._checked_policy = ""  # the policy that the newest file was last checked against
 
     def prepare(self) -> None:
         """Check the token and TARGET."""
         consumer = self._position.refresh()
-        # This moves nothing, and fails unless the principal may commit. A conflict is another archiver's commit.
+        # A no-op commit tests whether the principal may commit. A conflict just means that another archiver did.
         with suppress(IdConflict):
             self._client.commit_consumer(consumer.name, consumer.position, version=consumer.version)
         self._target.prepare()
         self._check_target()
 
     def run_round(self, is_due: Callable[[Consumer], bool]) -> Consumer:
-        """Walk, extend while ``is_due``, and release. Return the consumer afterwards.
+        """Run one round, adding files while ``is_due`` returns True, and return the updated consumer.
 
         A file is also due if keys or voters have changed while the log was idle. It contains only position records, but
         its checkpoint lets the new policy verify the whole archive.
@@ -137,64 +135,66 @@ class Archiver:
             return False
         try:
             with self._target.open(newest.name.path) as content:
-                return policy.lacks_signatures(FileReader(content, newest.name).footer.consistency.checkpoint)
+                return policy.is_missing_signatures(FileReader(content, newest.name).footer.consistency.checkpoint)
         except (UnreadableFileError, VerificationError):  # cold or corrupt files are left to the walk
             return False
 
     def _run_round(self, is_due: Callable[[Consumer], bool]) -> Consumer:
-        """Run one round, and start over whenever another archiver interferes."""
+        """Run one round, restarting it whenever another archiver interferes."""
         races = 0
         while True:
             version = self._position.consumer.version
-            previous_note = self._position.ledger.newest
+            previous_entry = self._position.ledger.newest
             consumer = self._position.refresh()
             if consumer.version == version:
                 races += 1
-            else:  # somebody has committed, so the archive makes progress
+            else:  # someone committed, so the archive is making progress
                 races = 0
             self._check_target()
-            self._check_other_archivers(previous_note)
+            self._check_other_archivers(previous_entry)
             try:
                 _ArchiveRound(self._client, self._target, self._position, self._observer).run(is_due)
                 return self._position.consumer
             except (IdConflict, _FileChanged) as error:
                 if races >= MAX_RACES:
-                    raise TargetError(f"{self._target} is not as its listing says, at {error}; check it") from error
+                    raise TargetError(
+                        f"{self._target} does not match its listing at {error}; check the storage"
+                    ) from error
 
     def _check_target(self) -> None:
-        """Refuse a TARGET without any trace of the archive: a mistyped path, or a disk that is not mounted."""
+        """Reject a TARGET with no trace of the archive, which suggests a mistyped path or an unmounted disk."""
         last = self._position.ledger.newest
         if last is None or last.name.directory in self._target.directories():
             return
-        # Each round stores the public keys. If they are there, this is the right TARGET, and its files are mended.
+        # Every round stores the public keys, so their presence identifies the right TARGET even if files are missing.
         if not self._target.list(keys_prefix(self._position.directory)):
-            self._take_back_release(last)
-            raise self._wrong_target(last, "which the consumer has archived last")
+            self._revoke_approval(last)
+            raise self._wrong_target(last, "the consumer's most recently archived file")
 
-    def _take_back_release(self, last: ManifestEntry) -> None:
-        """Hold retention, because the archive may be lost. An archiver that finds it releases the records again."""
+    def _revoke_approval(self, last: ManifestEntry) -> None:
+        """Revoke the deletion approval because the archive may be lost. An archiver that finds it will reapprove."""
         consumer = self._position.consumer
         if (consumer.released or 0) > consumer.begin and consumer.origin == self._position.origin:
-            with suppress(IdConflict):  # another archiver works
+            with suppress(IdConflict):  # another archiver is active
                 self._position.commit(consumer.position, last, released=0, fault="an archiver has found TARGET empty")
 
-    def _check_other_archivers(self, previous_note: ManifestEntry | None) -> None:
-        """Refuse to share the consumer with an archiver of another TARGET: each would mend after the other."""
+    def _check_other_archivers(self, previous_entry: ManifestEntry | None) -> None:
+        """Fail if an archiver with a different TARGET shares the consumer; each would rebuild the other's files."""
         last = self._position.ledger.newest
-        if last and last != previous_note and not find(self._target, last.name.path):
+        if last and last != previous_entry and not find(self._target, last.name.path):
             raise self._wrong_target(last, "which another archiver has just recorded")
 
-    def _wrong_target(self, note: ManifestEntry, why: str) -> CommandRejected:
+    def _wrong_target(self, entry: ManifestEntry, why: str) -> CommandRejected:
         return CommandRejected(
-            f"{self._target} does not have {note.name.path}, {why}",
-            remedy="check TARGET, and give each one a consumer of its own with --consumer; to write all records that "
-            f"the log still has to this one: replicad-cli consumers reset {self._position.consumer.name} --to start",
+            f"{self._target} does not contain {entry.name.path}, {why}",
+            remedy="check TARGET, and use a separate --consumer for each TARGET; to archive all retained records "
+            f"here: replicad-cli consumers reset {self._position.consumer.name} --to start",
             exit_code=ExitCode.CONFIG,
         )
 
 
 class _ArchiveRound:
-    """One round. It raises IdConflict or _FileChanged if somebody else has acted meanwhile."""
+    """A single archiving round. Raises IdConflict or _FileChanged on concurrent modification."""
 
     def __init__(self, client: Client, target: Target, position: ArchivePosition, observer: Observer) -> None:
         self._client = client
@@ -203,7 +203,7 @@ class _ArchiveRound:
         self._ledger = position.ledger
         self._observer = observer
         self._inventory = self._new_inventory()
-        self._end = 0  # the end of the chain, as far as it was walked
+        self._end = 0  # end offset of the chain walked so far
         self._last: ManifestEntry | None = None  # the file that ends there
         self._break: _Break | None = None
 
@@ -212,74 +212,73 @@ class _ArchiveRound:
         return self._position.consumer
 
     def _new_inventory(self) -> Inventory:
-        """Return a view of TARGET that has no cached listings."""
+        """Return a fresh view of TARGET, without cached listings."""
         return Inventory(self._client, self._target, self._consumer, self._ledger, self._position.directory)
 
     def run(self, is_due: Callable[[Consumer], bool]) -> None:
-        """Walk, extend and release. Raises TargetError at the end if the chain has a break."""
-        # This fails if retention has dropped records that were neither archived nor given up. An admin must see that.
+        """Walk, extend and approve. If the chain has a break, raise TargetError after completing these steps."""
+        # Fail if retention has deleted records that were neither archived nor given up, so that an admin notices.
         check_kept(max(self._consumer.position, self._consumer.given_up), self._consumer.begin)
         try:
             store_keys(self._target, self._position.directory, self._client.status().public_keys)
-        except TargetError as error:  # a restore can do without them, but not without the records
+        except TargetError as error:  # not fatal: a restore needs the records but can work without the keys
             self._observer.warn(f"the public keys were not stored: {error}")
         if self._consumer.released is None or self._consumer.origin != self._position.origin:
-            # This is the first round for this consumer, or the first after a restore. The commit marks the consumer as
-            # an archive of this log.
-            self._position.commit(self._consumer.position, note=None)
+            # On the consumer's first round, or the first after a restore, register it as an archiver of this log.
+            self._position.commit(self._consumer.position, entry=None)
         try:
-            self._walk(read_below=0)  # files that the listing shows as unchanged are not read
+            self._walk(read_below=0)  # do not read files whose fingerprints are unchanged
             self._extend(is_due)
-            if is_release_due(self._consumer):
-                self._release()
+            if is_approval_due(self._consumer):
+                self._approve_deletion()
         except (VerificationError, CommandRejected) as error:
             self._report_break(str(error))
             raise
         if self._break:
             raise TargetError(self._break.text)
-        if self._consumer.fault:  # an earlier break is mended; a commit without a fault clears it
+        if self._consumer.fault:  # an earlier break has been repaired; committing without a fault clears it
             self._position.commit(self._end, self._last)
 
     # --- the three steps ----------------------------------------------------------------------------------------------
 
     def _walk(self, *, read_below: int) -> None:
-        """Go to the end of the chain, and mend it on the way. Read the files with records below ``read_below``."""
+        """Follow the chain to its end, repairing it as needed. Reread the files with records below ``read_below``."""
         self._end = self._consumer.begin
         self._last = None
         while self._end < self._consumer.commit_size:
-            must_read = self._end < read_below and not self._break  # nothing is released behind a break
+            must_read = self._end < read_below and not self._break  # nothing past a break can be approved
             try:
                 if self._take_file(must_read=must_read):
                     continue
-                if not self._mend():
+                if not self._repair():
                     break
             except TargetError as error:
                 self._pass_break(error)
         if self._consumer.position != self._end:
             if self._consumer.position > max(self._end, self._consumer.given_up):
                 self._observer.warn(
-                    f"the consumer was moved to {self._consumer.position}, past records that are not archived; "
+                    f"the consumer was moved to {self._consumer.position}, past unarchived records; "
                     f"continuing at offset {self._end}"
                 )
             self._commit()
 
     def _extend(self, is_due: Callable[[Consumer], bool]) -> None:
-        """Add files to the end of the chain while ``is_due``."""
+        """Append files to the chain while ``is_due`` returns True."""
         stop = self._consumer.commit_size  # on a busy log, a file may always be due
-        # A file that was written again can have a new SHA-256. `verify` reads only the archive, and reports that file
-        # as replaced until the record with the new note (a correction) is archived too. So that record does not wait.
+        # A rebuilt file may have a different SHA-256. `verify` reads only the archive, so it reports the file as
+        # replaced until the corrected manifest entry is archived too. Corrections are therefore archived immediately.
         while (self._end < stop and is_due(self._consumer)) or self._ledger.has_correction_from(self._end):
             if not self._take_file(must_read=False):
                 self._write(self._consumer.commit_size)
             if self._consumer.position != self._end:
                 self._commit()
 
-    def _release(self) -> None:
-        """Read the files of the expired records, and let retention drop those before the first break."""
+    def _approve_deletion(self) -> None:
+        """Reread the files that contain expired records and approve deletion up to the first break."""
         size = min(self._consumer.expired, self._end)
         self._inventory = self._new_inventory()
         self._walk(read_below=size)
-        self._extend(is_due=lambda _: False)  # only for the notes of files that the walk has written again
+        self._extend(is_due=lambda _: False)  # only archives the manifest entries of files that the walk rebuilt
         size = min(size, self._break.offset if self._break else self._end)
         if size > first_held_offset(self._consumer):
             self._commit(released=size)
@@ -287,41 +286,39 @@ class _ArchiveRound:
     # --- one link of the chain ----------------------------------------------------------------------------------------
 
     def _take_file(self, *, must_read: bool) -> bool:
-        """Continue the chain with a file that is there. Return False if none has the next record."""
-        parted: list[
-            ManifestEntry
-        ] = []  # files whose later records differ from the log; they count only if no other fits
+        """Continue the chain with an existing file. Return False if no file contains the next record."""
+        diverged: list[ManifestEntry] = []  # files that diverge from the log; used only as a last resort
         for name, stored in self._inventory.candidates(self._end):
             if stored.current is None:
                 self._put_back(name, stored)
                 continue
-            kind, note, reason = self._inventory.examine(name, stored, must_read=must_read)
+            kind, entry, reason = self._inventory.examine(name, stored, must_read=must_read)
             if kind is FileState.UNREADABLE and (name.first == self._end or self._ledger.of(name)):
-                # Its name or its note shows that it is the next link. It may be intact, so it is not replaced.
+                # Its name or manifest entry identifies it as the next link. Do not replace it, since it may be intact.
                 raise UnreadableFileError(f"{self._target}/{name.path}: {reason}")
-            if kind is FileState.DAMAGED:
+            if kind is FileState.CORRUPT:
                 self._set_aside(name, stored, reason)
-            elif note and kind is FileState.PARTED:
-                parted.append(note)
-            elif note and note.end > self._end:
-                self._append(note, is_new=False)
+            elif entry and kind is FileState.DIVERGED:
+                diverged.append(entry)
+            elif entry and entry.end > self._end:
+                self._append(entry, is_new=False)
                 return True
-        for note in sorted(parted, key=lambda note: note.end, reverse=True):
-            self._check_parting(note)
-            if note.end > self._end:
-                self._append(note, is_new=False)
+        for entry in sorted(diverged, key=lambda entry: entry.end, reverse=True):
+            self._check_divergence(entry)
+            if entry.end > self._end:
+                self._append(entry, is_new=False)
                 return True
         return False
 
-    def _mend(self) -> bool:
-        """Write the next file again. Return False if there never was one."""
+    def _repair(self) -> bool:
+        """Rebuild the next file from the log. Return False if there is no lost file or gap to fill."""
         if lost := self._ledger.binding_for(self._end, self._end + 1):
             if self._end == self._consumer.begin and lost.name.first < self._end:
                 self._observer.warn(
                     f"offsets {lost.name.first} to {self._end - 1} are LOST with {self._target}/{lost.name.path}: "
-                    "the log has dropped them; look for a copy of that file"
+                    "retention has deleted them from the log; look for a copy of that file"
                 )
-            self._observer.warn(f"{self._target}/{lost.name.path} is missing; writing it again from the log")
+            self._observer.warn(f"{self._target}/{lost.name.path} is missing; rebuilding it from the log")
             self._write(lost.end)
         elif later := self._ledger.binding_for(self._end, self._consumer.commit_size):
             self._observer.warn(f"offsets {self._end} to {later.name.first - 1} were skipped; archiving them")
@@ -331,56 +328,56 @@ class _ArchiveRound:
         return True
 
     def _write(self, stop: int) -> None:
-        """Write the next file, which ends at ``stop`` at the latest, and make it the next link."""
+        """Write the next file, ending no later than ``stop``, and append it to the chain."""
         self._warn_of_late_start()
         stop = min(stop, self._consumer.commit_size)
         offsets = range(self._end, self._inventory.next_file_at(self._end, default=stop))
-        note = write_file(self._client, self._target, self._position.directory, offsets, self._observer.progress)
-        if note is None:  # another archiver was faster
+        entry = write_file(self._client, self._target, self._position.directory, offsets, self._observer.progress)
+        if entry is None:  # another archiver created it first
             raise _FileChanged(f"offset {self._end}")
-        self._append(note, is_new=True)
+        self._append(entry, is_new=True)
 
-    def _append(self, note: ManifestEntry, *, is_new: bool) -> None:
-        """Make a file the next link, and record it unless the log has its note."""
-        is_recorded = note in self._ledger.binding and not is_new
-        locked_until = None if is_recorded else self._target.protect(note.name.path)
-        self._end = note.end
-        self._last = note
+    def _append(self, entry: ManifestEntry, *, is_new: bool) -> None:
+        """Append a file to the chain and commit its manifest entry unless the log already contains it."""
+        is_recorded = entry in self._ledger.binding and not is_new
+        locked_until = None if is_recorded else self._target.protect(entry.name.path)
+        self._end = entry.end
+        self._last = entry
         if not is_recorded:
             self._commit()
-            self._observer.on_file_recorded(RecordedFile(note, is_new, locked_until))
+            self._observer.on_file_recorded(RecordedFile(entry, is_new, locked_until))
 
     def _commit(self, *, released: int | None = None) -> None:
-        """Set the position to the end of the chain. A reported fault stays."""
+        """Set the position to the end of the chain, preserving any reported fault."""
         self._position.commit(self._end, self._last, released=released, fault=self._consumer.fault)
 
-    # --- what is wrong ------------------------------------------------------------------------------------------------
+    # --- fault handling -----------------------------------------------------------------------------------------------
 
     def _set_aside(self, name: FileName, stored: StoredFile, reason: str) -> None:
-        """Take a damaged file out of the archive. Always raises _FileChanged, so that TARGET is listed again."""
-        if find(self._target, name.path) == stored:  # otherwise another archiver has mended it
+        """Move a corrupt file out of the archive. Always raises _FileChanged to force a fresh listing."""
+        if find(self._target, name.path) == stored:  # otherwise another archiver has repaired it
             place = self._target.set_aside(stored)
-            self._observer.warn(f"{self._target}/{name.path}: {reason}; it is kept aside as {place}")
-            self._commit()  # moves the position back to this file, which also takes back a release of its records
+            self._observer.warn(f"{self._target}/{name.path}: {reason}; preserved as {place}")
+            self._commit()  # rewinds the position to this file, revoking any approval to delete its records
         raise _FileChanged(name.path)
 
     def _put_back(self, name: FileName, stored: StoredFile) -> None:
-        """Bring back the recorded version of a file that is deleted in a bucket, and then raise _FileChanged.
+        """Restore the recorded version of a file that was deleted from a bucket, then raise _FileChanged.
 
-        That is better than writing the file again, because it may have records that the nodes have dropped. Without
-        such a version, nothing happens.
+        This is preferable to rebuilding the file, which may contain records that retention has since deleted. Does
+        nothing if there is no such version.
         """
-        hashes = {note.sha256 for note in self._ledger.of(name)}
+        hashes = {entry.sha256 for entry in self._ledger.of(name)}
         for version in reversed(stored.versions):
             with suppress(UnreadableFileError), self._target.open(name.path, version) as content:
                 if sha256_of(content) in hashes:
                     self._target.create(name.path, content)
-                    self._observer.warn(f"{self._target}/{name.path} was hidden; its version {version} is put back")
+                    self._observer.warn(f"{self._target}/{name.path} was hidden; restored version {version}")
                     self._commit()
                     raise _FileChanged(name.path)
 
     def _pass_break(self, error: TargetError) -> None:
-        """Hold retention at a file that cannot be mended, and go on behind it: new records need the archive, too."""
+        """Block retention at an unrepairable file, then skip it so that new records are still archived."""
         lost = self._ledger.binding_for(self._end, self._end + 1)
         if lost is None:
             raise error
@@ -390,7 +387,7 @@ class _ArchiveRound:
         self._last = None
 
     def _report_break(self, text: str) -> None:
-        """Report the first break to the cluster, and take back the release of the records from there on."""
+        """Report the first break to the cluster and revoke the deletion approval from that offset onward."""
         if self._break:
             return
         self._break = _Break(self._end, text)
@@ -398,36 +395,35 @@ class _ArchiveRound:
         if fault != self._consumer.fault or (self._consumer.released or 0) > self._end:
             self._position.commit(self._end, self._last, fault=fault)
 
-    def _check_parting(self, note: ManifestEntry) -> None:
-        """Stop at a file with other records than the log has, unless the operator knows of that history."""
-        place = f"{self._target}/{note.name.path}"
-        if note.name.directory == self._position.directory:
-            # Under one origin, a log only grows. So the file is forged, or is evidence that the log was rewritten.
-            text = f"{place}: its records differ from those of the log from offset {note.end} on"
-            raise VerificationError("root", f"{text}; find out who has written it, and move it out of the archive")
-        # The file is from before a restore. A restored cluster may be only a drill, which must not write to the real
-        # archive. So its first file needs an admin's consent: a reset of the consumer.
+    def _check_divergence(self, entry: ManifestEntry) -> None:
+        """Raise an error for a file that diverges from the log, unless the operator has acknowledged the divergence."""
+        place = f"{self._target}/{entry.name.path}"
+        if entry.name.directory == self._position.directory:
+            # Within one origin the log is append-only, so either the file is forged or the log was rewritten.
+            text = f"{place}: its records differ from the log starting at offset {entry.end}"
+            raise VerificationError("root", f"{text}; find out who wrote the file, then move it out of the archive")
+        # The file predates a restore. The restore may be just a drill, which must not write to the real archive, so an
+        # admin has to confirm by resetting the consumer before the first file is written.
         has_own_files = self._position.directory in self._target.directories()
-        if note.end >= self._end and not has_own_files and self._position.origin not in self._ledger.reset_in:
+        if entry.end >= self._end and not has_own_files and self._position.origin not in self._ledger.reset_in:
             raise CommandRejected(
-                f"the log was restored or has lost data: from offset {note.end} on, its records are not those of "
-                f"{place}",
-                remedy="for a drill, use another TARGET; otherwise the archive keeps the former records, and to "
-                f"continue with the new ones: replicad-cli consumers reset {self._consumer.name} --to {note.end}",
+                f"the log was restored or has lost data: starting at offset {entry.end}, it differs from {place}",
+                remedy="for a drill, use another TARGET; to keep the old records in the archive and "
+                f"continue with the new ones: replicad-cli consumers reset {self._consumer.name} --to {entry.end}",
                 exit_code=ExitCode.CONFIG,
             )
 
     def _warn_of_late_start(self) -> None:
-        """Warn if the next file will have no predecessor, because the nodes have dropped the records before it."""
+        """Warn if the next file will have no predecessor because retention has deleted the preceding records."""
         if self._last or not self._end:
             return
         before = self._ledger.binding_for(self._end - 1, self._end)
         if before is None:
             self._observer.warn(
-                f"records up to {self._end - 1} are not archived, unless older files have them: they were dropped"
+                f"records up to {self._end - 1} are not archived unless older files contain them: they were deleted"
             )
         elif before.end == self._consumer.begin and not find(self._target, before.name.path):
             self._observer.warn(
-                f"{self._target}/{before.name.path} is missing, and the log has dropped its records; if an archiver "
+                f"{self._target}/{before.name.path} is missing, and retention has deleted its records; if an archiver "
                 "has run with another TARGET, copy its files here"
             )

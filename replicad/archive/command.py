@@ -1,9 +1,4 @@
-"""The program ``replicad-archive``. Its commands import what they need, so that ``--help`` works without the extra.
-
-TARGET is the archive's directory or bucket. A *policy* has the public keys that the user trusts. A *checkpoint* is a
-size and Merkle root of the log that the nodes have signed. An *origin* is the name of a log in checkpoints; a restore
-changes it. A *history* is a chain of files in which each continues the one before.
-"""
+"""The ``replicad-archive`` program. Imports are deferred so that ``--help`` works without the ``archive`` extra."""
 # ruff: noqa: PLC0415
 
 from __future__ import annotations
@@ -66,21 +61,21 @@ def main(argv: Sequence[str] | None = None) -> int:
     context_settings={"help_option_names": ["-h", "--help"]},
     epilog=epilog(
         """\
-TARGET is a directory, or s3://BUCKET/PREFIX. For S3, set AWS_ACCESS_KEY_ID
-  and AWS_SECRET_ACCESS_KEY, or use any other source of credentials of boto3;
-  for another server than Amazon's, also AWS_ENDPOINT_URL.
-TMPDIR, by default /var/tmp, needs space for one file: up to 600 MiB.
-The other variables and the exit codes are those of replicad-cli."""
+TARGET is a directory or s3://BUCKET/PREFIX. For S3, set AWS_ACCESS_KEY_ID
+  and AWS_SECRET_ACCESS_KEY, or use any other boto3 credential source. For
+  servers other than Amazon S3, also set AWS_ENDPOINT_URL.
+TMPDIR (default: /var/tmp) needs space for one file of up to 600 MiB.
+Other variables and exit codes are the same as for replicad-cli."""
     ),
 )
 @click.version_option(__version__, prog_name=PROGRAM, message="%(prog)s %(version)s")
 def program() -> None:
-    """Keep a replicad log as Parquet files that are a table, evidence and a backup."""
+    """Archive a replicad log as Parquet files that you can query, verify and restore."""
 
 
 def _target_options(function: Callable[..., None]) -> Callable[..., None]:
-    """Add the argument TARGET, and the options that all commands have."""
-    function = timeout_option("30s", "How long to wait for an answer of a server.")(function)
+    """Add the TARGET argument and the options common to all commands."""
+    function = timeout_option("30s", "How long to wait for a server to respond.")(function)
     function = click.option(
         "--consumer", default="archive", show_default=True, metavar="NAME", help="The consumer that writes this TARGET."
     )(function)
@@ -91,12 +86,12 @@ _policy_option = policies_option("Public keys from `replicad-cli policy`; can be
 
 
 def _open_target(url: str, timeout_s: float, lock_s: float | None = None) -> Target:
-    """Return the directory or the bucket.
+    """Open the directory or bucket at ``url``.
 
-    It also reports a missing library, so a command must call it before it imports a module that needs pyarrow.
+    This also reports missing libraries, so commands must call it before importing any module that needs pyarrow.
     """
     if lock_s is not None and lock_s < DAY_S:
-        raise click.UsageError(f"--lock is {period_text(lock_s)}; give at least 1d. The unit m is minutes, not months.")
+        raise click.UsageError(f"--lock is {period_text(lock_s)}; specify at least 1d (m means minutes, not months).")
     is_bucket = url.startswith("s3://")
     libraries = ["pyarrow", "boto3"] if is_bucket else ["pyarrow"]
     missing = [library for library in libraries if find_spec(library) is None]
@@ -105,38 +100,38 @@ def _open_target(url: str, timeout_s: float, lock_s: float | None = None) -> Tar
         raise Failure(text, exit_code=ExitCode.CONFIG, remedy="pip install 'replicad[archive]'")
     has_other_scheme = not is_bucket and ":/" in url
     if url in ("", "s3://") or has_other_scheme:
-        raise click.UsageError(f"TARGET is {url!r}; give a directory or s3://BUCKET/PREFIX.")
+        raise click.UsageError(f"TARGET is {url!r}; specify a directory or s3://BUCKET/PREFIX.")
     if is_bucket:
         from replicad.archive.s3 import S3Bucket
 
         return S3Bucket(url, timeout_s=timeout_s, lock_s=lock_s)
     if lock_s is not None:
-        raise click.UsageError("--lock needs a bucket; give s3://BUCKET/PREFIX, or omit it.")
+        raise click.UsageError("--lock requires a bucket; specify s3://BUCKET/PREFIX or omit --lock.")
     return Directory(Path(url))
 
 
 @program.command(
     epilog=epilog(
         """\
-JSON fields, one object for each file: path, first, end, sha256, is_new,
+JSON fields, one object per file: path, first, end, sha256, is_new,
   locked_until.
-Exit code 3: TARGET is not the consumer's archive, or has another history; 5:
-  there is no such consumer; 7: with --once, three attempts have failed; 10:
-  TARGET has a file that contradicts the log.""",
+Exit code 3: TARGET is not the consumer's archive or contains another history;
+  5: the consumer does not exist; 7: three attempts failed (with --once); 10:
+  a file in TARGET contradicts the log.""",
         """\
 Examples:
   # Once, as an admin
   replicad-cli consumers add archive --from start --owner archiver
 
-  # Archive what is committed, and end
+  # Archive all committed records, then exit
   replicad-archive run --once /srv/archive
 
-  # Keep archiving; nobody can delete a file for seven years
+  # Archive continuously, locking each file for seven years
   replicad-archive run --lock 7y s3://audit/archive""",
     )
 )
 @_target_options
-@click.option("--once", is_flag=True, help="Archive what is committed, and end.")
+@click.option("--once", is_flag=True, help="Archive all committed records, then exit.")
 @click.option(
     "--every",
     "every_s",
@@ -144,27 +139,27 @@ Examples:
     default="1h",
     show_default=True,
     metavar="PERIOD",
-    help="Write a file when a record has waited so long, or a million records wait.",
+    help="Write a file when a record has been pending this long, or when a million records are pending.",
 )
 @click.option(
     "--lock",
     "lock_s",
     type=period,
     metavar="PERIOD",
-    help="Protect each file with S3 Object Lock in compliance mode, such as 400d or 7y. Nobody can undo this.",
+    help="Lock each file for this period, such as 400d or 7y, with S3 Object Lock in compliance mode. Irreversible.",
 )
 @common_options
 @click.pass_obj
 def run(
     session: Session, /, *, url: str, timeout_s: float, lock_s: float | None, consumer: str, once: bool, every_s: float
 ) -> None:
-    """Copy the log to TARGET, and keep doing so.
+    """Continuously copy the log to TARGET.
 
-    A missing or damaged file is written again while the log has its records. Retention drops records only after this
-    command has read their files again.
+    Missing or corrupt files are rebuilt as long as the log still contains their records. Retention deletes records only
+    after this command has rechecked their files.
 
-    This needs a token with the role reader and without streams that owns the consumer. It is safe to kill it, and to
-    run several.
+    The token must own the consumer, have the reader role and not be stream-limited. It is safe to kill the command or
+    run several instances.
     """
     target = _open_target(url, timeout_s, lock_s)
     from replicad.archive.service import ArchiveService
@@ -177,7 +172,7 @@ def run(
         addresses, stream=False, timeout_s=timeout_s, ca=session.ca, certificate=session.certificate, key=session.key
     )
     with client, consumer_remedies(consumer):
-        # It is safe to stop at any moment. That is how a service ends, but with --once it leaves work undone.
+        # Exiting is safe at any point. SIGTERM is a normal stop for a service, but leaves a --once run incomplete.
         exit_code = TERMINATED if once else ExitCode.OK
         signal.signal(signal.SIGTERM, lambda *_: os._exit(exit_code))
         ArchiveService(client, target, Output(session), consumer=consumer, once=once, every_s=every_s).run()
@@ -186,18 +181,18 @@ def run(
 @program.command(
     epilog=epilog(
         """\
-JSON fields, one object for each log: log, cluster, first, size, root, files,
+JSON fields, one object per log: log, cluster, first, size, root, files,
   files_without_hash, continues, alone_from, needed_by, proved, proved_size,
-  proved_time, cosigners. The error has problems, each with check, path, text.
-Exit code 10: a file is changed, missing or unknown, or is not proved by the
-  given keys; 7: files cannot be read, and nothing else is wrong; 14: the
+  proved_time, cosigners. Errors include problems, each with check, path, text.
+Exit code 10: a file is modified, missing, unknown or not verified by the
+  specified keys; 7: the only problem is that files cannot be read; 14: the
   newest file was signed with keys that --config lists as retired.""",
         """\
 Examples:
-  # Prove the archive with the cluster's public keys
+  # Verify the archive with the cluster's public keys
   replicad-archive verify /srv/archive --policy policy
 
-  # Also check that it reaches a checkpoint that you have kept
+  # Also check that it covers a checkpoint that you saved earlier
   replicad-archive verify s3://audit/archive --policy policy --checkpoint kept""",
     )
 )
@@ -208,7 +203,7 @@ Examples:
     "config_file",
     type=FilePath(),
     metavar="FILE",
-    help="A node's config: verify its cluster with its keys, and each batch's signature.",
+    help="Verify the cluster in this node config with the configured keys, including batch signatures.",
 )
 @click.option(
     "--checkpoint",
@@ -216,16 +211,16 @@ Examples:
     type=FilePath(),
     multiple=True,
     metavar="FILE",
-    help="A checkpoint from before the newest file; the newest history must have its records. Can be repeated.",
+    help="A checkpoint that predates the newest file; the newest history must contain its records. Can be repeated.",
 )
-@click.option("--cluster", metavar="NAME", help="Verify only the files of this cluster.")
+@click.option("--cluster", metavar="NAME", help="Verify only this cluster's files.")
 @click.option(
     "--from",
     "from_offset",
     type=offset,
     default="0",
     metavar="N",
-    help="Records below N may be missing, or in cold storage.",
+    help="Allow records below offset N to be missing or in cold storage.",
 )
 @output_option
 @click.pass_obj
@@ -242,14 +237,14 @@ def verify(
     consumer: str,
     from_offset: int,
 ) -> None:
-    """Verify all files in TARGET, without a cluster."""
+    """Verify all files in TARGET without contacting the cluster."""
     target = _open_target(url, timeout_s)
     output = Output(session)
     from replicad.archive import reading
 
     config = load_for_tool(config_file, as_node=False) if config_file else None
     if config and cluster and cluster != config.cluster:
-        raise click.UsageError(f"--config is for the cluster {config.cluster}, not {cluster}; omit one of the options.")
+        raise click.UsageError(f"--config is for cluster {config.cluster}, not {cluster}; omit one of the options.")
     options = _verify_options(
         _policies(policy_files),
         config,
@@ -267,14 +262,14 @@ def verify(
 
 
 def _verification_failure(target: Target, problems: Sequence[ArchiveProblem]) -> Failure:
-    """Return the error of ``verify``. A file that cannot be read may be intact, so it has another exit code."""
+    """Build the error for a failed ``verify``. Unreadable files may be intact, so they use a separate exit code."""
     lines = "\n  ".join(report.problem_lines(target, problems))
     facts: dict[str, object] = {"problems": [problem._asdict() for problem in problems]}
     if all(problem.check in (COLD, UNREADABLE) for problem in problems):
         return Failure(
             f"Verification is incomplete:\n  {lines}",
             exit_code=ExitCode.TRY_AGAIN,
-            remedy="make these files readable, or give --from to pass over old ones in cold storage",
+            remedy="make these files readable, or use --from to skip old files in cold storage",
             facts=facts,
         )
     if all(problem.check in (COLD, UNREADABLE, OUTDATED) for problem in problems):
@@ -293,12 +288,12 @@ def _verification_failure(target: Target, problems: Sequence[ArchiveProblem]) ->
         """\
 JSON fields: file, log, begin, size, root, proved, and former_keys, each with
   node, public_key and until.
-Exit code 10: a file that is needed is changed, missing or not proved; 7: it
-  cannot be read; 2: there are several histories, and you must choose one;
+Exit code 10: a required file is modified, missing or not verified; 7: it
+  cannot be read; 2: there are several histories and you must choose one;
   14: the newest file was signed with keys that --config lists as retired.""",
         """\
 Examples:
-  # Then restore each node from the file
+  # Write a backup file, then restore each node from it
   replicad-archive restore s3://audit/archive --policy policy --out log.backup
   replicad-cli restore log.backup --policy policy""",
     )
@@ -309,13 +304,13 @@ Examples:
     "config_file",
     type=FilePath(),
     metavar="FILE",
-    help="The config of a node to restore. Its keys count like a --policy.",
+    help="The config of a node to restore. Its keys are trusted as if passed with --policy.",
 )
 @click.option("--out", type=FilePath(), required=True, metavar="FILE", help="The backup file to create.")
 @_policy_option
-@click.option("--log", metavar="FOLDER", help="The history to restore, if the archive has several of this cluster.")
-@click.option("--before", "before_offset", type=offset, metavar="N", help="Only files that begin below N.")
-@click.option("--unproved", is_flag=True, help="Also restore records that no checkpoint proves.")
+@click.option("--log", metavar="FOLDER", help="The history to restore, if there are several for this cluster.")
+@click.option("--before", "before_offset", type=offset, metavar="N", help="Use only files that start below offset N.")
+@click.option("--unproved", is_flag=True, help="Also restore records that no verified checkpoint covers.")
 @output_option
 @click.pass_obj
 def restore(
@@ -332,10 +327,10 @@ def restore(
     consumer: str,
     before_offset: int | None,
 ) -> None:
-    """Write a backup file with the log of a cluster in TARGET.
+    """Create a backup file from a cluster's archive in TARGET.
 
-    Use it after all nodes are lost. It needs only a policy, or a config with the cluster's public keys. Records that
-    retention has dropped stay in the archive only.
+    Use this command if all nodes have been lost. It requires only a policy or a config with the cluster's public keys.
+    Records that retention has deleted remain in the archive but are not included in the backup.
     """
     target = _open_target(url, timeout_s)
     output = Output(session)
@@ -362,11 +357,11 @@ def restore(
     epilog=epilog(
         """\
 JSON fields: id, offset, headers (null with --bare), receipt.
-Exit code 5: no file has the record; 2: several records match; 10: it is not
-  proved, or may be in a damaged file; 7: it may be in an unreadable file.""",
+Exit code 5: the record was not found; 2: several records match; 10: it is not
+  verified or may be in a corrupt file; 7: it may be in an unreadable file.""",
         """\
 Examples:
-  # Prove a record that the nodes have dropped
+  # Create a receipt for a record that retention has deleted
   replicad-archive receipt /srv/archive order-7 --policy policy --payload-out order-7.json >order-7.tlog-proof""",
     )
 )
@@ -388,10 +383,11 @@ def receipt(
     payload_out: Path | None,
     policy_files: Sequence[Path],
 ) -> None:
-    """Print the proof that a record is in the log, from TARGET alone.
+    """Print proof that a record is in the log, using only TARGET.
 
-    The receipt reveals no other record, and replicad-cli verify-receipt checks it. For an ID, all files are searched;
-    for --offset, only the record's own. Without --policy, the signatures are not checked.
+    The receipt reveals no other records and can be checked with replicad-cli verify-receipt. Looking up an ID searches
+    all files, whereas --offset searches only the file that contains the record. Signatures are checked only with
+    --policy.
     """
     target = _open_target(url, timeout_s)
     output = Output(session)
@@ -412,24 +408,24 @@ def _policies(files: Sequence[Path]) -> list[Policy]:
 
 
 def _origins(policies: Sequence[Policy]) -> list[str]:
-    """Return the names of the logs for which the policies have keys."""
+    """Return the origins that the policies cover."""
     return sorted({key.name for policy in policies for key in policy.logs})
 
 
 def _cluster_of(policies: Sequence[Policy], config: Config | None) -> str:
-    """Return the one cluster that the keys are for. Raises click.UsageError."""
+    """Return the cluster that the keys belong to. Raises click.UsageError unless there is exactly one."""
     clusters = set(map(cluster_of, _origins(policies)))
     if config:
         clusters.add(config.cluster)
     if not clusters:
-        raise click.UsageError("Give --policy or --config.")
+        raise click.UsageError("Specify --policy or --config.")
     if len(clusters) > 1:
-        raise click.UsageError(f"The keys are of the clusters {', '.join(sorted(clusters))}; give those of only one.")
+        raise click.UsageError(f"The keys belong to clusters {', '.join(sorted(clusters))}; specify keys for only one.")
     return clusters.pop()
 
 
 def _verify_options(policies: Sequence[Policy], config: Config | None, **fields: Any) -> VerifyOptions:
-    """Return options that trust the policies and the keys of the config, with these other ``fields``."""
+    """Build VerifyOptions from ``fields``, trusting the policies and the config's keys."""
     trusted = [fixed_policy(policy) for policy in policies]
     if config:
         trusted.append(partial(config_policy, config))

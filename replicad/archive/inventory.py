@@ -1,20 +1,15 @@
-"""Find out what TARGET has of a running log. Nothing here changes a file or the consumer.
+"""Determine which parts of a live log TARGET contains, without modifying any file or the consumer.
 
-TARGET is the archive's directory or bucket. A *note* is what the log records of a file (notes.py), and a *stamp* is a
-file's size with its ETag or time of modification. A restored cluster writes to a new directory, so its older records
-can be in the directories of other logs of the same cluster.
+A restored cluster writes to a new directory, so its older records may be in the directories of the cluster's earlier
+logs.
 
-A file has the records of one day, and its path names that day. So only the days of kept records are listed, however old
-the archive is. A file is recognized in the cheapest way that is enough:
+Each file contains records from a single day, which is part of its path. Only days with retained records therefore need
+to be listed, regardless of the archive's age. Files are identified by the cheapest sufficient test:
 
-1. Its stamp is that of a note in the log: nobody has written to it. This needs only the listing.
-2. Its SHA-256 is that of a note. A release needs this, unless the file is in cold storage.
-3. Its batches are those of the log.
-
-The *ledger* collects the notes that the log has on the archive's files. A note is *binding* if the archive must still
-have its file. The *begin* is the oldest offset that retention has kept. With a *release*, the archiver states that it
-has just found expired records intact in the archive, so the nodes may drop them. Records below ``given_up`` may be
-dropped without a release. An *origin* is the name of a log in checkpoints; a restore changes it.
+1. The fingerprint (size plus ETag or modification time) matches a manifest entry, so the file has not been written to.
+   This requires only the listing.
+2. The SHA-256 matches a manifest entry. Deletion approval requires this unless the file is in cold storage.
+3. The file's batches match the log.
 """
 
 from __future__ import annotations
@@ -35,37 +30,37 @@ from replicad.log.policy import parse_policy
 
 
 class FileState(Enum):
-    """What a file is to the running log."""
+    """How a file relates to the live log."""
 
-    INTACT = auto()  # it has records of the log
-    PARTED = auto()  # it has those of the log up to some offset, and then those of another history
-    DAMAGED = auto()  # it should have records of the log, and does not
-    UNREADABLE = auto()  # it should have some, and nothing tells whether it does
-    FOREIGN = auto()  # it is no concern of this log; `verify` judges it
+    INTACT = auto()  # its records match the log
+    DIVERGED = auto()  # matches the log up to some offset, then follows another history
+    CORRUPT = auto()  # should match the log but does not
+    UNREADABLE = auto()  # should match the log but cannot be checked
+    FOREIGN = auto()  # unrelated to this log; left for `verify` to check
 
 
 class Examination(NamedTuple):
     """The result of examining one file."""
 
     kind: FileState
-    note: ManifestEntry | None = None  # of an intact or parted file
-    reason: str = ""  # for a damaged or unreadable one
+    entry: ManifestEntry | None = None  # set for an intact or diverged file
+    reason: str = ""  # set for a corrupt or unreadable file
 
 
 def first_held_offset(consumer: Consumer) -> int:
-    """Return the first offset that the nodes keep until the archiver releases it."""
+    """Return the first offset that nodes cannot delete without the archiver's approval."""
     return max(consumer.begin, consumer.given_up)
 
 
-def _note_with_stamp(notes: Sequence[ManifestEntry], stamp: str) -> ManifestEntry | None:
-    for note in notes:
-        if note.stamp == stamp:
-            return note
+def _entry_with_fingerprint(entries: Sequence[ManifestEntry], stamp: str) -> ManifestEntry | None:
+    for entry in entries:
+        if entry.stamp == stamp:
+            return entry
     return None
 
 
 class Inventory:
-    """One look at TARGET, for the log with the directory ``directory``. Calls raise TargetError and ServiceError."""
+    """A cached view of TARGET for the log in ``directory``. Methods may raise TargetError or ServiceError."""
 
     def __init__(self, client: Client, target: Target, consumer: Consumer, ledger: Ledger, directory: str) -> None:
         self._client = client
@@ -74,13 +69,13 @@ class Inventory:
         self._ledger = ledger
         self._directory = directory
         self._directories = [other for other in target.directories() if cluster_in(other) == cluster_in(directory)]
-        # Anybody can make up a directory. These belong to this log, or to one that its own records name.
-        self._proved_directories = {directory, *map(directory_of, ledger.origins)}
-        self._day_at = {note.name.first: note.name.day for note in ledger.binding}  # by offset; saves calls
-        self._days: dict[str, dict[FileName, StoredFile]] = {}  # the listings so far, by day
+        # Anyone can invent a directory name, so trust only this log's and those referenced by its records.
+        self._verified_directories = {directory, *map(directory_of, ledger.origins)}
+        self._day_at = {entry.name.first: entry.name.day for entry in ledger.binding}  # by offset; avoids RPCs
+        self._days: dict[str, dict[FileName, StoredFile]] = {}  # cached listings, by day
 
     def _files_near(self, offset: int) -> dict[FileName, StoredFile]:
-        """Return the files of the day of a record."""
+        """Return the files for the day of the record at ``offset``."""
         if offset not in self._day_at:
             batches, _ = archiving.stored_batches(self._client, offset)
             self._day_at[offset] = day_of(batches[0].time_ms)
@@ -95,85 +90,87 @@ class Inventory:
         return self._days[day]
 
     def candidates(self, offset: int) -> list[tuple[FileName, StoredFile]]:
-        """Return the files that may have a record: those with a note first, then those of this log."""
+        """Return the files that may contain ``offset``: first those with a manifest entry, then this log's own."""
         files = self._files_near(offset)
         names = sorted(name for name in files if name.first <= offset)
-        noted = [name for name in names if any(note.end > offset for note in self._ledger.of(name))]
-        # Without a note, the end of a file is unknown. Files of one directory do not overlap, so only the last one that
-        # begins at or before the offset can have it.
+        recorded = [name for name in names if any(entry.end > offset for entry in self._ledger.of(name))]
+        # Without a manifest entry, a file's end is unknown. Files in one directory never overlap, so the only candidate
+        # is the last one that starts at or before the offset.
         last_of_directory = {name.directory: name for name in names if files[name].current is not None}
         others = [name for name in last_of_directory.values() if not self._ledger.of(name)]
         others.sort(key=lambda name: name.directory != self._directory)
-        return [(name, files[name]) for name in (*noted, *others)]
+        return [(name, files[name]) for name in (*recorded, *others)]
 
     def next_file_at(self, offset: int, *, default: int) -> int:
-        """Return where a new file that begins at this offset must end, so that it overlaps no other."""
+        """Return where a new file starting at ``offset`` must end to avoid overlapping an existing file."""
         files = self._files_near(offset)
         later_firsts = [name.first for name in files if offset < name.first < default]
         return min(later_firsts, default=default)
 
     def examine(self, name: FileName, stored: StoredFile, *, must_read: bool) -> Examination:
-        """Return what the current version of a file is to this log. With ``must_read``, its stamp is not enough."""
-        # A note without a stamp is from an early version of the archiver, which took files from any directory. So it
-        # counts only in a proved one.
-        notes = [note for note in self._ledger.of(name) if note.stamp or name.directory in self._proved_directories]
-        is_ours = bool(notes) or (name.directory == self._directory and name.first >= self._consumer.begin)
-        unchanged = _note_with_stamp(notes, stored.stamp)
+        """Classify the current version of a file. With ``must_read``, a matching fingerprint is not sufficient."""
+        # Entries without a fingerprint come from an early archiver version that accepted files from any directory, so
+        # trust them only in verified directories.
+        entries = [
+            entry for entry in self._ledger.of(name) if entry.stamp or name.directory in self._verified_directories
+        ]
+        is_ours = bool(entries) or (name.directory == self._directory and name.first >= self._consumer.begin)
+        unchanged = _entry_with_fingerprint(entries, stored.stamp)
         if unchanged in self._ledger.binding and not must_read:
             return Examination(FileState.INTACT, unchanged)
         try:
             with self._target.open(name.path) as content:
-                return self._read(content, name, stored, notes)
+                return self._read(content, name, stored, entries)
         except VerificationError as error:
-            finding = Examination(FileState.DAMAGED, reason=str(error))
+            finding = Examination(FileState.CORRUPT, reason=str(error))
         except ColdFileError as error:
-            # If the newest note has no stamp to compare, the file counts as intact until its records are released.
-            if notes and not notes[0].stamp and not must_read:
-                unchanged = notes[0]
+            # With no fingerprint to compare, assume that the file is intact until a deletion approval is needed.
+            if entries and not entries[0].stamp and not must_read:
+                unchanged = entries[0]
             finding = (
                 Examination(FileState.INTACT, unchanged)
                 if unchanged
                 else Examination(FileState.UNREADABLE, reason=str(error))
             )
         except UnreadableFileError as error:
-            # In a bucket, a writer can put a version over the file that only that writer can read.
-            is_overwritten = not unchanged and len(stored.versions) > 1 and any(note.stamp for note in notes)
-            finding = Examination(FileState.DAMAGED if is_overwritten else FileState.UNREADABLE, reason=str(error))
+            # Anyone with write access to a bucket can overwrite the file with a version that only they can read.
+            is_overwritten = not unchanged and len(stored.versions) > 1 and any(entry.stamp for entry in entries)
+            finding = Examination(FileState.CORRUPT if is_overwritten else FileState.UNREADABLE, reason=str(error))
         return finding if is_ours else Examination(FileState.FOREIGN)
 
     def _read(
-        self, content: BinaryIO, name: FileName, stored: StoredFile, notes: Sequence[ManifestEntry]
+        self, content: BinaryIO, name: FileName, stored: StoredFile, entries: Sequence[ManifestEntry]
     ) -> Examination:
-        """Recognize a file by its SHA-256, or else by its batches. Raises VerificationError if it is damaged."""
+        """Identify a file by its SHA-256, falling back to its batches. Raises VerificationError if it is corrupt."""
         reader = parquet.FileReader(content, name)
         sha256 = sha256_of(content)
-        for note in notes:
-            if note.sha256 == sha256:
+        for entry in entries:
+            if entry.sha256 == sha256:
                 return Examination(
-                    FileState.INTACT, ManifestEntry(name, sha256, min(note.end, reader.footer.end), stored.stamp)
+                    FileState.INTACT, ManifestEntry(name, sha256, min(entry.end, reader.footer.end), stored.stamp)
                 )
-        if not (notes or name.directory in self._proved_directories or self._is_cosigned(reader)):
+        if not (entries or name.directory in self._verified_directories or self._is_cosigned(reader)):
             return Examination(FileState.FOREIGN)
         end = self._shared_end(reader, name)
         reader.check_encoding()
-        # A file that shares no record with the log gets a note that ends where it begins.
-        note = ManifestEntry(name, sha256, end or name.first, stored.stamp)
+        # If the file shares no records with the log, its entry covers an empty range.
+        entry = ManifestEntry(name, sha256, end or name.first, stored.stamp)
         is_whole = end == reader.footer.end
-        if notes and not is_whole:
-            raise VerificationError("root", "it was replaced by a file with other records")
-        # The file's checkpoint may be the only proof that a restore has. If the current keys have not signed it, it is
-        # forged or from former keys. In both cases it is safe to write the file again, while the log has its records.
-        is_replaceable = (notes or name.directory == self._directory) and name.first >= first_held_offset(
+        if entries and not is_whole:
+            raise VerificationError("root", "it was replaced by a file with different records")
+        # A restore may have to rely on this file's checkpoint alone. If the current keys did not sign it, it is either
+        # forged or signed with former keys. Either way, rebuilding the file is safe while the log retains its records.
+        is_replaceable = (entries or name.directory == self._directory) and name.first >= first_held_offset(
             self._consumer
         )
         if is_whole and is_replaceable and not self._is_cosigned(reader):
-            raise VerificationError("signature", "the current keys of the nodes have not signed its checkpoint")
+            raise VerificationError("signature", "its checkpoint is not signed with the nodes' current keys")
         if end is None and name.directory != self._directory:
             return Examination(FileState.FOREIGN)
-        return Examination(FileState.INTACT if is_whole else FileState.PARTED, note)
+        return Examination(FileState.INTACT if is_whole else FileState.DIVERGED, entry)
 
     def _is_cosigned(self, reader: parquet.FileReader) -> bool:
-        """Return whether nodes with the keys of this cluster have signed the file's checkpoint, and so its origin."""
+        """Return whether this cluster's nodes cosigned the file's checkpoint, which authenticates its origin."""
         policy = parse_policy(self._client.policy())
         try:
             policy.verify_cosignatures(reader.footer.consistency.checkpoint)
@@ -182,16 +179,16 @@ class Inventory:
         return True
 
     def _shared_end(self, reader: parquet.FileReader, name: FileName) -> int | None:
-        """Return the offset up to which a file has the log's records; None if not even its start is of this log.
+        """Return the offset up to which a file matches the log, or None if it does not even branch off this log.
 
-        Raises VerificationError if the file is damaged.
+        Raises VerificationError if the file is corrupt.
         """
         start = max(name.first, self._consumer.begin)
-        # The size is read again, because another archiver may have written the file after this round began.
+        # Refresh the commit size, because another archiver may have written the file since this round started.
         size = self._client.consumer(self._consumer.name).commit_size
         logged = batches_of(self._client, start, size)
-        end = None  # where the first batch begins that the log does not have
-        # The loop never ends early: only after the last batch does the reader know that the file is not damaged.
+        end = None  # start of the first batch that is not in the log
+        # Never break out early: the reader cannot rule out corruption until it has read the last batch.
         for head, _, _ in reader.batches():
             if head.end <= start or end is not None:
                 continue
@@ -199,12 +196,12 @@ class Inventory:
             if batch is None or batch.root != head.root:
                 end = head.first_offset
             elif name.directory == self._directory and replace(batch, body=b"") != head:
-                # Signatures are compared only in the log's own directory: a restore can sign older batches again.
-                raise VerificationError("signature", f"the signature at offset {head.end - 1} is not that of the log")
+                # Compare signatures only in the log's own directory, because a restore may re-sign older batches.
+                raise VerificationError("signature", f"the signature at offset {head.end - 1} does not match the log")
         if end is None:
             return reader.footer.end
         if end > start:
             return end
-        # Already the first batch differs. The file is of this log only if the trees before that batch are equal.
+        # The very first batch differs, so the file branches off this log only if the preceding trees are equal.
         _, edge = archiving.stored_batches(self._client, start, with_edge=True)
         return end if end > 0 and list(edge) == list(reader.footer.edge) else None

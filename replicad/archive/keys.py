@@ -1,11 +1,7 @@
-"""The public keys that restored nodes need, because they check the signature of each batch.
+"""The public keys that restored nodes need in order to verify batch signatures.
 
-The archiver stores them in TARGET. Anybody who can write there can change them, so they prove nothing: only the
-user's policy decides which records are true.
-
-TARGET is the archive's directory or bucket. A *policy* has the public keys that the user trusts. A *checkpoint* is a
-size and Merkle root of the log that the nodes have signed. Records are *proved* if a checkpoint that a policy accepts
-covers them. A key's ``line`` is its text form, as in a config.
+The archiver stores these keys in TARGET, where anyone with write access can change them. They are therefore untrusted:
+only the user's policy determines which records are authentic.
 """
 
 from __future__ import annotations
@@ -30,28 +26,29 @@ from replicad.log.public_key import Verifier, make_verifier, parse_vkey
 from replicad.security.keyring import keyring_of, public_lines
 from replicad.security.signing_key import Signer
 
-MAX_KEYS = 100  # of one node: each may cost a verification for each batch
+MAX_KEYS = 100  # per node; each key can cost one signature check per batch
 
 
 def keys_prefix(directory: str) -> str:
-    """Return the prefix of the paths with a log's keys. With only "CLUSTER-", it covers all logs of that cluster."""
+    """Return the path prefix of a log's key files. Pass "CLUSTER-" to match all of a cluster's logs."""
     return f"_keys/{directory.removeprefix('log=')}"
 
 
 def store_keys(target: Target, directory: str, lines: Iterable[str]) -> None:
-    """Store these public keys, unless TARGET has them. Raises TargetError."""
+    """Store these public keys in TARGET unless they are already there. Raises TargetError."""
     content = "".join(f"{line}\n" for line in sorted(lines)).encode()
-    # A file is never replaced, so each set of keys gets its own name.
+    # Files are never replaced, so derive the name from the content.
     path = f"{keys_prefix(directory)}-{hashlib.sha256(content).hexdigest()[:16]}.keys"
     if not find(target, path):
         target.create(path, BytesIO(content))
 
 
 def stored_keys(target: Target, cluster: str) -> Iterator[Verifier]:
-    """Yield the keys of a cluster that can be read."""
+    """Yield a cluster's stored keys, skipping unreadable files."""
     with suppress(TargetError):
         for stored in target.list(keys_prefix(f"{cluster}-")):
-            # Read the oldest version: the archiver never overwrites a file, so a later one may be somebody else's.
+            # Read the oldest version. The archiver never overwrites files, so later versions may come from someone
+            # else.
             with suppress(TargetError, KeyFileError), target.open(stored.path, stored.versions[0]) as file:
                 content = file.read(MAX_TEXT_BYTES) or b""  # a FIFO in place of the file can return None
                 for line in content.decode(errors="replace").splitlines():
@@ -59,7 +56,7 @@ def stored_keys(target: Target, cluster: str) -> Iterator[Verifier]:
 
 
 def policy_keys(policy: Policy) -> list[Verifier]:
-    """Return the keys of a policy under the names of their nodes."""
+    """Return a policy's witness keys, each named after its node."""
     keys = []
     for witness in policy.witnesses.values():
         _, _, node = witness.name.rpartition("/")
@@ -68,7 +65,7 @@ def policy_keys(policy: Policy) -> list[Verifier]:
 
 
 class NeededKey(NamedTuple):
-    """An entry of `former_keys` that the config of a restored node needs."""
+    """A `former_keys` entry required in a restored node's config."""
 
     node: str
     public_key: str
@@ -76,18 +73,18 @@ class NeededKey(NamedTuple):
 
 
 class BatchKeys:
-    """Finds the key of each batch, and collects those that ``config`` lacks.
+    """Finds each batch's signing key and collects the keys that are missing from ``config``.
 
-    If a key is lost, proved batches are signed again with a new one, which is then forgotten. Signatures of batches
-    are no part of the Merkle tree, so all roots, checkpoints and receipts stay valid.
+    If a key has been lost, verified batches are re-signed with a throwaway key. Batch signatures are not part of the
+    Merkle tree, so all roots, checkpoints and receipts remain valid.
     """
 
     def __init__(self, cluster: str, candidates: Iterable[Verifier], config: Config | None = None) -> None:
         self._cluster = cluster
         self._configured = keyring_of(config) if config else Keyring({})
-        self._candidates: dict[str, list[Verifier]] = {}  # by node; the one that matched last is the first
+        self._candidates: dict[str, list[Verifier]] = {}  # by node, most recently matched first
         self._needed: dict[str, NeededKey] = {}  # by public key
-        self.substitutes: dict[str, Signer] = {}  # the new keys that stand in for lost ones, by node
+        self.substitutes: dict[str, Signer] = {}  # replacements for lost keys, by node
         known = set(public_lines(config)) if config else set()
         for key in candidates:
             keys = self._candidates.setdefault(key.name, [])
@@ -97,18 +94,18 @@ class BatchKeys:
 
     @property
     def needed(self) -> list[NeededKey]:
-        """The keys that have signed a batch and are not in the config, sorted by node, the newest first."""
+        """The keys that signed a batch but are not in the config, sorted by node and then newest first."""
         return sorted(self._needed.values(), key=lambda key: (key.node, -key.until))
 
-    def verify_or_sign_again(self, batch: Batch, *, is_proved: bool) -> Batch:
-        """Return the batch with a signature by a key of the config, or of :attr:`needed`.
+    def verify_or_re_sign(self, batch: Batch, *, is_verified: bool) -> Batch:
+        """Return the batch, signed with a key from the config or from :attr:`needed`.
 
         Args:
-            batch: The next batch, in the order of the log.
-            is_proved: A checkpoint that the user trusts covers its records, so it may be signed again.
+            batch: The next batch in log order.
+            is_verified: Whether a trusted checkpoint covers the batch, which allows it to be re-signed.
 
         Raises:
-            PeerError: No key matches, and the batch is not proved.
+            PeerError: No key matches, and no trusted checkpoint covers the batch.
         """
         statement = signed_bytes(batch, cluster=self._cluster)
         try:
@@ -116,7 +113,7 @@ class BatchKeys:
             return batch
         except PeerError:
             key = self._key_of(batch, statement)
-            if key is None and not is_proved:
+            if key is None and not is_verified:
                 raise
         if key is None:
             if batch.signer not in self.substitutes:
@@ -127,10 +124,10 @@ class BatchKeys:
         return batch
 
     def _key_of(self, batch: Batch, statement: bytes) -> Verifier | None:
-        """Return the candidate that has signed the batch, if any."""
+        """Return the candidate key that signed the batch, if any."""
         keys = self._candidates.get(batch.signer, [])
         for index, key in enumerate(keys):
             if key.verify(batch.signature, statement):
-                keys.insert(0, keys.pop(index))  # the next batch most likely has the same key
+                keys.insert(0, keys.pop(index))  # the next batch probably uses the same key
                 return key
         return None

@@ -1,11 +1,9 @@
-"""The paths of an archive's files, and their footers (docs/understand/formats.md).
+"""Archive file paths and footers (docs/understand/formats.md).
 
     log=CLUSTER-LOGID-HISTORY/day=2026-01-31/00000000000000001000.parquet
 
-The first directory is the *origin* of the log, its name in checkpoints. The file is named by its first offset.
-
-A *checkpoint* is a size and Merkle root of the log that the nodes have signed. LOGID and HISTORY are random. The first
-is new after init or restore, the second whenever committed records may be lost.
+The top-level directory is derived from the log's origin, and each file is named after its first offset. LOGID and
+HISTORY are random: LOGID changes on init or restore, and HISTORY whenever committed records may have been lost.
 """
 
 from __future__ import annotations
@@ -27,11 +25,11 @@ _PATH = re.compile(
 
 
 class FileName(NamedTuple):
-    """The place of a file in an archive. Names sort by their first offset."""
+    """The parsed path of an archive file. Names sort by first offset."""
 
     first: int
     directory: str  # log=CLUSTER-LOGID-HISTORY
-    day: str  # of its records, in UTC
+    day: str  # the UTC date of its records
 
     @property
     def path(self) -> str:
@@ -48,27 +46,27 @@ class FileName(NamedTuple):
 
 
 def name_of(path: str) -> FileName | None:
-    """Return the name with this path; None if no file of an archive has it."""
+    """Parse ``path``, or return None if it is not a valid archive file path."""
     match = _PATH.fullmatch(path)
     return FileName(int(match["first"]), match["directory"], match["day"]) if match else None
 
 
 def directory_of(origin: str) -> str:
-    """Return the directory of a log."""
+    """Return the directory name for a log's origin."""
     return f"log={origin.removeprefix('replicad/').replace('/', '-')}"
 
 
 def day_of(time_ms: int) -> str:
-    """Return the day in UTC, as YYYY-MM-DD."""
+    """Format a timestamp as a UTC date, YYYY-MM-DD."""
     return time.strftime("%Y-%m-%d", time.gmtime(time_ms // 1000))
 
 
 class Footer(NamedTuple):
-    """What a file needs besides its rows to be verified alone."""
+    """The metadata that allows a file's rows to be verified without any other file."""
 
     first: int
-    root: bytes  # of the log up to the file's end
-    edge: Sequence[bytes]  # the right edge of the Merkle tree before ``first``: enough to continue that tree
+    root: bytes  # the log's root at the end of the file
+    edge: Sequence[bytes]  # the right edge of the Merkle tree before ``first``, sufficient to extend the tree
     consistency: Consistency  # the proof from the file's end to a cosigned checkpoint
 
     @property
@@ -77,18 +75,18 @@ class Footer(NamedTuple):
         return self.consistency.old_size
 
     def encode(self) -> str:
-        """Return the footer as JSON. No other spelling of it is accepted."""
+        """Serialize the footer as canonical JSON, the only form that readers accept."""
         fields = {"format": FORMAT, "first": self.first, "end": self.end, "root": self.root.hex()}
         return json.dumps(fields | {"edge": list(map(to_base64, self.edge)), "checkpoint": self.consistency.text})
 
 
 def parse_footer(text: bytes) -> Footer:
-    """Parse a footer, without verifying it. Raises VerificationError."""
+    """Parse a footer without verifying it. Raises VerificationError."""
     try:
         fields = json.loads(text)
         if fields["format"] != FORMAT:
             raise VerificationError(
-                "format", f"it has the format {fields['format']!r:.20}; use a newer replicad-archive"
+                "format", f"unsupported format {fields['format']!r:.20}; use a newer replicad-archive"
             )
         edge = [from_base64(encoded, "edge") for encoded in fields["edge"]]
         footer = Footer(
@@ -102,11 +100,11 @@ def parse_footer(text: bytes) -> Footer:
 
 
 def day_prefix(directory: str, day: str) -> str:
-    """Return the beginning of the paths of one day."""
+    """Return the path prefix for one day's files."""
     return f"{directory}/day={day}/"
 
 
 def cluster_in(directory: str) -> str:
-    """Return the cluster that a directory names."""
-    cluster, *_ids = directory.removeprefix("log=").rsplit("-", 2)  # the name of a cluster can have hyphens
+    """Extract the cluster name from a directory name."""
+    cluster, *_ids = directory.removeprefix("log=").rsplit("-", 2)  # cluster names can contain hyphens
     return cluster

@@ -1,26 +1,22 @@
-"""The model of an archive: files, the histories that they form, and what proves each. Nothing here does I/O.
+"""An in-memory model of an archive: its files, their histories and how much is verified. Performs no I/O.
 
-A *point* is a size of a log with its Merkle root, so it stands for all records below that size. A *file* leads from one
-point to another, and passes a point at the end of each batch.
+A *point* is a log size and the corresponding Merkle root, so it identifies all records below that size. A file leads
+from one point to another and passes through a point at the end of each batch.
 
-A *history* is a chain of files in which each begins at a point of the one before. Directories do not matter for that: a
-restored cluster has a new directory, and continues a file of the old one, perhaps from its middle::
+A history is a chain of files, each starting at a point in its predecessor. It can span directories, because a restored
+cluster writes to a new directory but continues from a file in the old one, possibly from the middle::
 
-    log=A   [0 ---- 20)[20 ---+--- 50)             history A has 35 to 49 alone
-    log=B                     [35 ------ 60)       history B has 35 to 59 alone
+    log=A   [0 ---- 20)[20 ---+--- 50)             these records 35 to 49 are unique to history A
+    log=B                     [35 ------ 60)       these records 35 to 59 are unique to history B
 
-A *policy* has the public keys that the user trusts. An *origin* is the name of a log, and of its directory. The log
-also has records about itself: in a *position record*, the archiver notes the path and the SHA-256 of a file, and a
-*retain record* says from which offset on the nodes keep records. In a bucket, one path can have several *versions*.
+Every file includes a checkpoint that covers its rows, and in a bucket, one path can hold several versions of a file.
+Three things are verified separately:
 
-Three things are proved, each in its own way:
-
-1. **Rows**, up to a point: a policy accepts the checkpoint of a file that ends there, or proved rows continue it.
-2. **A directory**: a policy accepts the checkpoint of one of its files, or a proved position record has its origin.
-   Anybody can copy true rows into a directory with a made-up origin.
-3. **The bytes of a file**: a proved position record has a note with its path and its SHA-256.
-
-A *checkpoint* is a size and Merkle root of the log that the nodes have signed. Each file has one that covers its rows.
+1. **Rows** are verified up to a point if a policy accepts the checkpoint of a file that ends there, or if verified rows
+   continue from that point.
+2. **A directory** is verified if a policy accepts the checkpoint of one of its files, or if a verified position record
+   contains its origin. This is necessary because anyone can copy authentic rows into a directory with a made-up origin.
+3. **A file's bytes** are verified if a verified position record contains a manifest entry with its path and SHA-256.
 """
 
 from __future__ import annotations
@@ -33,7 +29,7 @@ from itertools import pairwise
 from typing import NamedTuple
 
 from replicad.archive.layout import FileName, directory_of
-from replicad.archive.manifest import Ledger, note_of
+from replicad.archive.manifest import Ledger, manifest_entry_of
 from replicad.archive.target import StoredFile
 from replicad.errors import OutdatedPolicyError, UnreadableFileError, VerificationError
 from replicad.log.base import RetentionRecord
@@ -43,7 +39,7 @@ from replicad.log.position import Position
 
 
 class Point(NamedTuple):
-    """A size of a log, and the Merkle root over the records below it."""
+    """A log size and the Merkle root at that size."""
 
     size: int
     root: bytes
@@ -51,7 +47,7 @@ class Point(NamedTuple):
 
 @dataclass(frozen=True, slots=True, eq=False)
 class ArchiveFile:
-    """A version of a file whose rows agree with its own footer. That alone proves nothing."""
+    """A file version whose rows match its own footer, which does not imply that it is authentic."""
 
     name: FileName
     version: str
@@ -59,124 +55,127 @@ class ArchiveFile:
     sha256: str
     start: Point
     end: Point
-    consistency: Consistency  # its checkpoint, with the proof that leads there from its end
-    cosigned: Cosigned | None  # if a policy accepts its checkpoint
-    refusal: VerificationError | None  # otherwise why none does
-    #: Its end, and the points that another file or a checkpoint may have. The values are their times in ms.
+    consistency: Consistency  # its checkpoint and the consistency proof from the file's end
+    cosigned: Cosigned | None  # set if a policy accepts its checkpoint
+    rejection: VerificationError | None  # otherwise, why the checkpoint was rejected
+    #: Timestamps (ms) of its end point and of any points that other files or checkpoints may refer to.
     points: Mapping[Point, int]
-    #: By offset, the Merkle leaves of those of its records at which any file begins. They show overlaps.
+    #: Its leaves at the offsets where any file starts, used to detect overlaps.
     leaves: Mapping[int, bytes]
-    positions: Sequence[tuple[int, Position]]  # of the archiver, with their offsets
+    positions: Sequence[tuple[int, Position]]  # the archiver's position records, with their offsets
     retains: Sequence[tuple[int, RetentionRecord]]
-    flaw: VerificationError | None  # of its encoding, which matters only if its bytes are not proved
+    flaw: VerificationError | None  # an encoding error; relevant only if the file's bytes are not verified
 
     @property
     def has_retired_signers(self) -> bool:
         """Whether its checkpoint was rejected only because keys or voters have changed since."""
-        return isinstance(self.refusal, OutdatedPolicyError)
+        return isinstance(self.rejection, OutdatedPolicyError)
 
 
 class PathVersions(NamedTuple):
-    """A path of the archive, with the result of reading each of its versions."""
+    """An archive path and the result of reading each of its versions."""
 
     name: FileName
     stored: StoredFile
-    files: Sequence[ArchiveFile]  # the oldest version first
+    files: Sequence[ArchiveFile]  # oldest version first
     errors: Mapping[str, VerificationError | UnreadableFileError]  # by version
 
     @property
     def error(self) -> VerificationError | UnreadableFileError:
-        """Why no version is usable: the error of the current version, or else that of the oldest."""
+        """The error to report if no version is usable: the current version's, or else the oldest one's."""
         oldest_error = next(iter(self.errors.values()))
         return self.errors.get(self.stored.current or "", oldest_error)
 
 
-def judge_checkpoint(
+def try_verify_checkpoint(
     checkpoint: Checkpoint, policies: Iterable[PolicyFor]
 ) -> tuple[Cosigned | None, VerificationError | None]:
-    """Return the result of the first policy that accepts the checkpoint; or None, and the most telling refusal."""
+    """Return (result, None) for the first policy that accepts the checkpoint, or (None, most relevant error)."""
     try:
         return verify_with_any(checkpoint, policies), None
     except VerificationError as error:
-        return None, type(error)(error.check, str(error))  # a copy, because a traceback keeps the file's rows in memory
+        return None, type(error)(error.check, str(error))  # copy: a traceback would keep the file's rows in memory
 
 
 class _Rank(NamedTuple):
-    """How credible a file is. The fields are compared in this order, and greater is better."""
+    """A file's credibility. Fields are compared in order, and higher is better."""
 
-    in_proved_directory: bool
-    has_proved_bytes: bool
-    is_current_with_proved_bytes: bool
+    in_verified_directory: bool
+    has_verified_bytes: bool
+    is_current_with_verified_bytes: bool
     proved_size: int
     has_our_encoding: bool
 
 
 class Proofs:
-    """What is proved of some files. Without policies, nothing is; notes are then believed, to find damage."""
+    """Tracks the verified points, directories and file hashes for a set of files.
+
+    Without policies nothing can be verified, so manifest entries are taken on trust in order to detect corruption.
+    """
 
     def __init__(self, files: Iterable[ArchiveFile], *, has_policies: bool) -> None:
-        self.points: dict[Point, Cosigned] = {}  # the proved points, each with the checkpoint that proves it
-        self.directories: set[str] = set()  # the proved ones
-        self._hashes: set[tuple[FileName, str]] = set()  # the files whose bytes are proved, with their SHA-256
+        self.points: dict[Point, Cosigned] = {}  # maps each verified point to the checkpoint that covers it
+        self.directories: set[str] = set()  # verified directories
+        self._hashes: set[tuple[FileName, str]] = set()  # name and SHA-256 of files whose bytes are verified
         self._has_policies = has_policies
         newest_first = sorted(files, key=lambda file: file.name, reverse=True)
         for file in newest_first:
             if file.cosigned:
                 self.points[file.end] = file.cosigned
                 self.directories.add(file.name.directory)
-        # A proof extends backwards: proved rows prove the start of their file, which is a point of the file before.
+        # Verification propagates backward: verified rows authenticate their file's start, a point in the previous file.
         for file in newest_first:
             if point := self.last_point(file):
                 self.points.setdefault(file.start, self.points[point])
             for _, state in self.positions(file):
                 self.directories.add(directory_of(state.origin))
-                if note := note_of(state):
-                    self._hashes.add((note.name, note.sha256))
+                if entry := manifest_entry_of(state):
+                    self._hashes.add((entry.name, entry.sha256))
 
     def last_point(self, file: ArchiveFile) -> Point | None:
-        """Return the point up to which the rows of a file are proved."""
+        """Return the file's last verified point, if any."""
         return max((point for point in file.points if point in self.points), default=None)
 
     def size(self, file: ArchiveFile) -> int:
-        """Return the offset of the file's first row that is not proved, or its end."""
+        """Return the offset of the file's first unverified row, or its end if all rows are verified."""
         return (self.last_point(file) or file.start).size
 
     def positions(self, file: ArchiveFile) -> list[tuple[int, Position]]:
-        """Return the proved position records of a file, with their offsets; without policies, all of them."""
+        """Return the file's verified position records with their offsets, or all of them if there are no policies."""
         size = self.size(file) if self._has_policies else file.end.size
         return [(offset, state) for offset, state in file.positions if offset < size]
 
-    def has_proved_bytes(self, file: ArchiveFile) -> bool:
-        """Return whether the log has recorded this path with this SHA-256."""
+    def has_verified_bytes(self, file: ArchiveFile) -> bool:
+        """Return whether a manifest entry matches the file's path and SHA-256."""
         return (file.name, file.sha256) in self._hashes
 
-    def is_proved(self, file: ArchiveFile) -> bool:
-        """Return whether all rows of the file and its directory are proved."""
+    def is_verified(self, file: ArchiveFile) -> bool:
+        """Return whether the file's directory and all of its rows are verified."""
         return file.end in self.points and file.name.directory in self.directories
 
     def rank(self, file: ArchiveFile) -> _Rank:
-        """Return the key by which the greatest of several files with the same records is the archiver's own."""
-        has_proved_bytes = self.has_proved_bytes(file)
+        """Return a sort key that ranks the archiver's own file highest among files with the same records."""
+        has_verified_bytes = self.has_verified_bytes(file)
         return _Rank(
-            in_proved_directory=file.name.directory in self.directories,
-            has_proved_bytes=has_proved_bytes,
-            is_current_with_proved_bytes=has_proved_bytes and file.is_current,
+            in_verified_directory=file.name.directory in self.directories,
+            has_verified_bytes=has_verified_bytes,
+            is_current_with_verified_bytes=has_verified_bytes and file.is_current,
             proved_size=self.size(file),
             has_our_encoding=file.flaw is None,
         )
 
 
 class ChainLink(NamedTuple):
-    """A file in a chain. The chain has only the file's records below ``stop``."""
+    """A file in a chain. Only its records below ``stop`` belong to the chain."""
 
     file: ArchiveFile
     stop: int
-    is_continued: bool = True  # False: the next file does not begin at a point of this one
+    is_continued: bool = True  # False if the next file does not start at a point in this one
 
 
 @dataclass(frozen=True, eq=False)
 class History:
-    """A chain of files, the oldest first. It has the name of the directory in which it ends."""
+    """A chain of files, oldest first, named after the directory in which it ends."""
 
     links: Sequence[ChainLink]
 
@@ -194,29 +193,29 @@ class History:
 
     @property
     def time_ms(self) -> int:
-        """The time of its last record."""
+        """The timestamp of the last record."""
         return self.last.points[self.last.end]
 
     @cached_property
     def points(self) -> set[Point]:
-        """The known points that it passes."""
+        """The known points along this history."""
         passed = {point for link in self.links for point in link.file.points if point.size <= link.stop}
         return passed | {link.file.start for link in self.links}
 
     @cached_property
     def retain(self) -> RetentionRecord | None:
-        """Its last retain record."""
+        """The latest retention record, if any."""
         retains = (retain for link in self.links for offset, retain in link.file.retains if offset < link.stop)
         return max(retains, default=None)
 
     @property
     def begin(self) -> int:
-        """The oldest offset that the nodes kept at its end."""
+        """The log's start offset as of the end of this history."""
         return self.retain.begin if self.retain else 0
 
     @property
     def unbroken_from(self) -> int:
-        """The offset from which on it has all records."""
+        """The offset from which this history has no gaps."""
         first = self.links[0].file.name.first
         for link, following in pairwise(self.links):
             if not link.is_continued:
@@ -224,16 +223,16 @@ class History:
         return first
 
     def shared_size(self, other: History) -> int:
-        """Return the offset at which two histories part."""
+        """Return the offset at which two histories diverge."""
         return max((point.size for point in self.points & other.points), default=0)
 
 
 class Archive:
-    """The files of one cluster name that were read.
+    """The files that have been read for one cluster.
 
-    1. ``files`` has one version of each path, the best proved, sorted by first offset.
-    2. No history is the beginning of another, unless only the shorter one is proved.
-    3. ``histories`` has the proved ones first, and among equals the longest.
+    1. ``files`` contains the most credible version of each path, sorted by first offset.
+    2. No history is a prefix of another, unless only the shorter one is verified.
+    3. ``histories`` is sorted with verified histories first, then by decreasing size.
     """
 
     def __init__(self, entries: Iterable[PathVersions], *, has_policies: bool) -> None:
@@ -242,7 +241,7 @@ class Archive:
         versions = (file for entry in self.entries.values() for file in entry.files)
         self.proofs = Proofs(versions, has_policies=has_policies)
         self.files = self._best_versions()
-        # The files that pass or end at each point.
+        # The files that pass through or end at each point.
         self._passing: defaultdict[Point, list[ArchiveFile]] = defaultdict(list)
         for file in self.files:
             for point in file.points:
@@ -250,15 +249,15 @@ class Archive:
         self.histories = self._histories()
 
     def _best_versions(self) -> list[ArchiveFile]:
-        """Return the most credible version of each path, without the files that were rightly deleted."""
+        """Return the most credible version of each path, omitting legitimately deleted files."""
         best = [max(entry.files, key=self.proofs.rank) for entry in self.entries.values() if entry.files]
-        in_place = {file.end: file for file in best if file.is_current and self.proofs.has_proved_bytes(file)}
+        in_place = {file.end: file for file in best if file.is_current and self.proofs.has_verified_bytes(file)}
 
         def counts(file: ArchiveFile) -> bool:
             if self.entries[file.name].stored.current is not None:
                 return True
-            # The path is deleted, but the bucket keeps its versions. Deleting is also the right way to remove a forged
-            # file, or one that was written again. So it counts only if it is true, and no other file has its records.
+            # The path was deleted, but the bucket retains its versions. Deletion is the proper way to remove a forged
+            # or superseded file, so include this one only if it is authentic and no other file contains its records.
             if file.end in in_place and in_place[file.end].name.first <= file.name.first:
                 return False
             is_true = file.name.directory in self.proofs.directories and self.proofs.last_point(file) is not None
@@ -267,7 +266,7 @@ class Archive:
         return list(filter(counts, best))
 
     def _histories(self) -> list[History]:
-        """Return all histories, the best first. Each file whose end no better history passes ends one."""
+        """Return all histories, best first. A file ends a history unless a better one passes through its end."""
         histories: list[History] = []
         reached: set[Point] = set()
         for file in sorted(self.files, key=self._rank_as_last, reverse=True):
@@ -277,11 +276,11 @@ class Archive:
         return histories
 
     def _rank_as_last(self, file: ArchiveFile) -> tuple[bool, int, _Rank]:
-        """Return how good a file is as the end of a history: proved ones are best, and then the longest."""
-        return self.proofs.is_proved(file), file.end.size, self.proofs.rank(file)
+        """Rank a file as the end of a history, preferring verified files and then higher end offsets."""
+        return self.proofs.is_verified(file), file.end.size, self.proofs.rank(file)
 
     def history_to(self, last: ArchiveFile) -> History:
-        """Return the history that ends with a file. Across a break, it goes on in the directories passed so far."""
+        """Trace a history back from ``last``. At a gap, resume with an earlier file from a visited directory."""
         links = [ChainLink(last, last.end.size)]
         directories: set[str] = set()
         while True:
@@ -298,11 +297,11 @@ class Archive:
             links.append(ChainLink(before_break, before_break.end.size, is_continued=False))
 
     def before(self, file: ArchiveFile) -> ArchiveFile | None:
-        """Return the file that this one continues."""
+        """Return the file's predecessor, if any."""
         return max(self._passing.get(file.start, ()), key=self.proofs.rank, default=None)
 
     def ledger_of(self, history: History) -> Ledger:
-        """Return what a history records of its files."""
+        """Collect the manifest entries recorded in a history."""
         ledger = Ledger()
         for link in history.links:
             for offset, state in self.proofs.positions(link.file):
@@ -312,7 +311,7 @@ class Archive:
 
     @cached_property
     def by_directory(self) -> dict[str, list[ArchiveFile]]:
-        """The files of each log's directory, the oldest first."""
+        """The files in each log directory, oldest first."""
         directories: defaultdict[str, list[ArchiveFile]] = defaultdict(list)
         for file in self.files:
             directories[file.name.directory].append(file)
@@ -320,16 +319,16 @@ class Archive:
 
     @property
     def unusable(self) -> list[PathVersions]:
-        """The paths that queries read, and of which no version is intact and readable."""
+        """The paths that are visible to queries but have no intact, readable version."""
         return [entry for entry in self.entries.values() if not entry.files and entry.stored.current is not None]
 
     def overlaps(self) -> list[tuple[ArchiveFile, ArchiveFile]]:
-        """Return the pairs of files that have the same record, or in one directory the same offset.
+        """Return the pairs of files that share a record or, within one directory, an offset.
 
-        Histories never meet again after they part. So files share a record only if they share the later one's first.
+        Histories never rejoin after diverging, so it is enough to compare the later file's first record.
         """
         pairs = []
-        unfinished: list[ArchiveFile] = []  # the earlier files that reach beyond the first offset of this one
+        unfinished: list[ArchiveFile] = []  # earlier files that extend past the current file's first offset
         for file in self.files:
             first = file.name.first
             unfinished = [other for other in unfinished if other.end.size > first]

@@ -1,18 +1,13 @@
-"""Convert batches to the rows of a Parquet file, and back.
+"""Convert between batches and the rows of a Parquet file.
 
-A file has no leaves and no roots of batches. The reader computes them from the columns that SQL shows, and refuses any
-other spelling of the same records, because a query could then miss them.
+Files do not store leaves or batch roots. The reader recomputes them from the same columns that SQL queries see, and
+rejects non-canonical encodings of the records because a query could miss them.
 
-Each record is a row. The last row of a batch also has the batch's *seal*: its number of records, its signer and its
-signature. Parquet stores rows in *row groups*, and ours end with a batch. To limit the memory, a row group is converted
-in *chunks*; when it is read, a batch can span several of them.
+Each record is one row. The last row of a batch also stores the batch's *seal*: its record count, signer and signature.
+Row groups always end on a batch boundary. To bound memory use, they are converted in chunks; when reading, a batch may
+span several chunks.
 
-pyarrow has no type hints, so its arrays, chunks and metadata are ``Any`` here.
-
-A *leaf* is the part of a record that the Merkle tree covers: its metadata, and hashes of its payload and headers. A
-*root* is the hash of the Merkle tree over all records up to some offset. The *head* of a batch is the batch without its
-records. The *footer* has the hashes that continue the tree before the file, and a signed checkpoint that covers its
-end.
+pyarrow has no type hints, so its arrays, chunks and metadata are typed as ``Any``.
 """
 
 from __future__ import annotations
@@ -53,11 +48,11 @@ from replicad.log.tree import Tree, leaf_hashes, tree_from_edge
 # A row group ends with the batch that reaches one of these limits.
 GROUP_RECORDS = 1 << 17
 GROUP_BYTES = 64 << 20
-# About this much is held as Python objects at a time.
+# Approximate limits on the data held as Python objects at one time.
 CHUNK_RECORDS = 1 << 13
 CHUNK_BYTES = 4 << 20
-MAX_GROUP_RECORDS = 2 * GROUP_RECORDS + CHUNK_RECORDS  # a reader refuses more
-MAX_GROUP_BYTES = 512 << 20  # a reader refuses more; the largest batch has about 70 MiB
+MAX_GROUP_RECORDS = 2 * GROUP_RECORDS + CHUNK_RECORDS  # readers reject larger row groups
+MAX_GROUP_BYTES = 512 << 20  # likewise; the largest possible batch is about 70 MiB
 
 SCHEMA = pa.schema(
     [
@@ -68,21 +63,21 @@ SCHEMA = pa.schema(
         pa.field("id", pa.string(), nullable=False),
         pa.field("author", pa.string(), nullable=False),
         pa.field("headers", pa.map_(pa.string(), pa.field("value", pa.string(), nullable=False)), nullable=False),
-        pa.field("text", pa.string()),  # the payload is in exactly one of these two
+        pa.field("text", pa.string()),  # exactly one of `text` and `data` holds the payload
         pa.field("data", pa.binary()),
         pa.field("salt", pa.binary(), nullable=False),
         pa.field("leaf_version", pa.int32(), nullable=False),
-        pa.field("batch_records", pa.int32()),  # these three are only in the last row of a batch
+        pa.field("batch_records", pa.int32()),  # these three are set only in the last row of a batch
         pa.field("signer", pa.string()),
         pa.field("signature", pa.binary()),
     ]
 )
 FOOTER_KEY = b"replicad"
-STATISTICS = ("cluster", "log_offset", "time", "id", "author")  # the columns whose minimum and maximum are stored
+STATISTICS = ("cluster", "log_offset", "time", "id", "author")  # columns with min/max statistics
 OPTIONS: dict[str, Any] = {
     "compression": "zstd",
     "compression_level": 3,
-    "data_page_version": "1.0",  # pyarrow's default differs by release
+    "data_page_version": "1.0",  # pyarrow's default varies between releases
     "write_page_checksum": True,
     "write_statistics": STATISTICS,
     "use_dictionary": [
@@ -95,26 +90,26 @@ OPTIONS: dict[str, Any] = {
         "headers.key_value.key",
         "headers.key_value.value",
     ],
-    "store_schema": False,  # some readers would prefer that second schema
+    "store_schema": False,  # some readers would prefer the embedded Arrow schema to the Parquet one
 }
 
-#: The columns batch_records, signer and signature of a batch's last row.
+#: The batch_records, signer and signature values in a batch's last row.
 _Seal = tuple[int, str, bytes]
-_NO_SEAL = (None, None, None)  # those of its other rows
+_NO_SEAL = (None, None, None)  # the values in all other rows
 
 
 class FileWriter:
-    """Writes consecutive batches to a file. Raises PeerError for a malformed one, and OSError."""
+    """Writes consecutive batches to a file. Raises PeerError for a malformed batch and OSError on I/O errors."""
 
     def __init__(
         self, file: BinaryIO, cluster: str, *, group_records: int = GROUP_RECORDS, chunk_bytes: int = CHUNK_BYTES
     ) -> None:
-        self.groups = 0  # how many row groups are written
+        self.groups = 0  # row groups written so far
         self._cluster = cluster
         self._group_records = group_records
         self._chunk_bytes = chunk_bytes
         self._writer = pq.ParquetWriter(file, SCHEMA, **OPTIONS)
-        # The next row group consists of chunks, and then of batches that are not converted yet.
+        # The pending row group: converted chunks, followed by batches awaiting conversion.
         self._chunks: list[Any] = []
         self._batches: list[Batch] = []
         self._records = 0
@@ -133,24 +128,24 @@ class FileWriter:
             self._convert()
 
     def finish(self, footer: Footer) -> None:
-        """Complete the file."""
+        """Write the remaining rows and the footer, then close the writer."""
         self._write_group()
         self._writer.add_key_value_metadata({FOOTER_KEY: footer.encode()})
         self.close()
 
     def close(self) -> None:
-        """Release the writer. Without :meth:`finish`, the file is not valid."""
+        """Close the writer. The file is invalid unless :meth:`finish` was called."""
         self._writer.close()
 
     def _convert(self) -> None:
-        """Turn the waiting batches into a chunk."""
+        """Convert the pending batches to a chunk."""
         if self._batches:
             self._chunks.append(_rows_of(self._batches, self._cluster))
         self._batches = []
         self._unconverted_bytes = 0
 
     def _write_group(self) -> None:
-        """Write all that was added since the last row group as a new one."""
+        """Write all pending data as a new row group."""
         self._convert()
         if self._chunks:
             self._writer.write_table(pa.Table.from_batches(self._chunks), row_group_size=self._records)
@@ -202,17 +197,17 @@ def _rows_of(batches: Sequence[Batch], cluster: str) -> Any:
 
 
 def _headers_column(headers: Sequence[bytes]) -> Any:
-    """Return the encoded headers of the rows as a column of maps. Equal ones are decoded only once."""
+    """Convert encoded headers to a map column, decoding each distinct value only once."""
     distinct = pa.array(headers, pa.binary()).dictionary_encode()
     maps = [list(decode_headers(encoded).items()) for encoded in distinct.dictionary.to_pylist()]
     return pa.array(maps, SCHEMA.field("headers").type).take(distinct.indices)
 
 
 def _text_and_data(payloads: Sequence[bytes]) -> tuple[Any, Any]:
-    """Return the columns text and data. A payload is in text if it is UTF-8, and otherwise in data."""
+    """Return the `text` and `data` columns. Valid UTF-8 payloads go in `text`, all others in `data`."""
     try:
         return pa.array(payloads, pa.binary()).cast(pa.string()), pa.nulls(len(payloads), pa.binary())
-    except pa.ArrowInvalid:  # not all are text, so each one must be tested
+    except pa.ArrowInvalid:  # at least one payload is not UTF-8, so test them individually
         texts = [payload if _is_utf8(payload) else None for payload in payloads]
         return texts, [payload if text is None else None for payload, text in zip(payloads, texts, strict=True)]
 
@@ -226,15 +221,15 @@ def _is_utf8(payload: bytes) -> bool:
 
 
 class ArchivedBatch(NamedTuple):
-    """A batch from a file. Its signature is not verified."""
+    """A batch read from a file. Its signature has not been verified."""
 
-    head: Batch  # with the computed root, and an empty body
+    head: Batch  # with the recomputed root and an empty body
     records: Records
     ids: Sequence[str]
 
 
 class _Rows(NamedTuple):
-    """Consecutive rows, as one list for each column."""
+    """Consecutive rows, stored as one list per column."""
 
     ids: list[str]
     authors: list[str]
@@ -264,68 +259,67 @@ class _Rows(NamedTuple):
 
 
 class FileReader:
-    """Reads a file. Raises VerificationError unless it is as :class:`FileWriter` would have written it; OSError."""
+    """Reads a file. Raises VerificationError if it deviates from :class:`FileWriter` output, or OSError."""
 
     def __init__(self, file: BinaryIO, name: FileName, *, chunk_bytes: int = CHUNK_BYTES) -> None:
         self._content = file
         self._name = name
         self._chunk_bytes = chunk_bytes
-        with _refusing_damage():
+        with _as_verification_error():
             self._file = pq.ParquetFile(file, page_checksum_verification=True, buffer_size=1 << 20, pre_buffer=False)
             metadata = self._file.metadata
-            _require(self._file.schema_arrow.equals(SCHEMA), "its columns are not those of an archive")
-            _require(list(metadata.metadata or {}) == [FOOTER_KEY], "its footer has other keys than replicad")
+            _require(self._file.schema_arrow.equals(SCHEMA), "its columns do not match the archive schema")
+            _require(list(metadata.metadata or {}) == [FOOTER_KEY], "its footer must contain only the replicad key")
             footer = parse_footer(metadata.metadata[FOOTER_KEY])
             self._tree = tree_from_edge(footer.first, footer.edge)
         self.footer = footer
-        self.first_root = self._tree.root()  # of the log before the file
-        _require(footer.first == name.first, f"it begins at offset {footer.first}, not at that of its name")
+        self.first_root = self._tree.root()  # the log's root at the start of the file
+        _require(footer.first == name.first, f"it starts at offset {footer.first}, which does not match its name")
         has_all_rows = metadata.num_rows > 0 and metadata.num_rows == footer.end - footer.first
         _require(has_all_rows, "rows are missing or were added", check="size")
         origin = footer.consistency.checkpoint.origin
         _require(directory_of(origin) == name.directory, f"it belongs to the log {origin[:200]!r}", check="origin")
 
     def check_encoding(self) -> None:
-        """Check that other engines get the same rows. This is needless if the log has the file's SHA-256."""
+        """Check that other query engines would read the same rows. Unnecessary if the SHA-256 is in the log."""
         check_structure(self._content, BytesIO(_reference_file()))
 
     def has_id(self, record_id: str) -> bool:
-        """Return whether a row has this id. That reads only one column, and verifies nothing."""
-        with _refusing_damage():
+        """Return whether any row has this ID. Reads only the ID column and performs no verification."""
+        with _as_verification_error():
             chunks = self._file.iter_batches(CHUNK_RECORDS, columns=["id"], use_threads=False)
             return any(pc.any(pc.equal(chunk["id"], record_id)).as_py() for chunk in chunks)
 
     def ids_with_key(self, key: str) -> list[str]:
-        """Return the ids of a source's records with this key. It reads as :meth:`has_id` does.
+        """Return the record IDs that the gateway derived from ``key``, a log shipper's own event ID.
 
-        A source is a log shipper, and the key is its own id of an event, from which the gateway derives the record's
-        id.
+        Like :meth:`has_id`, this reads only the ID column and performs no verification.
         """
         record_ids: list[str] = []
-        with _refusing_damage():
+        with _as_verification_error():
             for chunk in self._file.iter_batches(CHUNK_RECORDS, columns=["id"], use_threads=False):
                 for name in names_for(key):
                     record_ids += chunk["id"].filter(pc.starts_with(chunk["id"], f"{name}~")).to_pylist()
         return [record_id for record_id in record_ids if has_key(record_id, key=key)]
 
     def batches(self) -> Iterator[ArchivedBatch]:
-        """Yield all batches. Only the end shows that they are those of the footer's checkpoint."""
+        """Yield all batches. They are checked against the footer's checkpoint only when iteration completes."""
         tree = self._tree.copy()
         footer = self.footer
-        with _refusing_damage():
+        with _as_verification_error():
             for index in range(self._file.metadata.num_row_groups):
                 yield from self._batches_of_group(index, tree)
         _require(tree.size == footer.end, "rows are missing or were added", check="size")
         is_covered = tree.root() == footer.root and footer.consistency.covers(footer.root)
-        _require(is_covered, "its rows were changed: their root is not that of its checkpoint", check="root")
+        _require(is_covered, "its rows were changed: their root does not match its checkpoint", check="root")
 
     def _batches_of_group(self, index: int, tree: Tree) -> Iterator[ArchivedBatch]:
-        """Yield the batches of one row group, and add their records to the tree."""
+        """Yield the batches in one row group and add their records to ``tree``."""
         group = self._file.metadata.row_group(index)
         first = tree.size
         is_bounded = 0 < group.num_rows <= MAX_GROUP_RECORDS and group.total_byte_size <= MAX_GROUP_BYTES
         _require(is_bounded, "it has an empty or oversized row group")
-        pending = _Rows.empty()  # the rows that are in no batch yet
+        pending = _Rows.empty()  # rows not yet assigned to a batch
         extremes: dict[str, list[Any]] = {name: [] for name in STATISTICS}  # the minimum and maximum of each chunk
         for chunk in self._file.iter_batches(self._rows_per_chunk(group), row_groups=[index], use_threads=False):
             chunk_start = len(pending.ids)
@@ -343,13 +337,13 @@ class FileReader:
         _check_statistics(group, extremes)
 
     def _rows_per_chunk(self, group: Any) -> int:
-        """Return how many rows of the group's average size fit into a chunk; at least one."""
+        """Estimate how many rows fit in a chunk (at least one), based on the group's average row size."""
         fitting: int = group.num_rows * self._chunk_bytes // max(1, group.total_byte_size)
         return max(1, min(CHUNK_RECORDS, fitting))
 
     def _checked_rows(self, chunk: Any, *, first: int) -> _Rows:
-        """Return the rows of a chunk that must begin at offset ``first``. Check what the Merkle root cannot show."""
-        chunk.validate(full=True)  # also that text is UTF-8
+        """Return the rows of a chunk expected at offset ``first``, checking what the Merkle root does not cover."""
+        chunk.validate(full=True)  # includes UTF-8 validation
         data = chunk["data"]
         times_us = chunk["time"].cast(pa.int64())
         times_ms = pc.divide(times_us, 1000)
@@ -364,8 +358,8 @@ class FileReader:
             "signature": pc.equal(chunk["signature"].is_null(), chunk["batch_records"].is_null()),
         }
         for column, holds_by_row in conditions.items():
-            _require(pc.all(holds_by_row).as_py(), f"the column {column} was changed")
-        _require(not any(map(_is_utf8, data.drop_null().to_pylist())), "the column data has a payload that is text")
+            _require(pc.all(holds_by_row).as_py(), f"the {column} column was changed")
+        _require(not any(map(_is_utf8, data.drop_null().to_pylist())), "the data column contains a text payload")
         return _Rows(
             ids=chunk["id"].to_pylist(),
             authors=chunk["author"].to_pylist(),
@@ -378,16 +372,16 @@ class FileReader:
         )
 
     def _batch(self, rows: _Rows, seal: _Seal, tree: Tree) -> ArchivedBatch:
-        """Build a batch from its rows as the master did, and add its records to the tree."""
+        """Reconstruct the master's original batch from its rows and add its records to ``tree``."""
         count, signer, signature = seal
         first = tree.size
-        uniform_columns = (rows.epochs, rows.times_ms, rows.versions)  # all records of a batch agree in these
+        uniform_columns = (rows.epochs, rows.times_ms, rows.versions)  # constant within a batch
         is_batch = count == len(rows.ids) and all(column.count(column[0]) == count for column in uniform_columns)
-        _require(is_batch, f"the rows from offset {first} on are not those of a batch")
+        _require(is_batch, f"the rows starting at offset {first} do not form a batch")
         epoch = rows.epochs[0]
         time_ms = rows.times_ms[0]
         version = rows.versions[0]
-        _require(day_of(time_ms) == self._name.day, f"offset {first} is not of the day in its path", check="path")
+        _require(day_of(time_ms) == self._name.day, f"the date of offset {first} does not match the path", check="path")
         parts = []  # one for each run of rows with the same author
         start = 0
         for author, run in groupby(rows.authors):
@@ -404,7 +398,7 @@ class FileReader:
 
 @cache
 def _reference_file() -> bytes:
-    """Return a file with one row of empty values. It shows how the installed pyarrow encodes our schema."""
+    """Return a file with one dummy row, as a reference for how the installed pyarrow encodes our schema."""
     row = ["", 0, 0, 0, "", "", [], None, None, b"", 0, None, None, None]
     table = pa.table([[value] for value in row], schema=SCHEMA)
     content = BytesIO()
@@ -413,7 +407,7 @@ def _reference_file() -> bytes:
 
 
 def _seals(chunk: Any) -> Iterator[tuple[int, _Seal]]:
-    """Yield the index of each batch's last row, and its seal."""
+    """Yield (index of last row, seal) for each batch."""
     indexes = pc.indices_nonzero(chunk["batch_records"].is_valid())
     columns = (chunk[name].take(indexes).to_pylist() for name in ("batch_records", "signer", "signature"))
     return zip(indexes.to_pylist(), zip(*columns, strict=True), strict=True)
@@ -424,28 +418,28 @@ def _headers(column: Any) -> list[bytes]:
 
     @lru_cache(4096)
     def encoded(keys: tuple[str, ...], values: tuple[str, ...]) -> bytes:
-        _require(all(key < following for key, following in pairwise(keys)), "the keys of headers are not sorted")
+        _require(all(key < following for key, following in pairwise(keys)), "header keys are not sorted")
         return encode_headers(dict(zip(keys, values, strict=True)))
 
-    # Arrow keeps the pairs of all rows in two flat arrays. The offsets say where each row begins in them.
+    # Arrow stores all keys and values in two flat arrays, with offsets marking the start of each row.
     keys = tuple(column.keys.to_pylist())
     values = tuple(column.items.to_pylist())
     return [encoded(keys[start:stop], values[start:stop]) for start, stop in pairwise(column.offsets.to_pylist())]
 
 
 def _check_statistics(group: Any, extremes: dict[str, list[Any]]) -> None:
-    """Check all that lets an engine skip a row group or a page."""
+    """Validate all metadata that a query engine could use to skip a row group or page."""
     for index in range(group.num_columns):
         column = group.column(index)
         name = column.path_in_schema
-        # Our writer adds no index and no Bloom filter. Not every release of pyarrow reports the latter.
+        # Our writer emits neither indexes nor Bloom filters. Some pyarrow releases do not report Bloom filters.
         has_index = column.has_column_index or column.has_offset_index or getattr(column, "bloom_filter_offset", 0)
         is_right = _are_statistics_right(column.statistics, extremes.get(name, [])) and not has_index
         _require(is_right, f"the statistics of {name} are wrong, so a query can miss rows", check="statistics")
 
 
 def _are_statistics_right(statistics: Any, extremes: Sequence[Any]) -> bool:
-    """Return whether a column's statistics agree with the extremes of its chunks. Without those, it must have none."""
+    """Return whether a column's statistics match ``extremes``, or are absent if ``extremes`` is empty."""
     if not extremes:
         return statistics is None
     if statistics is None or statistics.null_count or statistics.distinct_count:
@@ -460,11 +454,11 @@ def _require(condition: bool, text: str, *, check: str = "format") -> None:
 
 
 @contextmanager
-def _refusing_damage() -> Iterator[None]:
-    """Turn the errors that a malformed file causes into VerificationError."""
+def _as_verification_error() -> Iterator[None]:
+    """Convert errors caused by a malformed file to VerificationError."""
     try:
         yield
     except (pa.ArrowException, OSError, ValueError, OverflowError, struct.error) as exc:
         if isinstance(exc, OSError) and exc.errno not in (None, errno.EINVAL, errno.ESPIPE):
-            raise  # the disk has failed, which says nothing about the content
-        raise VerificationError("format", f"it is damaged: {' '.join(str(exc).split())[:200]}") from exc
+            raise  # an I/O failure does not imply that the content is corrupt
+        raise VerificationError("format", f"it is corrupt: {' '.join(str(exc).split())[:200]}") from exc

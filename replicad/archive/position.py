@@ -1,12 +1,7 @@
-"""The archiver's state, which it keeps in the log itself.
+"""The archiver's state, which is stored in the log itself.
 
-Each commit of a consumer is a *position record* in the log. Those of the archiver carry a note on one file (notes.py),
-so an archiver that starts learns from them which files must exist.
-
-The *ledger* collects the notes that the log has on the archive's files. A note is *binding* if the archive must still
-have its file. The *begin* is the oldest offset that retention has kept. With a *release*, the archiver states that it
-has just found expired records intact in the archive, so the nodes may drop them. TARGET is the archive's directory or
-bucket.
+The archiver's position records carry manifest entries (manifest.py). On startup, it replays them to determine which
+files must exist.
 """
 
 from __future__ import annotations
@@ -18,15 +13,15 @@ from replicad.log.position import CONSUMER_HEADER, POSITION_PREFIX, parse_positi
 
 
 class ArchivePosition:
-    """The archiver's consumer, with the notes of all its position records that the nodes still keep."""
+    """The archiver's consumer and the manifest entries from its retained position records."""
 
     consumer: Consumer  # as of the last refresh or commit; call refresh() first
 
     def __init__(self, client: Client, name: str) -> None:
         self._client = client
         self._name = name
-        self._read_size = 0  # the ledger has the position records below it
-        self.origin = ""  # the name of the log in checkpoints; a restore changes it
+        self._read_size = 0  # position records below this offset have been added to the ledger
+        self.origin = ""  # changes when the log is restored
         self.ledger = Ledger()
 
     @property
@@ -35,46 +30,46 @@ class ArchivePosition:
         return directory_of(self.origin)
 
     def refresh(self) -> Consumer:
-        """Read the consumer and its new notes from the cluster, and return the consumer."""
-        # The consumer is read first. If the log is restored between the two calls, its version is then out of date, and
-        # each commit fails.
+        """Fetch the consumer and any new manifest entries from the cluster, and return the consumer."""
+        # Read the consumer first. If the log is restored between the two requests, the consumer version is stale and
+        # every commit fails.
         self.consumer = self._client.consumer(self._name)
         origin = self._client.checkpoint().origin
         if origin != self.origin:
             self.origin = origin
             self.ledger = Ledger()
             self._read_size = 0
-        self._read_notes()
+        self._read_entries()
         self.ledger.forget_below(self.consumer.begin)
         return self.consumer
 
     def commit(
-        self, position: int, note: ManifestEntry | None, *, released: int | None = None, fault: str = ""
+        self, position: int, entry: ManifestEntry | None, *, released: int | None = None, fault: str = ""
     ) -> None:
         """Write a position record.
 
         Args:
             position: The offset up to which the log is archived.
-            note: The file that ends there, if one is known.
-            released: Retention may drop the records below this offset; None to make no new release.
-            fault: A break in the archive, for the cluster's status; "" clears an earlier one.
+            entry: The manifest entry for the file that ends there, if known.
+            released: Approves the deletion of records below this offset. None grants no new approval.
+            fault: A description of a break in the archive, shown in the cluster status. "" clears it.
 
         Raises:
-            IdConflict: Somebody else has changed the consumer.
+            IdConflict: The consumer was modified concurrently.
         """
-        text = note.encode() if note else ""
+        text = entry.encode() if entry else ""
         self.consumer = archiving.commit_archive(
             self._client, self.consumer, position, note=text, released=released, fault=fault
         )
-        self._read_notes()
+        self._read_entries()
 
-    def _read_notes(self) -> None:
-        """Add the position records that were committed since the last call to the ledger."""
+    def _read_entries(self) -> None:
+        """Update the ledger with the position records committed since the last call."""
         size = self.consumer.commit_size
         start = max(self._read_size, self.consumer.begin)
         if start >= size:
             return
-        # min_offset keeps a node that lags from answering without the newest notes.
+        # min_offset prevents a lagging node from responding without the newest entries.
         for record in self._client.list(
             start, before_offset=size, min_offset=size - 1, headers={CONSUMER_HEADER: self._name}, include_system=True
         ):

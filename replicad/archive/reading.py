@@ -1,13 +1,7 @@
-"""Read the files of an archive into its model (:mod:`replicad.archive.model`). All calls raise TargetError.
+"""Load archive files into the model (:mod:`replicad.archive.model`). Any operation may raise TargetError.
 
-The rows are verified while they are read, and are not kept. The model gets only what joins and proves the files: some
-*points* (a size of the log with its Merkle root), and the records that the log has about the archive and about
-retention.
-
-TARGET is the archive's directory or bucket. In a bucket, one path can have several *versions*. A *leaf* is the part of
-a record that the Merkle tree covers: its metadata, and hashes of its payload and headers. A *retain record* is the
-record in the log that allows nodes to drop the records below an offset. A *position record* is a commit of the
-archiver, with the SHA-256 of one file.
+Rows are verified as they are read and then discarded. The model keeps only what is needed to link and authenticate the
+files: selected points, the archiver's position records, and retention records.
 """
 
 from __future__ import annotations
@@ -17,27 +11,27 @@ from collections.abc import Callable, Iterable, Iterator
 
 from replicad.archive import parquet
 from replicad.archive.layout import FileName, name_of
-from replicad.archive.model import Archive, ArchiveFile, PathVersions, Point, judge_checkpoint
+from replicad.archive.model import Archive, ArchiveFile, PathVersions, Point, try_verify_checkpoint
 from replicad.archive.target import DRAFT, StoredFile, Target, sha256_of
-from replicad.archive.verify import ArchiveVerification, Listing, VerifyOptions, judge
+from replicad.archive.verify import ArchiveVerification, Listing, VerifyOptions, check_archives
 from replicad.errors import PeerError, UnreadableFileError, VerificationError
 from replicad.log.base import RETENTION_PREFIX, RetentionRecord, parse_retention_record
 from replicad.log.batch import signed_bytes
 from replicad.log.position import POSITION_PREFIX, Position, parse_position
 
-Progress = Callable[[float], None]  # gets the fraction that is done, from 0 to 1
+Progress = Callable[[float], None]  # called with the completed fraction, from 0 to 1
 
 
 def verify(target: Target, options: VerifyOptions, progress: Progress = lambda _: None) -> ArchiveVerification:
-    """Read and judge the files of an archive."""
+    """Read and verify an archive's files."""
     reader = ArchiveReader(target, options, progress)
-    # The files below ``from_offset`` are read too: queries read them, and a forged one can have any rows and any name.
+    # Also read files below ``from_offset``: queries see them, and a forged file can hold any rows under any name.
     archives = {cluster: reader.read_from(cluster, 0) for cluster in reader.clusters}
-    return judge(reader.listing, archives, options)
+    return check_archives(reader.listing, archives, options)
 
 
 class ArchiveReader:
-    """Lists TARGET once, and reads each file when it is first needed."""
+    """Lists TARGET once and reads files on demand."""
 
     def __init__(self, target: Target, options: VerifyOptions, progress: Progress = lambda _: None) -> None:
         self.target = target
@@ -54,13 +48,13 @@ class ArchiveReader:
         self.listing = Listing(sorted(self.stored), sorted(unknown))
         self.clusters = sorted({name.cluster for name in self.stored if options.includes(name.cluster)})
         self._progress = progress
-        self._entries: dict[FileName, PathVersions] = {}  # the paths that were read
-        self._firsts = sorted({name.first for name in self.stored})  # the offsets at which files begin
-        # A file can have a million batches, so only the points at these sizes are kept.
+        self._entries: dict[FileName, PathVersions] = {}  # the paths read so far
+        self._firsts = sorted({name.first for name in self.stored})  # the offsets at which files start
+        # A file can contain a million batches, so keep only the points at these sizes.
         self._point_sizes = {*self._firsts, *(checkpoint.size for checkpoint in options.kept.values())}
 
     def names_newest_first(self, cluster: str, offset: int) -> list[FileName]:
-        """Return the files that can have records from this offset on, the newest first."""
+        """Return the files that may contain records at or after ``offset``, newest first."""
         names = []
         complete: set[str] = set()  # the directories whose remaining files end before the offset
         for name in reversed(self.listing.names):
@@ -71,14 +65,14 @@ class ArchiveReader:
         return names
 
     def read_from(self, cluster: str, offset: int) -> Archive:
-        """Return the model of the files that can have records from this offset on."""
+        """Build a model of the files that may contain records at or after ``offset``."""
         names = self.names_newest_first(cluster, offset)
         for count, name in enumerate(names):
             if name not in self._entries:
                 self._progress(count / len(names))
                 self._entries[name] = self._read_versions(name, has_all_points=False)
         archive = self._model(names)
-        # Files with the same records can end or part at any batch, so they are read again with all their points.
+        # Overlapping files can end or diverge at any batch, so reread them and keep every point.
         overlapping = {file.name for pair in archive.overlaps() for file in pair}
         for name in overlapping:
             self._entries[name] = self._read_versions(name, has_all_points=True)
@@ -88,7 +82,7 @@ class ArchiveReader:
         return Archive((self._entries[name] for name in names), has_policies=bool(self.options.policies))
 
     def _read_versions(self, name: FileName, *, has_all_points: bool) -> PathVersions:
-        """Read all versions of a path. The error of a version is a result, and is not raised."""
+        """Read all versions of a path. Per-version errors are returned rather than raised."""
         files = []
         errors: dict[str, VerificationError | UnreadableFileError] = {}
         for version in self.stored[name].versions:
@@ -98,12 +92,12 @@ class ArchiveReader:
                 errors[version] = _without_frames(error)
             except PeerError as error:
                 errors[version] = VerificationError("signature", str(error))
-            except ValueError as error:  # of a position record or a retain record
+            except ValueError as error:  # malformed position or retention record
                 errors[version] = VerificationError("format", str(error))
         return PathVersions(name, self.stored[name], files, errors)
 
     def _read_file(self, name: FileName, version: str, *, has_all_points: bool) -> ArchiveFile:
-        """Read one version, and check it against its own footer. ``has_all_points`` keeps the point of each batch."""
+        """Read one version and check it against its own footer. ``has_all_points`` keeps a point for every batch."""
         points: dict[Point, int] = {}
         leaves: dict[int, bytes] = {}
         positions: list[tuple[int, Position]] = []
@@ -126,7 +120,7 @@ class ArchiveReader:
                         positions.append((offset, parse_position(record_id, payload)))
             sha256 = sha256_of(content)
             flaw = _flaw_of(reader)
-        cosigned, refusal = judge_checkpoint(footer.consistency.checkpoint, self.options.policies)
+        cosigned, rejection = try_verify_checkpoint(footer.consistency.checkpoint, self.options.policies)
         return ArchiveFile(
             name=name,
             version=version,
@@ -136,7 +130,7 @@ class ArchiveReader:
             end=Point(footer.end, footer.root),
             consistency=footer.consistency,
             cosigned=cosigned,
-            refusal=refusal,
+            rejection=rejection,
             points=points,
             leaves=leaves,
             positions=positions,
@@ -145,11 +139,11 @@ class ArchiveReader:
         )
 
     def _firsts_between(self, start: int, stop: int) -> list[int]:
-        """Return the offsets in this range at which any file begins."""
+        """Return the offsets in [start, stop) at which a file starts."""
         return self._firsts[bisect_left(self._firsts, start) : bisect_left(self._firsts, stop)]
 
     def _system_records(self, batch: parquet.ArchivedBatch) -> Iterator[tuple[int, str, bytes]]:
-        """Yield the offset, id and payload of each retain record, and of each position record of the archiver."""
+        """Yield (offset, ID, payload) for retention records and the archiver's position records."""
         prefixes = (RETENTION_PREFIX, f"{POSITION_PREFIX}{self.options.consumer}:")
         for index, record_id in enumerate(batch.ids):
             if record_id.startswith(prefixes):
@@ -157,7 +151,7 @@ class ArchiveReader:
 
 
 def _flaw_of(reader: parquet.FileReader) -> VerificationError | None:
-    """Return why other engines could read other rows from the file, if they could; as an error without a traceback."""
+    """Return an error, without a traceback, if other query engines could read different rows from the file."""
     try:
         reader.check_encoding()
     except VerificationError as error:
@@ -166,17 +160,17 @@ def _flaw_of(reader: parquet.FileReader) -> VerificationError | None:
 
 
 def _without_frames(error: VerificationError | UnreadableFileError) -> VerificationError | UnreadableFileError:
-    """Return the error without tracebacks, whose frames would keep the rows of each damaged file in memory."""
+    """Strip tracebacks from an error, because their frames would keep each corrupt file's rows in memory."""
     error.__cause__ = None
     error.__context__ = None
     return error.with_traceback(None)
 
 
 def _is_hidden(path: str) -> bool:
-    """Return whether no query on log=*/*/*.parquet or on the whole directory reads the file."""
+    """Return whether the file is ignored by queries on both log=*/*/*.parquet and the whole directory."""
     top, _, _ = path.partition("/")
     if top.startswith("_"):
-        return "=" not in top  # Spark takes such a name for a partition
+        return "=" not in top  # Spark treats names containing "=" as partitions
     _, _, file_name = path.rpartition("/")
     is_draft = file_name.startswith(".") and file_name.endswith(DRAFT)
     return top.startswith(".") or is_draft

@@ -1,11 +1,6 @@
-"""The result of a verification or a restore, for people and as JSON.
+"""Format verification and restore results as text and JSON.
 
-Each log has a directory in the archive. A *history* is a chain of files, which passes several directories if the
-cluster was restored. model.py explains it, and what "proved" means.
-
-A *checkpoint* is a size and Merkle root of the log that the nodes have signed. A *policy* has the public keys that the
-user trusts. Records are *proved* if a checkpoint that a policy accepts covers them. The *begin* is the oldest offset
-that retention has kept. A *point* is a size of the log with its root.
+Results are reported per log directory. See model.py for how histories span directories and what "verified" means.
 """
 
 from __future__ import annotations
@@ -37,7 +32,7 @@ def show(report: ArchiveVerification, target: Target, options: VerifyOptions, ou
 
 
 def note_problems(archive: Archive, history: History, target: Target, options: VerifyOptions, output: Console) -> None:
-    """Print the problems that a restore has passed over. Older files were not all read, so their proofs are unknown."""
+    """Print the problems that a restore ignored. Older files are excluded because not all of them were read."""
     older = {file.name.path for file in archive.files if file.end.size <= history.begin}
     older |= {directory for directory, files in archive.by_directory.items() if files[-1].name.path in older}
     problems = file_problems(archive, replace(options, from_offset=history.begin))
@@ -46,21 +41,21 @@ def note_problems(archive: Archive, history: History, target: Target, options: V
 
 
 def show_restored(out: Path, archive: Archive, history: History, keys: BatchKeys, output: Console) -> None:
-    """Print what a new backup has, and the next steps."""
+    """Print a summary of the new backup and the next steps."""
     if keys.substitutes:
         output.note(
-            f"no known key matches some batches of {', '.join(keys.substitutes)}; their records are proved, so they "
-            "were signed again with a new key, which is listed below"
+            f"no known key matches some batches from {', '.join(keys.substitutes)}; their records are verified, so "
+            "they were re-signed with a new key, which is listed below"
         )
-    is_proved = archive.proofs.is_proved(history.last)
+    is_verified = archive.proofs.is_verified(history.last)
     root = history.last.end.root.hex()
     records = count_text(history.size - history.begin, "record")
     if history.begin:
         records += f" from offset {history.begin}"
-    proof = "proved" if is_proved else "not proved"
+    proof = "verified" if is_verified else "not verified"
     lines = [f"{out}: {records} up to {time_text(history.time_ms)}, root {root}, {proof}"]
     if keys.needed:
-        lines.append("each config needs these keys; if it lacks one, add it to that node's `former_keys`:")
+        lines.append("each config needs these keys; add any that are missing to that node's `former_keys`:")
         lines += [escape_text(f"  {node}: - {{public_key: {key}, until: {until}}}") for node, key, until in keys.needed]
     lines.append(f"restore each node from it: replicad-cli restore {out}{' --policy POLICY' if keys.needed else ''}")
     fields = {
@@ -69,28 +64,28 @@ def show_restored(out: Path, archive: Archive, history: History, keys: BatchKeys
         "begin": history.begin,
         "size": history.size,
         "root": root,
-        "proved": is_proved,
+        "proved": is_verified,
         "former_keys": [key._asdict() for key in keys.needed],
     }
     output.show_completed("\n".join(lines), fields)
 
 
 def problem_lines(target: Target, problems: Sequence[ArchiveProblem]) -> list[str]:
-    """Return a line for each of the first SHOWN_PROBLEMS problems, and one that counts the rest."""
+    """Format the first SHOWN_PROBLEMS problems, one per line, followed by a count of the rest."""
     lines = [escape_text(f"{target}/{problem.path}: {problem.text}") for problem in problems]
     more = len(lines) - SHOWN_PROBLEMS
     if more <= 0:
         return lines
-    return [*lines[:SHOWN_PROBLEMS], f"and {more} more; `verify --output json` has all"]
+    return [*lines[:SHOWN_PROBLEMS], f"and {more} more; `verify --output json` lists them all"]
 
 
 def remarks(report: ArchiveVerification, options: VerifyOptions) -> Iterator[str]:
-    """Yield what was left out, and what is unusual but does no harm."""
+    """Yield messages about skipped checks and harmless anomalies."""
     listed_clusters = {name.cluster for name in report.listing.names}
     if others := sorted(listed_clusters - report.archives.keys()):
-        yield f"not verified: the files of {', '.join(others)}"
+        yield f"not checked: the files of {', '.join(others)}"
     if options.from_offset:
-        yield f"not verified: that the archive has all records below offset {options.from_offset}"
+        yield f"not checked: whether the archive contains all records below offset {options.from_offset}"
     faulty = {problem.path for problem in report.problems}
     for archive in report.archives.values():
         for entry in archive.entries.values():
@@ -98,24 +93,24 @@ def remarks(report: ArchiveVerification, options: VerifyOptions) -> Iterator[str
             if stored.path in faulty:
                 continue
             if stored.current is None:
-                yield f"{stored.path} is deleted; it was not a proved file, or another one has its records"
+                yield f"{stored.path} was deleted; it was either unverified or superseded by another file"
             elif not entry.files and is_needless(entry, archive, options):
-                yield f"{stored.path} is not verified: {entry.error}"
+                yield f"{stored.path} was not checked: {entry.error}"
             elif len(stored.versions) > 1 or stored.deletions:
                 counts = f"{len(stored.versions)} versions and {stored.deletions} delete markers"
-                yield f"{stored.path} has {counts}; its current version is the right one"
+                yield f"{stored.path} has {counts}; its current version is correct"
 
 
 class _VerifiedEnd(NamedTuple):
-    """How far the files of a directory are proved."""
+    """The last verified point in a directory."""
 
     point: Point
-    time: str  # of the last proved record
+    time: str  # timestamp of the last verified record
 
 
 @dataclass(frozen=True)
 class _DirectorySummary:
-    """The intact files of one directory, the oldest first."""
+    """A summary of one directory's intact files, which are ordered oldest first."""
 
     archive: Archive
     files: Sequence[ArchiveFile]
@@ -128,17 +123,17 @@ class _DirectorySummary:
 
     @property
     def continues(self) -> str | None:
-        """The directory of the file that its first file continues, if there is one."""
+        """The directory that contains the first file's predecessor, if any."""
         before = self.archive.before(self.files[0])
         return before.name.directory if before else None
 
     @property
     def files_without_hash(self) -> int:
-        """How many of its files have no SHA-256 in the archived log. Only a later file can record it."""
-        return sum(1 for file in self.files if not self.archive.proofs.has_proved_bytes(file))
+        """The number of files whose SHA-256 is not in the archived log. Only a later file can record a hash."""
+        return sum(1 for file in self.files if not self.archive.proofs.has_verified_bytes(file))
 
-    def proved(self) -> _VerifiedEnd | None:
-        """Return the last proved point with its time."""
+    def verified(self) -> _VerifiedEnd | None:
+        """Return the last verified point and its timestamp."""
         if self.name in self.archive.proofs.directories:
             for file in reversed(self.files):
                 if point := self.archive.proofs.last_point(file):
@@ -149,13 +144,13 @@ class _DirectorySummary:
         return [history for history in self.archive.histories if history.directory != self.name]
 
     def alone_from(self) -> int | None:
-        """Return the offset from which on no other history has its records; None if none has parted from it."""
+        """Return the first offset that is unique to this history, or None if no other history diverges from it."""
         history = self.archive.history_to(self.files[-1])
         shared = [history.shared_size(other) for other in self.other_histories()]
         return max(shared) if shared and max(shared) < history.size else None
 
     def needed_by(self) -> list[str]:
-        """Return the other histories that have records only in its files."""
+        """Return the other histories that depend on files in this directory."""
         return [
             other.directory
             for other in self.other_histories()
@@ -166,7 +161,7 @@ class _DirectorySummary:
         """Return the result as JSON fields."""
         first = self.files[0].name
         end = self.files[-1].end
-        proved = self.proved()
+        verified = self.verified()
         return {
             "log": self.name,
             "cluster": first.cluster,
@@ -178,36 +173,38 @@ class _DirectorySummary:
             "continues": self.continues,
             "alone_from": self.alone_from(),
             "needed_by": self.needed_by(),
-            "proved": proved is not None and not self.has_problems,
-            "proved_size": proved.point.size if proved else 0,
-            "proved_time": proved.time if proved else None,
-            "cosigners": cosigners_fields(self.archive.proofs.points[proved.point].cosigners) if proved else {},
+            "proved": verified is not None and not self.has_problems,
+            "proved_size": verified.point.size if verified else 0,
+            "proved_time": verified.time if verified else None,
+            "cosigners": cosigners_fields(self.archive.proofs.points[verified.point].cosigners) if verified else {},
         }
 
     def lines(self) -> Iterator[str]:
-        """Yield the result for people."""
+        """Yield the result as human-readable lines."""
         size, root = self.files[-1].end
         span = f"offsets {self.files[0].name.first} to {size - 1} in {count_text(len(self.files), 'file')}"
         yield f"{self.name}: {span}, size {size}, root {root.hex()}"
         if self.continues:
             yield f"continues {self.continues} after a restore"
         if (first := self.alone_from()) is not None:
-            yield f"only this history has its offsets {first} to {size - 1} ({count_text(size - first, 'record')})"
+            yield f"unique to this history: offsets {first} to {size - 1} ({count_text(size - first, 'record')})"
         if needed_by := self.needed_by():
-            yield f"keep this folder: it has records of {', '.join(needed_by)}"
+            yield f"keep this folder: it contains records needed by {', '.join(needed_by)}"
         yield self._proof_line()
         if self.files_without_hash and not self.has_problems:
             yield f"later files will also record the SHA-256 of {count_text(self.files_without_hash, 'file')}"
         if not self.options.kept:
-            yield "only the cluster's size or a kept --checkpoint shows that the newest files are there"
+            yield "to confirm that the newest files are present, check the cluster's size or pass a saved --checkpoint"
 
     def _proof_line(self) -> str:
-        """Return the line that says how far the files are proved, and by which nodes."""
-        if (proved := self.proved()) is None:
-            return "not proved" if self.options.policies else "not proved: without --policy, it may have been rewritten"
-        point, when = proved
+        """Describe how far the files are verified and which nodes cosigned the checkpoint."""
+        if (verified := self.verified()) is None:
+            if self.options.policies:
+                return "not verified"
+            return "not verified: without --policy, a rewrite cannot be detected"
+        point, when = verified
         _, cosigners, nodes = self.archive.proofs.points[point]
-        line = f"proved up to offset {point.size - 1} of {when}, by {cosigners_text(cosigners, nodes)}"
+        line = f"verified up to offset {point.size - 1} ({when}), cosigned by {cosigners_text(cosigners, nodes)}"
         if cosigners:
             line += f" at {second_text(min(cosigners.values()))}"
         return f"apart from the problems below, {line}" if self.has_problems else line

@@ -1,22 +1,20 @@
-"""Turn one history of an archive into a backup file, from which ``replicad-cli restore`` restores the nodes.
+"""Convert one archived history into a backup file for ``replicad-cli restore``.
 
-Each *log* has a name, its *origin*, and one *directory* of files. A restore begins a new log, which continues the
-records of the old one. A *history* is a chain of files in which each continues the one before, also across directories.
-This cluster had 50 records, and was then restored from a backup with 35::
+Each log has its own directory. A restore starts a new log that continues the old one's records, so a history can span
+directories. In this example, a cluster with 50 records was restored from a backup with 35::
 
-    directory log=A   [0 ---- 20)[20 ---+--- 50)        history A: the two files of A
-    directory log=B                     [35 ---- 60)    history B: those of A up to 35, then the file of B
+    directory log=A   [0 ---- 20)[20 ---+--- 50)        history A: both files in A
+    directory log=B                     [35 ---- 60)    history B: A's files up to 35, then B's file
 
-A *point* is a size of the log with its Merkle root. The ``end`` of a file is a point, whereas the ``end`` of a batch is
-only the offset after its last record. A *policy* has the public keys that the user trusts. Records are *proved* if
-these keys have signed a point that covers them (model.py).
+A history's last retention record determines its start offset. The backup needs only the records from there onward, plus
+a log base in place of the older ones. The steps are:
 
-The *begin* of a history is the oldest offset that the nodes still kept, according to its last *retain record*. A backup
-needs only the records from there on, and a *base*: the hashes that stand for the older ones.
+1. Read the newest files until the start offset is known, then all files from that offset onward.
+2. Select the history. If the selection could omit records, the user must choose explicitly.
+3. Reread the history's files and copy their batches into the backup.
 
-1. Read the newest files until the begin is known, and then the files from the begin on.
-2. Choose the history. Records are never left out silently: if that could happen, the user must choose.
-3. Read its files again, and copy their batches into the backup.
+Note that a file's ``end`` is a point (size and root; see model.py), whereas a batch's ``end`` is just the offset after
+its last record.
 """
 
 from __future__ import annotations
@@ -55,47 +53,47 @@ from replicad.wire.json_text import time_text
 
 
 def history_to_restore(reader: ArchiveReader, *, log: str | None, unproved: bool) -> tuple[Archive, History]:
-    """Return the files that were read, and the history to restore, which is whole from its begin on.
+    """Return the files that were read and the history to restore, which has no gaps after its start offset.
 
     Args:
-        reader: of the archive; it must name one cluster.
-        log: the directory in which the history ends. Without it, no other history may have records of its own.
-        unproved: also take records that no policy proves.
+        reader: The archive reader. Its options must specify a cluster.
+        log: The directory in which the history ends. Required if another history contains unique records.
+        unproved: Whether to include records that no policy verifies.
 
     Raises:
-        CommandRejected: the user must choose.
-        VerificationError, TargetError: a file that is needed is changed, missing or not proved; or cannot be read.
+        CommandRejected: The user must choose a history.
+        VerificationError, TargetError: A required file is modified, missing, unverified or unreadable.
     """
     directory = f"log={log.removeprefix('log=').rstrip('/')}" if log else None
 
     def choose_and_check(archive: Archive) -> tuple[Archive, History]:
         history = _history_of(archive, directory or _only_directory(archive, reader.listing.names), unproved=unproved)
         possible_successors = set()
-        if not directory:  # the user has not chosen, so any log that is known to exist may continue this one
+        if not directory:  # without an explicit choice, any known log could be this one's successor
             possible_successors = {*archive.proofs.directories, *map(directory_of, reader.options.origins)}
         _check_end(archive, history, possible_successors, unproved=unproved)
-        _check_whole(archive, history)
+        _check_no_gaps(archive, history)
         return archive, history
 
     try:
         return choose_and_check(_read_to_begin(reader))
     except (CommandRejected, VerificationError):
-        # Read all files before giving up. Older ones may join two chains, or a foreign file with a later name may have
-        # hidden one that is needed.
+        # Read all files before giving up. Older files may connect two chains, or a foreign file with a later name may
+        # have masked a required one.
         return choose_and_check(reader.read_from(reader.options.cluster, 0))
 
 
 def _read_to_begin(reader: ArchiveReader) -> Archive:
-    """Read ever more of the newest files until one has a retain record, and then those from its begin on."""
+    """Read files newest first until a retention record is found, then read everything from its start offset."""
     cluster = reader.options.cluster
     starts_newest_first = [name.first for name in reader.names_newest_first(cluster, 0)]
     count = 1
     while count < len(starts_newest_first):
         histories = reader.read_from(cluster, starts_newest_first[count - 1]).histories
-        # Histories are sorted: proved ones first, and then the longest. So the first is the likely choice.
+        # Histories are sorted best first, so the first is the likely choice.
         if histories and histories[0].retain:
             return reader.read_from(cluster, histories[0].begin)
-        count += 1 + count // 8  # the steps grow, because each one builds the model again
+        count += 1 + count // 8  # increase the step size, because each step rebuilds the model
     return reader.read_from(cluster, 0)
 
 
@@ -103,13 +101,13 @@ def _read_to_begin(reader: ArchiveReader) -> Archive:
 
 
 def _only_directory(archive: Archive, names: Sequence[FileName]) -> str:
-    """Return the directory of the history that leaves no records out. Raises CommandRejected if there is none."""
+    """Return the directory of the history that omits no records. Raises CommandRejected if there is none."""
     if not archive.histories:
         raise _no_choice_error(archive)
-    best, *others = archive.histories  # proved ones come first, and then the longest
-    # Suppose that the directory of `best` starts at offset 500, and its begin is 800. Another history that ends at 400
-    # is only an old part of the archive, of which the backup needs nothing. One that ends at 600 may have records that
-    # an earlier restore gave up, so the user must choose.
+    best, *others = archive.histories  # sorted with verified histories first, then by decreasing size
+    # Suppose that the files in `best.directory` start at 500 and the log's start offset is 800. A history that ends at
+    # 400 is just an old part of the archive that the backup does not need. One that ends at 600 may contain records
+    # that an earlier restore abandoned, so the user must choose.
     irrelevant_below = min(best.begin, *(name.first for name in names if name.directory == best.directory))
     if any(other.directory != best.directory and other.size > irrelevant_below for other in others):
         raise _no_choice_error(archive)
@@ -117,87 +115,87 @@ def _only_directory(archive: Archive, names: Sequence[FileName]) -> str:
 
 
 def _no_choice_error(archive: Archive) -> Exception:
-    """Return the error that lists the histories to choose from, or says why there is none."""
+    """Build an error that lists the available histories or explains why there are none."""
     if not archive.histories:
         if archive.unusable:
-            return _unusable_error(archive, archive.unusable[-1].name, "no file of the cluster can be used")
-        text = "the archive has no log of the cluster"
-        return CommandRejected(text, remedy="check TARGET, and the policy or config", exit_code=ExitCode.USAGE)
-    lines = ["the archive has these histories of the cluster:"]
+            return _unusable_error(archive, archive.unusable[-1].name, "none of the cluster's files is usable")
+        text = "the archive contains no log for the cluster"
+        return CommandRejected(text, remedy="check TARGET and the policy or config", exit_code=ExitCode.USAGE)
+    lines = ["the archive contains these histories for the cluster:"]
     for history in archive.histories:
         shared = max((history.shared_size(other) for other in archive.histories if other is not history), default=0)
-        proof = "proved" if archive.proofs.is_proved(history.last) else "not proved by the given keys"
+        proof = "verified" if archive.proofs.is_verified(history.last) else "not verified by the specified keys"
         lines.append(
-            f"{history.directory}: {history.size} records, the last of {time_text(history.time_ms)}; "
-            f"{history.size - shared} are in no other; {proof}"
+            f"{history.directory}: {history.size} records up to {time_text(history.time_ms)}; "
+            f"{history.size - shared} unique to this history; {proof}"
         )
     return CommandRejected("\n  ".join(lines), remedy="choose one with --log FOLDER", exit_code=ExitCode.USAGE)
 
 
 def _history_of(archive: Archive, directory: str, *, unproved: bool) -> History:
-    """Return the history up to the last proved file of a directory.
+    """Return the history that ends at a directory's last verified file.
 
-    With ``unproved``, or if no file is proved, it goes up to the last file.
+    If ``unproved`` is set or no file is verified, the history ends at the directory's last file instead.
     """
     if directory not in archive.by_directory:
         raise _no_choice_error(archive)
     files = archive.by_directory[directory]
-    proved = list(filter(archive.proofs.is_proved, files))
-    candidates = proved if proved and not unproved else files
+    verified = list(filter(archive.proofs.is_verified, files))
+    candidates = verified if verified and not unproved else files
     last = max(candidates, key=lambda file: file.end.size)
     history = archive.history_to(last)
-    # A proved file that this history does not pass shows that the nodes have signed two different logs.
-    for file in proved:
+    # A verified file outside this history means that the nodes signed two different logs.
+    for file in verified:
         if file.end not in history.points and file.end.size > history.begin:
-            text = f"{file.name.path} is proved, and contradicts {history.last.name.path}"
+            text = f"{file.name.path} is verified but contradicts {history.last.name.path}"
             raise VerificationError("root", f"{text}; restore from a copy of the archive with only one of them")
     return history
 
 
 def _check_end(archive: Archive, history: History, possible_successors: set[str], *, unproved: bool) -> None:
-    """Raise an error if the history is not proved, or if files that may continue it would be left out.
+    """Raise an error if the history is unverified or if files that may continue it would be omitted.
 
-    ``possible_successors`` are the directories of logs that may have continued this one after a restore. ``unproved``
-    is the user's permission to restore records without a proof.
+    ``possible_successors`` contains the directories of logs that may have continued this one after a restore.
+    ``unproved`` permits restoring unverified records.
     """
     files = archive.by_directory[history.directory]
     unproved_files = [file for file in files if file.end.size > history.size]
-    if not archive.proofs.is_proved(history.last):
+    if not archive.proofs.is_verified(history.last):
         unproved_files = files
     if unproved_files and not unproved:
         first = unproved_files[0].name.first
-        leave_out = f"--before {first} to leave them out, " if first else ""
-        if archive.proofs.is_proved(history.last) and first < history.size:
-            # The file overlaps proved ones, which --before could leave out with it.
+        leave_out = f"--before {first} to omit them, " if first else ""
+        if archive.proofs.is_verified(history.last) and first < history.size:
+            # The file overlaps verified files, which --before could exclude as well.
             first = history.size
             leave_out = f"a copy of the archive without {unproved_files[0].name.path}, "
-        text = f"the records from offset {first} on are not proved: {unproved_files[-1].refusal}"
-        text += f"; give the --policy of that time, {leave_out}or --unproved"
+        text = f"the records from offset {first} onward are not verified: {unproved_files[-1].rejection}"
+        text += f"; specify the --policy from that time, {leave_out}or --unproved"
         if unproved_files[-1].has_retired_signers:
-            _check_whole(archive, archive.history_to(unproved_files[-1]))  # a changed file is the more serious error
+            _check_no_gaps(archive, archive.history_to(unproved_files[-1]))  # a changed file is the more serious error
             raise OutdatedPolicyError(OUTDATED, text)
         raise VerificationError("unproved", text)
     for entry in archive.unusable:
         name = entry.name
         if name.directory == history.directory and name.first >= history.size:
-            raise _unusable_error(archive, name, f"to restore only the records before it, give --before {name.first}")
-        # If the last file of another log is unusable, that log may be the newer one, with any number of records. It is
-        # ignored only if it starts before the part that is restored: below the begin, or before a gap in this history.
-        # _check_whole reports such a gap if its records are needed.
+            raise _unusable_error(archive, name, f"to restore only the records before it, pass --before {name.first}")
+        # If another log's last file is unusable, that log could be newer and contain any number of records. Ignore the
+        # file only if it starts before the restored range: below the start offset or before a gap in this history.
+        # _check_no_gaps reports such a gap if its records are needed.
         is_last = all(file.name < name for file in archive.by_directory.get(name.directory, ()))
         is_other_log = name.directory != history.directory and name.directory in possible_successors
         if is_other_log and is_last and name.first >= max(history.begin, history.unbroken_from):
-            raise _unusable_error(archive, name, f"to restore without it, give --log {history.directory}")
+            raise _unusable_error(archive, name, f"to restore without it, pass --log {history.directory}")
 
 
-def _check_whole(archive: Archive, history: History) -> None:
-    """Raise an error if records from the begin on are missing."""
+def _check_no_gaps(archive: Archive, history: History) -> None:
+    """Raise an error if any records at or after the start offset are missing."""
     first = history.unbroken_from
     if first <= history.begin:
         return
-    why = "no retain record drops them"
+    why = "no retention record deletes them"
     if history.begin:
-        why = f"the last retain record keeps those from offset {history.begin} on"
+        why = f"the last retention record sets the start offset to {history.begin}"
     intact_end = max((link.stop for link in history.links if link.stop <= first), default=0)
     in_gap = [entry.name for entry in archive.unusable if intact_end <= entry.name.first < first]
     if in_gap:
@@ -208,7 +206,7 @@ def _check_whole(archive: Archive, history: History) -> None:
 
 
 def _unusable_error(archive: Archive, name: FileName, consequence: str) -> Exception:
-    """Return the error for a needed file: TargetError if it cannot be read, and VerificationError if it is damaged."""
+    """Build the error for a required file: TargetError if it is unreadable, VerificationError if it is corrupt."""
     error = archive.entries[name].error
     text = f"{name.path}: {error}; {consequence}"
     return TargetError(text) if isinstance(error, UnreadableFileError) else VerificationError(error.check, text)
@@ -220,12 +218,12 @@ def _unusable_error(archive: Archive, name: FileName, consequence: str) -> Excep
 def write_backup(
     target: Target, archive: Archive, history: History, out: Path, *, keys: BatchKeys, progress: Progress
 ) -> None:
-    """Write the records from the history's begin on to a new file. Raises VerificationError, StorageError."""
+    """Write the history's retained records to a new backup file. Raises VerificationError or StorageError."""
     links = [link for link in history.links if link.stop > history.begin]
     first = links[0].file
     last = history.last
     with target.open(first.name.path, first.version) as content:
-        # The tree over the records below the begin. The first file may have some of them, which are added below.
+        # The tree of records below the start offset. Any that are in the first file are appended in the loop.
         dropped = tree_from_edge(first.name.first, parquet.FileReader(content, first.name).footer.edge)
     with new_backup(out, cluster=last.name.cluster, node="archive", note=last.consistency.text) as store:
         copy = LogCopy(store, cluster=last.name.cluster, keyring=NoKeyring())  # `keys` checks the signatures
@@ -237,10 +235,10 @@ def write_backup(
                     if archived.first_offset < history.begin:
                         dropped.append(leaf_hashes_of(archived))
                         continue
-                    # If no known key matches its signature, a proved batch gets a new one. Any other is refused.
-                    batch = keys.verify_or_sign_again(archived, is_proved=archived.end <= proved_size)
-                    if history.retain and not store.begin:  # the first batch of a log that has dropped records
-                        copy.begin_at(_base_before(batch, history.retain, dropped), batch)
+                    # If no known key matches the signature, re-sign a verified batch and reject any other.
+                    batch = keys.verify_or_re_sign(archived, is_verified=archived.end <= proved_size)
+                    if history.retain and not store.begin:  # first batch after the deleted records
+                        copy.start_at(_base_before(batch, history.retain, dropped), batch)
                     else:
                         copy.add(batch)
                     last_signer = batch.signer
@@ -249,22 +247,22 @@ def write_backup(
                 raise VerificationError(check, f"{link.file.name.path}: {exc}") from exc
             progress((link.stop - history.begin) / (history.size - history.begin))
         if (copy.tree.size, copy.tree.root()) != last.end:
-            raise VerificationError("root", "the archive has changed while it was read")
+            raise VerificationError("root", "the archive changed while it was being read")
         copy.flush()
         store.set_commit_size(copy.tree.size)
-        # A valid log has accepted (promised) at least the epoch of its last record.
+        # In a valid log, the promised epoch is at least the epoch of the last record.
         store.set_promise(copy.last_epoch, last_signer, Membership(last.name.log_id))
 
 
 def _base_before(first: Batch, retain: RetentionRecord, dropped: Tree) -> Base:
-    """Return the base that stands for the dropped records before the first kept batch. Raises PeerError."""
+    """Return the log base that replaces the records before the first retained batch. Raises PeerError."""
     if first.first_offset != retain.begin:
-        raise PeerError("gap", f"no batch begins at the retained offset {retain.begin}")
+        raise PeerError("gap", f"the start offset {retain.begin} is not on a batch boundary")
     return Base(retain, dropped.edge())
 
 
 def _batches(target: Target, link: ChainLink) -> Iterator[Batch]:
-    """Yield those batches of a file that belong to the history, with their bodies."""
+    """Yield the file's batches that belong to the history, including their bodies."""
     with target.open(link.file.name.path, link.file.version) as content:
         for head, records, _ in parquet.FileReader(content, link.file.name).batches():
             if head.end <= link.stop:

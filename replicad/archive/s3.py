@@ -1,10 +1,10 @@
-"""An archive in a bucket of S3 or of a compatible server. boto3 takes address and credentials from the environment.
+"""Archive storage in an S3-compatible bucket. boto3 reads the endpoint and credentials from the environment.
 
-Object Lock protects a version, not a name: a plain PUT or DELETE still changes what readers get. So listings have all
-versions.
+Object Lock protects versions, not names: a plain PUT or DELETE still changes what readers see by adding a version or a
+delete marker. Listings therefore include all versions.
 
-A DELETE only adds a *delete marker*, which hides the versions. *Retention* here is S3's term for the duration of a
-lock. A file's *stamp* is its size and ETag, by which the archiver notices a change without a download.
+A file's fingerprint is its size and ETag, which lets the archiver detect changes without downloading it. In this
+module, "retention" has its S3 meaning: the duration of a lock.
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ from urllib3.exceptions import HTTPError
 from replicad.archive.target import StoredFile, aside_path, scratch_file
 from replicad.errors import ColdFileError, OperatorError, TargetError, UnreadableFileError
 
-PROBE = "_replicad-probe"  # engines ignore names that begin with _
+PROBE = "_replicad-probe"  # query engines ignore names that start with _
 
-#: Errors that concern one version. Its writer can cause them, for example by encrypting it with a key of their own.
+#: Errors specific to one object version. Its writer can cause them, for example by encrypting it with their own key.
 _VERSION_ERRORS = ("AccessDenied", "InvalidArgument", "InvalidRequest", "NoSuchKey", "NoSuchVersion")
 _REMEDY = "check the bucket, its permissions and its quota, AWS_ENDPOINT_URL, and the credentials"
 
@@ -47,10 +47,10 @@ def _session() -> boto3.Session:
 
 
 class S3Bucket:
-    """The objects below ``s3://BUCKET/PREFIX``. See :class:`replicad.archive.target.Target`."""
+    """The objects under ``s3://BUCKET/PREFIX``. Implements :class:`replicad.archive.target.Target`."""
 
     def __init__(self, url: str, *, timeout_s: float, lock_s: float | None = None) -> None:
-        """``timeout_s`` is the longest silence of the server; ``lock_s`` the retention of new files."""
+        """``timeout_s`` is the connect and read timeout, and ``lock_s`` is the Object Lock period for new files."""
         self._url = url.rstrip("/")
         self._lock_s = lock_s
         self._bucket, _, prefix = self._url.removeprefix("s3://").partition("/")
@@ -65,17 +65,17 @@ class S3Bucket:
         return self._url
 
     def prepare(self) -> None:
-        """Raises OperatorError if the server would let one archiver replace the file of another, or cannot lock."""
-        # Create the same object twice, each time only if it is missing. A correct server refuses at least the second.
+        """Raise OperatorError unless the server supports conditional writes and, if requested, Object Lock."""
+        # Conditionally create the same object twice. A conforming server rejects at least the second request.
         if self._put(PROBE, BytesIO()) and self._put(PROBE, BytesIO()):
             raise OperatorError(f"{self} ignores If-None-Match, so files could be replaced; use a newer S3 server")
         if self._lock_s is not None:
             response = self._call("get_object_lock_configuration", tolerated=("ObjectLockConfigurationNotFoundError",))
             if not response or response["ObjectLockConfiguration"].get("ObjectLockEnabled") != "Enabled":
-                raise OperatorError(f"the bucket {self._bucket} has no Object Lock; enable it, or omit --lock")
+                raise OperatorError(f"Object Lock is not enabled on bucket {self._bucket}; enable it or omit --lock")
 
     def directories(self) -> Sequence[str]:
-        """Return the names of the directories of all logs, also of those whose files are all deleted."""
+        """Return the names of all log directories, including those whose files have all been deleted."""
         with self._as_target_error(""):
             paginator = self._s3.get_paginator("list_object_versions")
             pages = paginator.paginate(Bucket=self._bucket, Prefix=f"{self._prefix}log=", Delimiter="/")
@@ -83,8 +83,8 @@ class S3Bucket:
         return sorted(prefix.removeprefix(self._prefix).rstrip("/") for prefix in prefixes)
 
     def list(self, prefix: str) -> list[StoredFile]:
-        """Return the files whose paths begin with ``prefix``, also deleted ones of which a version is left."""
-        # All of these are by the key of the object.
+        """Return the files whose paths start with ``prefix``, including deleted files that still have a version."""
+        # All indexed by object key.
         versions: defaultdict[str, list[str]] = defaultdict(list)
         deletions: defaultdict[str, int] = defaultdict(int)
         current: dict[str, str] = {}
@@ -106,12 +106,12 @@ class S3Bucket:
                 key.removeprefix(self._prefix), tuple(ids), current.get(key), deletions[key], stamps.get(key, "")
             )
             for key, ids in versions.items()
-            if not key.endswith("/")  # a directory that a console has created
+            if not key.endswith("/")  # skip folder placeholders created by web consoles
         ]
 
     @contextmanager
     def open(self, path: str, version: str = "") -> Iterator[BinaryIO]:
-        """Download a version to a temporary file, because a reader of Parquet must seek."""
+        """Download a version to a temporary file, because reading Parquet requires seeking."""
         with scratch_file() as file:
             with self._as_target_error(path), closing(self._body(path, version)) as body:
                 shutil.copyfileobj(body, file)
@@ -119,20 +119,20 @@ class S3Bucket:
             yield file
 
     def _body(self, path: str, version: str) -> Any:
-        """Return the content of a version as a stream. Raises UnreadableFileError if only this version is at fault."""
+        """Return a version's content as a stream. Raises UnreadableFileError for errors specific to that version."""
         options = {"VersionId": version} if version else {}
         try:
             return self._s3.get_object(Bucket=self._bucket, Key=self._prefix + path, **options)["Body"]
         except ClientError as error:
             code = error.response.get("Error", {}).get("Code", "")
             if code == "InvalidObjectState":
-                raise ColdFileError("it is in cold storage; retrieve it from there") from error
+                raise ColdFileError("it is in cold storage; retrieve it first") from error
             if code in _VERSION_ERRORS or code.startswith("KMS."):
                 raise UnreadableFileError(f"it cannot be read: {' '.join(str(error).split())}") from error
             raise
 
     def create(self, path: str, content: BinaryIO) -> bool:
-        """Store a file, locked if locks are configured. Return False if it exists."""
+        """Store a file, locking it if configured. Return False if it already exists."""
         if self._lock_s is None:
             return self._put(path, content)
         retention = self._retention()
@@ -141,7 +141,7 @@ class S3Bucket:
         )
 
     def protect(self, path: str) -> datetime | None:
-        """Lock a file that was stored without a lock. Return when its lock ends; None if locks are not configured."""
+        """Lock a file if it is not already locked. Return the lock's expiry, or None if locking is disabled."""
         if self._lock_s is None:
             return None
         response = self._call("get_object_retention", path, tolerated=("NoSuchObjectLockConfiguration",))
@@ -153,8 +153,8 @@ class S3Bucket:
         return locked_until
 
     def set_aside(self, stored: StoredFile) -> str:
-        """Delete a file so that its content is kept, and return where that is."""
-        place = f"its version {stored.current}"
+        """Delete a file while preserving its content, and return the content's location."""
+        place = f"version {stored.current}"
         if stored.current == "null":  # without versioning, a deletion destroys the content
             aside = aside_path(stored.path)
             self._call("copy_object", aside, CopySource={"Bucket": self._bucket, "Key": self._prefix + stored.path})
@@ -163,7 +163,7 @@ class S3Bucket:
         return place
 
     def _retention(self) -> dict[str, Any]:
-        """Return a lock that begins now. In compliance mode, nobody can shorten it."""
+        """Return the settings for a compliance-mode lock starting now, which no one can shorten."""
         return {"Mode": "COMPLIANCE", "RetainUntilDate": datetime.now(UTC) + timedelta(seconds=self._lock_s or 0)}
 
     def _put(self, path: str, content: BinaryIO, **options: object) -> bool:
@@ -175,7 +175,7 @@ class S3Bucket:
         return response is not None
 
     def _call(self, method: str, path: str = "", *, tolerated: tuple[str, ...] = (), **options: object) -> Any:
-        """Call a method of boto3 for the bucket, or for one path. Return None after one of the ``tolerated`` errors."""
+        """Call a boto3 method on the bucket or one path. Return None if it fails with a ``tolerated`` error."""
         with self._as_target_error(path):
             try:
                 key = {"Key": self._prefix + path} if path else {}
@@ -187,7 +187,7 @@ class S3Bucket:
 
     @contextmanager
     def _as_target_error(self, path: str) -> Iterator[None]:
-        """Turn the errors of boto3 into TargetError."""
+        """Convert boto3 errors to TargetError."""
         try:
             yield
         except (BotoCoreError, ClientError, HTTPError) as exc:

@@ -1,8 +1,4 @@
-"""``replicad-archive run``: decide when to begin a round of the archiver, and try again after a failure.
-
-In a *round*, the archiver checks the files, writes those that are due, and releases expired records for retention
-(archiver.py). The cluster keeps its position as that of a *consumer*, whose *lag* is the records that wait.
-"""
+"""``replicad-archive run``: schedule archiving rounds (see archiver.py) and retry after failures."""
 
 from __future__ import annotations
 
@@ -13,7 +9,7 @@ from random import Random
 
 from replicad.admin.console import Console
 from replicad.admin.text import escape_text
-from replicad.archive.archiver import Archiver, RecordedFile, is_release_due
+from replicad.archive.archiver import Archiver, RecordedFile, is_approval_due
 from replicad.archive.target import Target
 from replicad.archive.writing import FILE_RECORDS
 from replicad.client import Client, Consumer
@@ -24,24 +20,24 @@ from replicad.errors import OffsetExpired, PeerError, ServiceError, TargetError
 from replicad.net.backoff import backoff_s
 from replicad.process.systemd import Notifier
 
-POLL_S = 10.0  # between two looks at the consumer
-ROUND_S = 3600.0  # at most between two rounds, so that a lost file is noticed on an idle log
-RETRY_S = 1.0  # after a failure, doubling
+POLL_S = 10.0  # consumer polling interval
+ROUND_S = 3600.0  # maximum time between rounds, so that lost files are detected even on an idle log
+RETRY_S = 1.0  # initial retry delay; doubles after each failure
 RETRY_MAX_S = 60.0
 ONCE_ATTEMPTS = 3
 
 
 class ArchiveService:
-    """Archives until it is stopped.
+    """Runs the archiver until stopped.
 
     Args:
         client: The connection to the cluster.
         target: The archive's directory or bucket.
-        output: Gets the files, the warnings and the progress.
+        output: The console for completed files, warnings and progress.
         consumer: The name of the archiver's consumer.
-        once: Archive up to the end of the log at the start, and return.
-        every_s: A file is due when a record has waited this long.
-        retry_s: The delay after the first failure in a row.
+        once: Whether to return after archiving the records that exist at startup.
+        every_s: How long a record may be pending before a file is written.
+        retry_s: The initial retry delay.
     """
 
     def __init__(
@@ -66,7 +62,7 @@ class ArchiveService:
         self._is_prepared = False
 
     def run(self) -> None:
-        """Archive, and retry after failures. Raise an error that needs an operator; with ``once``, any third error."""
+        """Archive, retrying failures unless they need an operator. With ``once``, give up after three attempts."""
         failures = 0
         while True:
             try:
@@ -81,15 +77,15 @@ class ArchiveService:
                 if is_final or (self._once and failures + 1 == ONCE_ATTEMPTS):
                     raise
                 delay_s = backoff_s(failures, low_s=self._retry_s, high_s=RETRY_MAX_S, rng=Random())  # noqa: S311 - jitter
-                text = f"{error}; nothing is skipped; trying again in {delay_s:.1f} s"
+                text = f"{error}; nothing is skipped; retrying in {delay_s:.1f} s"
                 self._printer.warn(text)
                 self._notifier.status(text)
                 time.sleep(delay_s)
                 failures += 1
 
     def _step(self) -> None:
-        """Look at the consumer, and run a round if one is due."""
-        # Each time, because a token can change. A limited one would find no records of the archive's earlier files.
+        """Poll the consumer and run a round if one is due."""
+        # Check every time, because tokens can change. A stream-limited token would miss the earlier manifest entries.
         require_all_streams(self._client.principal(), work="the archive")
         consumer = self._client.consumer(self._name)
         try:
@@ -102,12 +98,12 @@ class ArchiveService:
         except OffsetExpired:
             if self._client.consumer(self._name).begin == consumer.begin:
                 raise
-            self._step()  # the nodes have dropped records during the round, so the next one has a later begin
+            self._step()  # retention deleted records during the round; retry from the new start offset
         else:
             self._notifier.status(f"position {consumer.position}, lag {consumer.lag}")
 
     def _prepare(self, consumer: Consumer) -> None:
-        """Check the token and the target, tell systemd that the service is ready, and warn of too long a period."""
+        """Check the token and target, signal readiness to systemd, and warn if the archiving interval is too long."""
         self._archiver.prepare()
         self._is_prepared = True
         self._notifier.ready()
@@ -121,42 +117,42 @@ class ArchiveService:
 
 
 class _Schedule:
-    """When a round and a file are due. Times are of the monotonic clock, because the master's clock may jump."""
+    """Decides when rounds and files are due. Uses the monotonic clock, because the master's clock may jump."""
 
     def __init__(self, *, every_s: float) -> None:
         self.every_s = every_s
-        self._version = ""  # of the consumer after the last round
+        self._version = ""  # the consumer version after the last round
         self._round_at = 0.0  # when the last round ended
-        # The position at which records were first seen waiting, and when that was.
+        # The position and time at which pending records were first observed.
         self._waiting_position: int | None = None
         self._waiting_since = 0.0
 
     def is_round_due(self, consumer: Consumer) -> bool:
-        was_changed = consumer.version != self._version  # by an admin, or by another archiver
+        was_changed = consumer.version != self._version  # by an admin or another archiver
         is_old = time.monotonic() - self._round_at >= ROUND_S
-        return was_changed or is_old or self.is_file_due(consumer) or is_release_due(consumer)
+        return was_changed or is_old or self.is_file_due(consumer) or is_approval_due(consumer)
 
     def round_ended(self, consumer: Consumer) -> None:
         self._version = consumer.version
         self._round_at = time.monotonic()
 
     def is_file_due(self, consumer: Consumer) -> bool:
-        """Return whether a record has waited for ``every_s``, or enough records wait for a full file."""
+        """Return whether a record has been pending for ``every_s`` or enough are pending to fill a file."""
         if not consumer.lag:
             return False
         if self._waiting_position != consumer.position:
             self._waiting_position = consumer.position
             self._waiting_since = time.monotonic()
-        # The master's figure includes the time before this process started. Ours also grows if its clock was set back.
+        # The master's value covers time before this process started; ours grows even if the master's clock is set back.
         waited_s = max(consumer.lag_ms / 1000, time.monotonic() - self._waiting_since)
         return waited_s >= self.every_s or consumer.lag >= FILE_RECORDS
 
 
 class _Printer:
-    """Prints what the archiver reports to its :class:`~replicad.archive.archiver.Observer`."""
+    """An :class:`~replicad.archive.archiver.Observer` that prints to the console."""
 
     def __init__(self, target: Target, output: Console) -> None:
-        self.offsets = range(0)  # the records that wait in this round
+        self.offsets = range(0)  # the records pending in this round
         self._target = target
         self._output = output
         self._line = output.progress_line("archiving")
@@ -166,7 +162,7 @@ class _Printer:
             self._line.show((offset - self.offsets.start) / len(self.offsets))
 
     def on_file_recorded(self, file: RecordedFile) -> None:
-        name, sha256, end, _ = file.note
+        name, sha256, end, _ = file.entry
         locked_until = file.locked_until.date().isoformat() if file.locked_until else None
         text = f"{'wrote' if file.is_new else 'verified'} {self._target}/{name.path}: offsets {name.first} to {end - 1}"
         if locked_until:
@@ -180,5 +176,5 @@ class _Printer:
         self._output.note(escape_text(text))
 
     def close(self) -> None:
-        """End the progress line, so that other output can follow."""
+        """Close the progress line so that other output can follow."""
         self._line.close()

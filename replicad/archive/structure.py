@@ -1,14 +1,14 @@
-"""Check the metadata of a Parquet file that pyarrow ignores, and other engines use.
+"""Validate the Parquet metadata that pyarrow ignores but other query engines use.
 
-With such fields, a file can show pyarrow the true rows, and DuckDB others. This matters only for a file whose SHA-256
-is not in the log.
+A crafted file could use these fields to show authentic rows to pyarrow and different rows to DuckDB. This matters only
+for files whose SHA-256 is not recorded in the log.
 
-A file is MAGIC, its row groups, its footer, the length of the footer, and MAGIC again. A row group has one *column
-chunk* for each column, and that consists of *pages*: perhaps a dictionary, and then data. The footer repeats where all
-these are, and engines differ in which statement they believe. So the pages must follow each other without a gap in
-which other rows could hide, and every position, size and count in the footer must agree with them.
+A file consists of MAGIC, the row groups, the footer, the footer length and MAGIC again. Each row group contains one
+column chunk per column, made up of an optional dictionary page followed by data pages. The footer duplicates this
+layout information, and engines differ in which copy they trust. The pages must therefore be contiguous, leaving no room
+for hidden rows, and every position, size and count in the footer must match them.
 
-The names of the fields are those in parquet.thrift of parquet-format 2.12.
+Field names follow parquet.thrift in parquet-format 2.12.
 """
 
 from __future__ import annotations
@@ -22,15 +22,15 @@ from replicad.archive.thrift import ANY, BINARY, BOOL, FORBIDDEN, I16, I32, I64,
 from replicad.errors import VerificationError
 
 MAGIC = b"PAR1"
-FOOTER_BYTES = 1 << 20  # the largest footer of a file
-HEADER_BYTES = 16 << 10  # the largest header of a page
+FOOTER_BYTES = 1 << 20  # maximum footer size
+HEADER_BYTES = 16 << 10  # maximum page header size
 
-_LENGTH_BYTES = 4  # of the footer's length
+_LENGTH_BYTES = 4  # size of the footer length field
 _DATA_PAGE = 0
 _DICTIONARY_PAGE = 2
 
-# The fields that our writer sets, as schemas of thrift.py. FORBIDDEN marks the last field that the format has, so that
-# all other known fields are refused too.
+# Schemas (see thrift.py) for the fields that our writer sets. Marking a struct's last known field as FORBIDDEN also
+# rejects all unlisted fields before it.
 _STATISTICS: StructSchema = {
     1: ("max", BINARY),
     2: ("min", BINARY),
@@ -106,19 +106,19 @@ _PAGE: StructSchema = {
 
 @dataclass
 class _PageTotals:
-    """What the pages of one column chunk say about themselves."""
+    """Totals computed from the page headers of one column chunk."""
 
     end: int  # the position after the last page
-    first_data_at: int = 0  # the position of the first data page; 0 without one
+    first_data_at: int = 0  # the position of the first data page, or 0 if there is none
     values: int = 0
     uncompressed_bytes: int = 0
-    encodings: Counter[tuple[int, int]] = field(default_factory=Counter)  # pages by their type and their encoding
+    encodings: Counter[tuple[int, int]] = field(default_factory=Counter)  # page counts by (type, encoding)
 
 
 def check_structure(file: BinaryIO, reference_file: BinaryIO) -> None:
-    """Raise VerificationError unless the file is laid out as our writer does it.
+    """Raise VerificationError unless the file's layout matches what our writer produces.
 
-    ``reference_file`` is another file of that writer, with at least one row.
+    ``reference_file`` must come from the same writer and contain at least one row.
     """
     try:
         footer, footer_at = _read_footer(file)
@@ -133,11 +133,11 @@ def check_structure(file: BinaryIO, reference_file: BinaryIO) -> None:
         _require(position == footer_at, "end of the pages")
     except (LookupError, ValueError, RecursionError) as exc:
         what = exc if isinstance(exc, ValueError) else "metadata"
-        raise VerificationError("structure", f"it was changed ({what}), so an engine can read other rows") from exc
+        raise VerificationError("structure", f"it was changed ({what}), so queries may return different rows") from exc
 
 
 def _read_footer(file: BinaryIO) -> tuple[Struct, int]:
-    """Return the file's metadata, and its position."""
+    """Return the decoded footer and its position in the file."""
     end = file.seek(-(_LENGTH_BYTES + len(MAGIC)), os.SEEK_END)
     length = int.from_bytes(file.read(_LENGTH_BYTES), "little")
     _require(file.read() == MAGIC and length <= min(end, FOOTER_BYTES), "footer")
@@ -150,30 +150,30 @@ def _read_footer(file: BinaryIO) -> tuple[Struct, int]:
 
 
 def _check_row_group(file: BinaryIO, group: Struct, reference: Struct, *, start: int) -> int:
-    """Check that the column chunks of a row group follow each other from ``start`` on. Return their end."""
-    _require(group.get("file_offset", start) == start, "position of a row group")
+    """Check that a row group's column chunks are contiguous from ``start``, and return their end position."""
+    _require(group.get("file_offset", start) == start, "row group position")
     position = start
     for chunk, reference_chunk in zip(group["columns"], reference["columns"], strict=True):
         column = chunk["meta_data"]
         for name in ("type", "path_in_schema", "codec"):
-            _require(column[name] == reference_chunk["meta_data"][name], "type of a column")
-        # This field is deprecated, and our writer gives it the same value in every file.
-        _require(chunk["file_offset"] == reference_chunk["file_offset"], "position of a column")
+            _require(column[name] == reference_chunk["meta_data"][name], "column type")
+        # This field is deprecated, and our writer always sets it to the same value.
+        _require(chunk["file_offset"] == reference_chunk["file_offset"], "column position")
         position = _check_column(file, column, start=position, rows=group["num_rows"])
     size_bytes = position - start
-    _require(group.get("total_compressed_size", size_bytes) == size_bytes, "size of a row group")
+    _require(group.get("total_compressed_size", size_bytes) == size_bytes, "row group size")
     return position
 
 
 def _check_column(file: BinaryIO, column: Struct, *, start: int, rows: int) -> int:
-    """Check that the footer describes a column chunk as its pages from ``start`` on do. Return their end."""
+    """Check a column chunk's footer metadata against its pages at ``start``, and return their end position."""
     pages = _read_pages(file, column, start)
-    _require(column["total_uncompressed_size"] == pages.uncompressed_bytes, "size of a column")
-    _require(column.get("dictionary_page_offset", start) == start, "position of a column")
-    _require(column["data_page_offset"] == pages.first_data_at, "position of a column")
-    _require(start + column["total_compressed_size"] == pages.end, "position of a column")
+    _require(column["total_uncompressed_size"] == pages.uncompressed_bytes, "column size")
+    _require(column.get("dictionary_page_offset", start) == start, "column position")
+    _require(column["data_page_offset"] == pages.first_data_at, "column position")
+    _require(start + column["total_compressed_size"] == pages.end, "column position")
 
-    is_nested = len(column["path_in_schema"]) > 1  # the keys or values of the headers, of which a row can have many
+    is_nested = len(column["path_in_schema"]) > 1  # header keys or values, which can repeat within a row
     _require(pages.values == column["num_values"] and (pages.values == rows or is_nested), "number of values")
 
     claimed = [((stats["page_type"], stats["encoding"]), stats["count"]) for stats in column["encoding_stats"]]
@@ -189,7 +189,7 @@ def _check_column(file: BinaryIO, column: Struct, *, start: int, rows: int) -> i
 
 
 def _read_pages(file: BinaryIO, column: Struct, start: int) -> _PageTotals:
-    """Read the header of each page of a column chunk, and add them up. Only the first page may be a dictionary."""
+    """Read a column chunk's page headers and return their totals. Only the first page may be a dictionary."""
     totals = _PageTotals(end=start)
     while totals.end < start + column["total_compressed_size"]:
         page_at = totals.end
@@ -198,10 +198,10 @@ def _read_pages(file: BinaryIO, column: Struct, start: int) -> _PageTotals:
         page = decoder.struct(_PAGE)
         is_dictionary = page_at == start and "dictionary_page_offset" in column
         expected_type = _DICTIONARY_PAGE if is_dictionary else _DATA_PAGE
-        _require(page["type"] == expected_type and page["compressed_page_size"] >= 0, "kind of a page")
+        _require(page["type"] == expected_type and page["compressed_page_size"] >= 0, "page type")
         if is_dictionary:
             header = page["dictionary_page_header"]
-            _require(not header.get("is_sorted"), "order of a dictionary")
+            _require(not header.get("is_sorted"), "dictionary order")
         else:
             header = page["data_page_header"]
             totals.values += header["num_values"]

@@ -1,7 +1,4 @@
-"""Where an archive is kept: the interface, and a directory. A file is never replaced or destroyed.
-
-"Engines" are the programs that query the archive with SQL, such as DuckDB and Spark.
-"""
+"""The archive storage interface and its local directory implementation. Files are never replaced or destroyed."""
 
 from __future__ import annotations
 
@@ -21,51 +18,51 @@ from typing import BinaryIO, NamedTuple, Protocol
 from replicad.errors import TargetError, UnreadableFileError
 from replicad.files import is_dir, sync_directory
 
-DRAFT = ".draft"  # ends the hidden name of a file that is being written
-ASIDE = "_damaged"  # has the files that were taken out of the archive; engines ignore names that begin with _
-MAX_DEPTH = 4  # of a listing, which follows links as the engines do
+DRAFT = ".draft"  # suffix of hidden files that are still being written
+ASIDE = "_damaged"  # holds files removed from the archive; query engines ignore names that start with _
+MAX_DEPTH = 4  # depth limit for listings, which follow symlinks as query engines do
 
-#: Errors that concern one file, not the whole directory.
+#: Errors that affect a single file rather than the whole directory.
 _FILE_ERRORS = (errno.EACCES, errno.EIO, errno.EISDIR, errno.ELOOP, errno.ENOENT, errno.ENXIO)
 
 
 class StoredFile(NamedTuple):
-    """A file as a listing shows it. In a directory, its only version is ""."""
+    """A file in a listing. Files in a local directory have a single version, ""."""
 
     path: str
-    versions: tuple[str, ...] = ("",)  # the oldest first
-    current: str | None = ""  # the version that readers get; None if the file is deleted
-    deletions: int = 0  # the number of its delete markers in a bucket
-    stamp: str = ""  # changes when the current version is written to: its size, and its ETag or time of modification
+    versions: tuple[str, ...] = ("",)  # oldest first
+    current: str | None = ""  # the version that readers see, or None if the file is deleted
+    deletions: int = 0  # the number of S3 delete markers
+    stamp: str = ""  # fingerprint of the current version (size plus ETag or mtime); changes when it is written to
 
 
 class Target(Protocol):
-    """A directory or a bucket. ``str()`` names it. All methods raise TargetError."""
+    """A directory or bucket. ``str()`` returns its location. Any method may raise TargetError."""
 
     def prepare(self) -> None:
-        """Check that files can be created safely, and delete what an interrupted run has left."""
+        """Check that files can be created safely, and clean up after interrupted runs."""
 
     def directories(self) -> Sequence[str]:
-        """Return the names of the directories of all logs, without listing their files."""
+        """Return the names of all log directories without listing their files."""
 
     def list(self, prefix: str) -> list[StoredFile]:
-        """Return all files whose paths begin with ``prefix``."""
+        """Return all files whose paths start with ``prefix``."""
 
     def open(self, path: str, version: str = "") -> AbstractContextManager[BinaryIO]:
-        """Open a file for reading; by default its current version. Raises UnreadableFileError."""
+        """Open a file version (by default, the current one) for reading. Raises UnreadableFileError."""
 
     def create(self, path: str, content: BinaryIO) -> bool:
-        """Store a file atomically. Return False if it exists."""
+        """Store a file atomically. Return False if it already exists."""
 
     def protect(self, path: str) -> datetime | None:
-        """Make a file durable, whoever has created it. If locks are configured, lock it, and return until when."""
+        """Make a file durable regardless of who created it. If locking is enabled, lock it and return the expiry."""
 
     def set_aside(self, stored: StoredFile) -> str:
-        """Take a file out of the archive, and return where its content is kept."""
+        """Remove a file from the archive and return the location where its content is preserved."""
 
 
 def find(target: Target, path: str) -> StoredFile | None:
-    """Return the file with this path, if readers get one."""
+    """Return the file at ``path``, or None if it is missing or deleted."""
     for stored in target.list(path):
         if stored.path == path and stored.current is not None:
             return stored
@@ -73,7 +70,7 @@ def find(target: Target, path: str) -> StoredFile | None:
 
 
 def aside_path(path: str) -> str:
-    """Return a new path for a file that is set aside. No pattern for Parquet files matches it."""
+    """Return a unique path for a file being set aside, chosen so that Parquet glob patterns do not match it."""
     return f"{ASIDE}/{path}.{secrets.token_hex(4)}"
 
 
@@ -85,7 +82,10 @@ def sha256_of(file: BinaryIO) -> str:
 
 @contextmanager
 def scratch_file() -> Iterator[BinaryIO]:
-    """Yield a file without a name. It can have 600 MiB, and /tmp is often in memory. Raises TargetError."""
+    """Yield an anonymous temporary file. Raises TargetError.
+
+    The default directory is /var/tmp, because files can reach 600 MiB and /tmp is often memory-backed.
+    """
     directory = os.environ.get("TMPDIR") or "/var/tmp"  # noqa: S108
     remedy = "free some space, or set TMPDIR to another directory"
     with _as_target_error(f"a temporary file in {directory}", remedy), tempfile.TemporaryFile(dir=directory) as file:
@@ -93,10 +93,8 @@ def scratch_file() -> Iterator[BinaryIO]:
 
 
 @contextmanager
-def _as_target_error(
-    what: object, remedy: str = "check the path, the permissions and the free space"
-) -> Iterator[None]:
-    """Turn an OSError into a TargetError that names ``what``."""
+def _as_target_error(what: object, remedy: str = "check the path, permissions and free space") -> Iterator[None]:
+    """Convert an OSError to a TargetError prefixed with ``what``."""
     try:
         yield
     except OSError as exc:
@@ -104,7 +102,7 @@ def _as_target_error(
 
 
 class Directory:
-    """A :class:`Target` in a directory, whose file system must have hard links."""
+    """A :class:`Target` backed by a directory. The file system must support hard links."""
 
     def __init__(self, root: Path) -> None:
         self._root = root
@@ -119,7 +117,7 @@ class Directory:
                 raise PermissionError("this user cannot write to it")
         for draft in self._root.glob(f"log=*/.*{DRAFT}"):
             with suppress(OSError), draft.open("rb") as file:
-                fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)  # fails while its writer runs
+                fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)  # fails if the writer is still running
                 draft.unlink()
 
     def directories(self) -> Sequence[str]:
@@ -134,10 +132,10 @@ class Directory:
             files: list[Path] = []
             for child in (self._root / parent).iterdir():
                 if child.name.startswith(name_prefix) and child.name != "lost+found":
-                    # A log's directory that cannot be listed could hide the newest files. Any other is only foreign.
+                    # An unlistable log directory could hide the newest files. Other directories are merely foreign.
                     is_of_log = (parent or child.name).startswith("log=")
                     files += _files(child, must_list=is_of_log)
-            return [StoredFile(str(file.relative_to(self._root)), stamp=_stamp_of(file)) for file in files]
+            return [StoredFile(str(file.relative_to(self._root)), stamp=_fingerprint_of(file)) for file in files]
 
     @contextmanager
     def open(self, path: str, version: str = "") -> Iterator[BinaryIO]:
@@ -151,14 +149,14 @@ class Directory:
                 raise
 
     def create(self, path: str, content: BinaryIO) -> bool:
-        """Write a hidden draft, and link it to its name. Unlike a rename, a link fails if the name exists."""
+        """Write a hidden draft and hard-link it into place. Unlike renaming, linking fails if the name exists."""
         final = self._root / path
         draft = self._root / Path(path).parts[0] / f".{secrets.token_hex(8)}{DRAFT}"
         with _as_target_error(final):
             _make_directory(final.parent)
             try:
                 with open(draft, "xb", opener=_create_read_only) as file:
-                    fcntl.flock(file, fcntl.LOCK_EX)  # keeps prepare() of another archiver from deleting the draft
+                    fcntl.flock(file, fcntl.LOCK_EX)  # stops another archiver's prepare() from deleting the draft
                     content.seek(0)
                     shutil.copyfileobj(content, file)
                     file.flush()
@@ -186,11 +184,11 @@ class Directory:
         return str(aside)
 
 
-def _stamp_of(file: Path) -> str:
-    """Return a text that changes when somebody writes to the file."""
+def _fingerprint_of(file: Path) -> str:
+    """Return a string that changes whenever the file is written to."""
     try:
         status = file.stat()
-    except OSError:  # a broken link, or the file is gone by now
+    except OSError:  # a broken symlink, or the file was deleted concurrently
         return "none"
     return f"{status.st_size}-{status.st_mtime_ns}"
 
@@ -204,9 +202,9 @@ def _make_directory(directory: Path) -> None:
 
 
 def _files(path: Path, *, must_list: bool, depth: int = 1) -> Iterator[Path]:
-    """Yield the files below a path.
+    """Recursively yield the files under ``path``.
 
-    A directory counts as a file if it has the name of a Parquet file, is too deep, or cannot be listed. With
+    A directory is treated as a file if it has a .parquet suffix, is nested too deeply or cannot be listed. With
     ``must_list``, the last case raises OSError instead.
     """
     is_directory = depth < MAX_DEPTH and path.suffix != ".parquet" and is_dir(path)
@@ -222,5 +220,5 @@ def _create_read_only(path: str, flags: int) -> int:
 
 
 def _without_waiting(path: str, flags: int) -> int:
-    """Open a file without blocking: a FIFO in its place must not stop the program."""
+    """Open a file in non-blocking mode, so that a FIFO in its place cannot hang the program."""
     return os.open(path, flags | os.O_NONBLOCK)

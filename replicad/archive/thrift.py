@@ -1,16 +1,16 @@
-"""Decode Thrift's compact protocol, in which Parquet stores its metadata, and refuse fields that we do not expect.
+"""A strict decoder for the Thrift compact protocol, which Parquet uses for metadata. Rejects unexpected fields.
 
-A struct is a sequence of fields, and ends with a zero byte. Each field begins with one byte: its high four bits are
-the difference to the id of the field before, and its low four bits are the *kind* of the value.
-Source: doc/specs/thrift-compact-protocol.md of Apache Thrift.
+A struct is a sequence of fields terminated by a zero byte. Each field starts with a header byte: the high four bits are
+the delta from the previous field ID, and the low four bits are the value's type (``kind``). See
+doc/specs/thrift-compact-protocol.md in Apache Thrift.
 
-The caller describes what it expects with a *schema*, which is one of:
+The caller describes the expected data with a schema, which is one of:
 
-- a kind, such as I32;
-- a list with the schema of the elements;
-- for a struct, a dict of ``id: (name, schema)``. An id that it lacks is refused, unless it is higher than all of them:
-  such a field is of a later version of the format, and is decoded as ANY;
-- ANY, which accepts every value; or FORBIDDEN, which accepts none.
+- a type, such as I32;
+- a list containing the element schema;
+- for a struct, a dict of ``id: (name, schema)``. Unlisted IDs are rejected unless they exceed every listed ID, in which
+  case they are assumed to come from a newer format version and are decoded as ANY;
+- ANY, which accepts every value, or FORBIDDEN, which accepts none.
 """
 
 from __future__ import annotations
@@ -20,10 +20,10 @@ from typing import Any
 from replicad.log.parsing import varint_at
 
 StructSchema = dict[int, tuple[str, Any]]
-#: A decoded struct: its values by name, or by id if the schema has no name for them.
+#: A decoded struct, keyed by field name or, for fields that are not in the schema, by ID.
 Struct = dict[str | int, Any]
 
-# The kinds. A field of the type bool has no bytes of its own: its kind is BOOL for true, and _FALSE for false.
+# Type codes. A boolean field encodes its value in the type code: BOOL for true and _FALSE for false.
 BOOL = 1
 _FALSE = 2
 _I8 = 3
@@ -35,28 +35,28 @@ _LIST = 9
 _STRUCT = 12
 
 ANY = None
-FORBIDDEN = 0  # no value has this kind
+FORBIDDEN = 0  # not a valid type code
 
 _BITS = {I16: 16, I32: 32, I64: 64}
-_LONG_LIST = 15  # in place of the length of a list: the length follows as a varint
+_LONG_LIST = 15  # marker in a list header: the actual length follows as a varint
 _FOREIGN = "a field that replicad does not write"
 
 
 class ThriftDecoder:
-    """Reads from the beginning of ``data``. Raises ValueError, LookupError or RecursionError if that is malformed."""
+    """Decodes ``data`` from the start. Raises ValueError, LookupError or RecursionError on malformed input."""
 
     def __init__(self, data: bytes) -> None:
         self.read_bytes = 0
         self._data = data
 
     def struct(self, schema: StructSchema | None) -> Struct:
-        """Read a struct. A field with the schema ANY becomes (kind, value), so that comparing it covers its type."""
+        """Read a struct. ANY fields are returned as (kind, value), so that comparisons include the type."""
         fields: Struct = {}
         field_id = 0
         while head := self._byte():
             id_step, kind = divmod(head, 16)
-            if id_step == 0:  # the long form of an id, with which a field could be repeated
-                raise ValueError("order of fields")
+            if id_step == 0:  # a long-form ID, which would allow duplicate fields
+                raise ValueError("field order")
             field_id += id_step
             name, field_schema = _field_of(schema, field_id)
             if kind in (BOOL, _FALSE):
@@ -68,15 +68,15 @@ class ThriftDecoder:
         return fields
 
     def _value(self, kind: int, schema: Any) -> Any:
-        """Read a value of the kind that its field or its list has announced."""
+        """Read a value of the type declared in its field or list header."""
         _check_kind(kind, schema)
         if kind == _I8:
             return self._byte()
         if kind in _BITS:
             zigzag = self._varint()
             if zigzag >= 1 << _BITS[kind]:
-                raise ValueError("a number")
-            return (zigzag >> 1) ^ -(zigzag & 1)  # 0, 1, 2, 3, ... stand for 0, -1, 1, -2, ...
+                raise ValueError("integer out of range")
+            return (zigzag >> 1) ^ -(zigzag & 1)  # 0, 1, 2, 3, ... decode to 0, -1, 1, -2, ...
         if kind == BINARY:
             length = self._varint()
             start = self.read_bytes
@@ -103,7 +103,7 @@ class ThriftDecoder:
 
 
 def _field_of(schema: StructSchema | None, field_id: int) -> tuple[str | int, Any]:
-    """Return the name and the schema of a struct's field."""
+    """Return a struct field's name and schema."""
     if schema is None or field_id > max(schema):
         return field_id, ANY
     return schema.get(field_id, (field_id, FORBIDDEN))

@@ -1,7 +1,7 @@
-"""``replicad-cli``: the command line.
+"""The ``replicad-cli`` command-line tool.
 
-Each command is a module; main.py lists them and imports a module when its command is called. options.py has the options
-that commands share, output.py prints results, errors.py prints errors and chooses the exit code.
+Each command lives in its own module, which main.py imports on demand. options.py defines the shared options, output.py
+prints results, and errors.py maps exceptions to messages and exit codes.
 
-A command parses its options, calls ``replicad.admin``, ``replicad.client`` or a lower package, and prints the result.
+A command parses its options, calls ``replicad.admin``, ``replicad.client`` or a lower layer, and prints the result.
 """

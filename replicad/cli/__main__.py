@@ -1,14 +1,14 @@
-"""The program ``replicad-cli``, and ``python -m replicad.cli``."""
+"""Entry point for ``replicad-cli`` and ``python -m replicad.cli``."""
 
 import gc
 import sys
 
 
 def run() -> int:
-    """Run the command line, and return the exit code.
+    """Run the CLI and return its exit code.
 
-    Most of a short run is imports, which leave little garbage. So the garbage collector is off until main.py has
-    imported the command's module.
+    Short commands spend most of their time on imports, which produce little garbage, so garbage collection is disabled
+    until main.py has imported the command's module.
     """
     gc.disable()
     from replicad.cli.main import main  # noqa: PLC0415

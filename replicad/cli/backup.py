@@ -1,9 +1,4 @@
-"""``replicad-cli backup``. :mod:`replicad.admin.backup` does the work.
-
-A *checkpoint* is the log's name (its *origin*), size and Merkle root, signed by the master and *cosigned* by the nodes.
-Its *note* is that signed text. A *policy* lists the public keys that a verifier trusts, and how many cosignatures it
-requires. The *begin* is the oldest offset that a log still keeps.
-"""
+"""The ``replicad-cli backup`` command, a front end to :mod:`replicad.admin.backup`."""
 
 from __future__ import annotations
 
@@ -35,10 +30,10 @@ JSON fields: file, bytes, cluster, node, size, commit_size, last_epoch, root,
   checkpoint, policy (both null if the backup has no checkpoint).""",
         """\
 Examples:
-  # Back up this host's node into a directory
+  # Back up the local node to a directory
   replicad-cli backup --out /srv/backups
 
-  # Save its checkpoint, to keep it in another place
+  # Also save the checkpoint, so that you can store it separately
   replicad-cli backup --out log.backup --checkpoint-out log.checkpoint
 
   # Verify the backup
@@ -51,66 +46,66 @@ Examples:
     type=FilePath(),
     required=True,
     metavar="PATH",
-    help="New file, or a directory in which the file is named CLUSTER-NODE-TIME.backup.",
+    help="File to create, or a directory in which to create CLUSTER-NODE-TIME.backup.",
 )
 @click.option(
     "--checkpoint-out",
     type=FilePath(),
     metavar="FILE",
-    help="Also write the backup's checkpoint to this file; fail if it has none.",
+    help="Also write the backup's checkpoint to FILE, and fail if there is no checkpoint.",
 )
 @output_option
 @click.pass_obj
 def command(session: Session, *, config_file: Path, out: Path, checkpoint_out: Path | None) -> None:
-    """Back up a node's log to a file while the node runs.
+    """Back up a running node's log to a file.
 
-    Run the command on the node's host, as root or as the daemon's user. The backup has the records of the
-    cluster's newest checkpoint, which it stores and prints. Keep a copy of that in another place. Without a majority,
-    it has the records of this node and no checkpoint, and a note says so.
+    Run this command on the node's host, as root or as the daemon user. The backup contains the records covered by the
+    cluster's latest checkpoint. That checkpoint is stored in the backup and also printed; keep a copy of it elsewhere.
+    If no majority is available, the command backs up the local records without a checkpoint and prints a notice.
 
-    All records are verified. The file appears when it is complete, with mode 0600.
-    It does not contain the quarantine, the keys and the config. To use it, see replicad-cli restore.
+    All records are verified. The file is created with mode 0600 and appears only once it is complete. It does not
+    include quarantined records, keys or the config. To restore it, use replicad-cli restore.
 
-    The time of the backup is recorded in the data directory, and the node reports it in its metrics.
+    The backup time is recorded in the data directory and exposed in the node's metrics.
     """
     from replicad.admin.backup import back_up_node  # noqa: PLC0415 - slow to import
 
     output = Output(session)
-    # Copying neither signs nor connects (dials) as the node, so the config may lack its private keys.
+    # A backup never signs or authenticates as the node, so the node's private keys are not required.
     config = load_for_tool(config_file)
     require_keys(config, config_file)
-    began = time.monotonic()
-    began_unix_s = time.time()
+    started = time.monotonic()
+    started_unix_s = time.time()
     with output.busy(f"backing up {config.data_dir} ..."):
         backup, why_no_checkpoint = back_up_node(config, config_file, out)
     try:
-        record_backup(Path(config.data_dir), began_unix_s)
+        record_backup(Path(config.data_dir), started_unix_s)
     except OSError as exc:
         output.note(
-            f"the backup is complete, but the node's metrics do not show it: cannot write to {config.data_dir}: "
-            f"{exc.strerror}; check the free space, and run the command as root or as the daemon's user"
+            f"the backup is complete, but the node's metrics will not show it: cannot write to {config.data_dir}: "
+            f"{exc.strerror}; check for free disk space and run the command as root or as the daemon user"
         )
     if backup.checkpoint is None:
-        if checkpoint_out is not None:  # the file may still have the checkpoint of an earlier backup
+        if checkpoint_out is not None:  # the file may still contain an earlier backup's checkpoint
             raise Unavailable(
-                f"{backup.file} is complete, but has no checkpoint for {checkpoint_out}: {why_no_checkpoint}"
+                f"{backup.file} is complete but has no checkpoint to write to {checkpoint_out}: {why_no_checkpoint}"
             )
         output.note(f"the backup has no checkpoint, so `restore` will need --unproved: {why_no_checkpoint}")
     elif checkpoint_out is not None:
         write_file(checkpoint_out, backup.checkpoint.note.encode())
-    output.as_utf8()  # a checkpoint is not ASCII, and must be printed unchanged
-    output.show_completed(_text(backup, time.monotonic() - began), _fields(backup, config))
+    output.as_utf8()  # checkpoints contain non-ASCII characters and must be printed verbatim
+    output.show_completed(_text(backup, time.monotonic() - started), _fields(backup, config))
 
 
 def _text(backup: Backup, seconds: float) -> str:
-    begin = f"begin {backup.begin}, " if backup.begin else ""
+    begin = f"start offset {backup.begin}, " if backup.begin else ""
     text = (
         f"{backup.file}: node {backup.node} of cluster {backup.cluster}: "
         f"{begin}size {backup.size}, commit size {backup.commit_size}, "
         f"epoch {backup.last_epoch}, root {backup.root.hex()}  ({backup.file_bytes} B, {seconds:.1f} s)"
     )
     if backup.checkpoint:
-        text += f"\nkeep this checkpoint in another place:\n{backup.checkpoint.note.rstrip()}"
+        text += f"\nstore this checkpoint separately from the backup:\n{backup.checkpoint.note.rstrip()}"
     return text
 
 

@@ -1,8 +1,4 @@
-"""``replicad-cli bundle``. :mod:`replicad.admin.bundle` does the work.
-
-The *id key* is a secret that all gateways share. They hash each event with it to make the event's id, so a retry gets
-the same id, but an outsider cannot use that id to test guesses of the content.
-"""
+"""The ``replicad-cli bundle`` commands, a front end to :mod:`replicad.admin.bundle`."""
 
 from __future__ import annotations
 
@@ -26,8 +22,8 @@ _STDIN_DESCRIPTOR = 0
 def command() -> None:
     """Set up the hosts of a new cluster.
 
-    A bundle has the config, the private keys and the certificates of one host. Create the bundles on a machine that is
-    not a node, install each on its host, and delete them.
+    A bundle contains the config, private keys and certificates for one host. Create the bundles on a machine outside
+    the cluster, install each one on its host, and then delete them.
     """
 
 
@@ -36,11 +32,11 @@ def command() -> None:
     epilog=epilog(
         """\
 Files in DIR:
-  NODE.bundle  for one host; it has private keys: delete it after use
-  pki/         the CA; its key is in no bundle: keep it, and keep it secret
-  id.key       the id key of all gateways: keep it, and keep it secret
-  tokens.yaml  the tokens file, as the nodes get it
-  env          the client's environment, with the token of `operator`
+  NODE.bundle  one per host; contains private keys, so delete it after use
+  pki/         the CA, whose key is not in any bundle; store it securely
+  id.key       the ID key shared by all gateways; store it securely
+  tokens.yaml  a copy of the tokens file installed on the nodes
+  env          client environment, including the `operator` token
 JSON fields, one object per bundle: node, host, file.""",
         """\
 Examples:
@@ -52,23 +48,25 @@ Examples:
     ),
 )
 @click.argument("hosts", nargs=-1, required=True, metavar="HOST...")
-@click.option("--cluster", required=True, metavar="NAME", help="Name of the cluster; it cannot change later.")
-@click.option("--gateway", is_flag=True, help="Also set up the HTTP gateway with its status page on each host.")
+@click.option("--cluster", required=True, metavar="NAME", help="Cluster name. Cannot be changed later.")
+@click.option("--gateway", is_flag=True, help="Also set up the HTTP gateway and web UI on each host.")
 @click.option(
-    "--dir", "directory", type=FilePath(directory=True), metavar="DIR", help="New directory.  [default: NAME]"
+    "--dir", "directory", type=FilePath(directory=True), metavar="DIR", help="Directory to create.  [default: NAME]"
 )
 @output_option
 @click.pass_obj
 def create(session: Session, *, hosts: tuple[str, ...], cluster: str, gateway: bool, directory: Path | None) -> None:
-    """Write a bundle for each host, and the client's environment.
+    """Create a bundle for each host and an environment file for clients.
 
-    HOST is the name or IP address at which clients and the other nodes reach a host. More names for its certificate
-    can follow after commas. The nodes are called node-1, node-2, ... in the order of the hosts.
+    HOST is the hostname or IP address that clients and other nodes connect to. To add more names to a host's
+    certificate, append them, separated by commas. The nodes are named node-1, node-2, ... in the order given.
     """
     if not is_name(cluster):
-        raise click.UsageError(f"{cluster!r} is not a valid name: use 1 to 64 of a-z 0-9 . _ -, a letter first.")
+        raise click.UsageError(
+            f"{cluster!r} is not a valid name: use 1 to 64 characters from a-z 0-9 . _ -, starting with a letter"
+        )
     if len(hosts) > MAX_NODES:
-        raise click.UsageError(f"A cluster has at most {MAX_NODES} nodes.")
+        raise click.UsageError(f"a cluster can have at most {MAX_NODES} nodes")
     directory = directory or Path(cluster)
     output = Output(session)
     bundles = bundle.create(directory, cluster=cluster, hosts=[host.split(",") for host in hosts], gateway=gateway)
@@ -79,12 +77,12 @@ def create(session: Session, *, hosts: tuple[str, ...], cluster: str, gateway: b
     output.table(("NODE", "HOST", "FILE"), rows)
     if len(bundles) < 3:
         output.hint(
-            "with fewer than three nodes, posts stop when a node fails; to give more hosts, separate them by spaces"
+            "with fewer than three nodes, a single failure blocks posts; to list several hosts, separate them by spaces"
         )
     output.hint("install each bundle on its host, as root: replicad-cli bundle install FILE")
-    output.hint("the bundles hold private keys: copy them only over a secure channel, and delete them after use")
-    output.hint(f"keep {directory}/pki and keep it secret: the CA's key is in no bundle, and renewals need it")
-    output.hint(f"keep {directory}/id.key and keep it secret: every gateway needs it, also after a restore")
+    output.hint("the bundles contain private keys: copy them only over a secure channel and delete them after use")
+    output.hint(f"store {directory}/pki securely: renewals require the CA key, which is not in any bundle")
+    output.hint(f"store {directory}/id.key securely: every gateway needs it, even after a restore")
     output.hint(f"to use the cluster: . {shlex.quote(str(directory / 'env'))}")
 
 
@@ -93,40 +91,40 @@ def create(session: Session, *, hosts: tuple[str, ...], cluster: str, gateway: b
     epilog=epilog(
         """\
 JSON fields: cluster, node, services.
-Exit code 3: the bundle is damaged or for another host, or this host has a
-  key, data or an edited config.""",
+Exit code 3: the bundle is corrupt or intended for another host, or this host
+  already has a key, data or a modified config.""",
         """\
 Examples:
-  # On the host of node-1, as root
+  # On node-1's host, as root
   replicad-cli bundle install node-1.bundle
 
-  # From the administration machine, without a copy on the host
+  # From the admin machine, without leaving a copy on the host
   ssh root@node-1.example.org replicad-cli bundle install - <node-1.bundle""",
     ),
 )
 @click.argument("file", type=FilePath())
-@click.option("--no-host-check", is_flag=True, help="Install although the node's address is not one of this host.")
+@click.option("--no-host-check", is_flag=True, help="Install even if the node's address does not belong to this host.")
 @click.option("--root", type=FilePath(), default="/", metavar="DIR", help="Write to DIR/etc and DIR/var.")
 @output_option
 @click.pass_obj
 def install(session: Session, *, file: Path, no_host_check: bool, root: Path) -> None:
     """Install a bundle on its host.
 
-    Run it as root, after you have installed the packages. With - as FILE, it reads standard input. It refuses a host
-    that has a key, data or an edited config. If it was interrupted, run it again.
+    Run this command as root after installing the packages. If FILE is -, the bundle is read from standard input. The
+    command fails if the host already has a key, data or a modified config. If it is interrupted, run it again.
 
-    The cluster needs no "replicad-cli init". It accepts posts when all nodes run.
+    You do not need to run "replicad-cli init". The cluster starts accepting posts once all nodes are running.
     """
     is_piped = str(file) == "-"
     with open(_STDIN_DESCRIPTOR if is_piped else file, "rb", closefd=not is_piped) as stream:
-        # One byte more than the limit lets the parser see that the file is too large.
+        # Read one byte past the limit so that the parser can detect an oversized file.
         host_bundle = bundle.parse_bundle(stream.read(bundle.BUNDLE_BYTES + 1))
     config = host_bundle.config
     output = Output(session)
     if not no_host_check and not bundle.is_this_host(host_bundle.host):
         raise OperatorError(
-            f"the bundle of {config.node} is for the host {host_bundle.host}, which does not resolve to an address"
-            " of this host; use this host's bundle, or pass --no-host-check if it is behind NAT or not in DNS yet"
+            f"the {config.node} bundle is for host {host_bundle.host}, which does not resolve to a local address;"
+            " use this host's bundle, or pass --no-host-check if the host is behind NAT or not in DNS yet"
         )
     bundle.install(host_bundle, root)
     output.show_completed(
@@ -134,5 +132,5 @@ def install(session: Session, *, file: Path, no_host_check: bool, root: Path) ->
         {"cluster": config.cluster, "node": config.node, "services": host_bundle.services},
     )
     copies = "it" if is_piped else f"{file} and all its copies"
-    output.hint(f"the bundle holds private keys: delete {copies}")
+    output.hint(f"the bundle contains private keys: delete {copies}")
     output.hint(f"to start the node: systemctl enable --now {' '.join(host_bundle.services)}")

@@ -1,9 +1,4 @@
-"""``replicad-cli checkpoint``. With ``--state``, :mod:`replicad.admin.auditor` does the work.
-
-A *checkpoint* is the log's name (its *origin*), size and Merkle root, signed by the master and *cosigned* by the nodes.
-A *policy* lists the public keys that a verifier trusts, and how many cosignatures it requires. The *begin* is the
-oldest offset that a log still keeps. A *sighting* is the size that one run has seen, with the time.
-"""
+"""The ``replicad-cli checkpoint`` command. :mod:`replicad.admin.auditor` implements ``--state``."""
 
 from __future__ import annotations
 
@@ -14,7 +9,7 @@ import click
 
 from replicad.admin.auditor import AuditAlarm, Auditor, AuditResult
 from replicad.admin.proof_files import read_policy
-from replicad.admin.status import ask_all
+from replicad.admin.status import fetch_statuses
 from replicad.admin.text import count_text
 from replicad.cli.connect import DEFAULT_TIMEOUT, node_addresses, run_with_client
 from replicad.cli.errors import Failure, verification_failure
@@ -25,45 +20,45 @@ from replicad.client import AsyncClient, Checkpoint, Status
 from replicad.config.units import DAY_S
 from replicad.errors import ExitCode
 
-_STRAGGLER_S = 2.0  # for the other nodes to report their begin, after the first one has
+_STRAGGLER_S = 2.0  # how long to wait for the other nodes' start offsets after the first response
 
 
 @click.command(
     "checkpoint",
     epilog=epilog(
         """\
-JSON fields: origin, size, root, checkpoint; with --state also begin, and
-  old_size and old_begin (null if nothing was compared).
-Exit code 10: the log does not continue the saved checkpoint, cannot prove
-  that, or has dropped records early; 14: the policy is outdated; 15: records
-  were dropped, and there is no --keep.""",
+JSON fields: origin, size, root, checkpoint. --state adds begin (the start
+  offset), old_size and old_begin (both null if nothing was compared).
+Exit code 10: the log is inconsistent with the saved checkpoint, consistency
+  cannot be verified, or records were deleted early; 14: the policy is
+  outdated; 15: records were deleted and --keep was not specified.""",
         """\
 Examples:
-  # Print the newest checkpoint
+  # Print the latest checkpoint
   replicad-cli checkpoint
 
-  # Detect a rewrite of the log: run this regularly, outside the cluster
+  # Detect tampering by running this regularly from outside the cluster
   replicad-cli checkpoint --policy prod.policy --state prod.checkpoint
 
-  # The same for a cluster that may drop records after 400 days
+  # Do the same for a cluster that may delete records after 400 days
   replicad-cli checkpoint --policy prod.policy --state prod.checkpoint --keep 400d""",
     ),
 )
-@policy_option("Verify the signatures with this policy.")
+@policy_option("Verify the signatures against this policy.")
 @click.option(
     "--state",
     type=FilePath(),
     metavar="FILE",
-    help="Check that the log continues the checkpoint in this file, and save the new one there. Requires --policy.",
+    help="Check that the log extends the checkpoint in FILE, then save the new checkpoint there. Requires --policy.",
 )
 @click.option(
     "--keep",
     "keep_s",
     type=period,
     metavar="PERIOD",
-    help="With --state: how long the cluster must keep each record.  [default: REPLICAD_KEEP, else for ever]",
+    help="With --state, how long the cluster must retain each record.  [default: REPLICAD_KEEP, else forever]",
 )
-@cosigners_option("How many nodes must cosign.  [default: as many as --policy requires, else a majority]")
+@cosigners_option("Number of nodes that must cosign.  [default: as many as --policy requires, else a majority]")
 @timeout_option(DEFAULT_TIMEOUT, "How long to wait for the cosignatures.")
 @common_options
 @click.pass_obj
@@ -76,18 +71,18 @@ def command(
     cosigners: int | None,
     timeout_s: float,
 ) -> None:
-    """Print the log's signed size and root, or compare them with saved ones.
+    """Print a signed checkpoint, or check the log against a saved one.
 
-    Whoever keeps a checkpoint detects any later rewrite of its records, even by somebody who has all keys. FILE.seen
-    remembers when the log had which size, which shows whether records were dropped too early.
+    A saved checkpoint lets you detect any later change to the records that it covers, even by an attacker who holds all
+    keys. With --state, the log size observed on each run is also recorded in FILE.seen to detect early deletion.
 
-    After either, the file stays, and the new checkpoint is saved as FILE.refused. The command then fails until you move
-    that file away.
+    If the log was rewritten or records were deleted early, FILE is left unchanged and the new checkpoint is saved as
+    FILE.refused. The command then keeps failing until you move FILE.refused away.
     """
     if state is not None and policy_file is None:
-        raise click.UsageError("--state requires --policy; `replicad-cli policy` prints one.")
+        raise click.UsageError("--state requires --policy; create one with `replicad-cli policy`")
     if keep_s is not None and (state is None or keep_s < DAY_S):
-        raise click.UsageError("--keep requires --state, and at least 1d. The unit m is minutes, not months.")
+        raise click.UsageError("--keep requires --state and must be at least 1d (m means minutes, not months)")
     if keep_s is None and state is not None:
         keep_s = _keep_from_environment()
     trusted = read_policy(policy_file) if policy_file else None
@@ -101,7 +96,7 @@ def command(
 
 
 def _keep_from_environment() -> float | None:
-    """Return the seconds in REPLICAD_KEEP, or None if it is unset. Raises click.UsageError."""
+    """Return REPLICAD_KEEP in seconds, or None if it is unset. Raises click.UsageError if it is invalid."""
     text = os.environ.get("REPLICAD_KEEP")
     if not text:
         return None
@@ -110,12 +105,12 @@ def _keep_from_environment() -> float | None:
     except click.BadParameter as exc:
         raise click.UsageError(f"REPLICAD_KEEP: {exc.message}") from exc
     if keep_s < DAY_S:
-        raise click.UsageError("REPLICAD_KEEP must be at least 1d. The unit m is minutes, not months.")
+        raise click.UsageError("REPLICAD_KEEP must be at least 1d (m means minutes, not months)")
     return keep_s
 
 
 class _Cluster:
-    """The auditor's questions, asked of the nodes that the command line names."""
+    """The auditor's view of the cluster, backed by the nodes specified on the command line."""
 
     def __init__(
         self, session: Session, policy: str | bytes | None, *, cosigners: int | None, timeout_s: float
@@ -126,49 +121,50 @@ class _Cluster:
         self._timeout_s = timeout_s
 
     def checkpoint(self, *, since: Checkpoint | None) -> Checkpoint:
-        """Return the newest checkpoint. The client verifies that it meets the policy, and continues ``since``."""
+        """Fetch the latest checkpoint and verify that it satisfies the policy and extends ``since``."""
         note = since.note if since else None
 
-        async def ask(client: AsyncClient) -> Checkpoint:
-            # all_voters waits briefly for every node's signature: a later verifier may require more than we do.
+        async def fetch(client: AsyncClient) -> Checkpoint:
+            # Wait briefly for all voters to cosign, in case a later verifier uses a stricter policy.
             return await client.checkpoint(policy=self._policy, since=note, cosigners=self._cosigners, all_voters=True)
 
-        return run_with_client(self._session, ask, timeout_s=self._timeout_s)
+        return run_with_client(self._session, fetch, timeout_s=self._timeout_s)
 
     def begin(self) -> int:
-        """Return the oldest offset that all nodes which answer still keep."""
+        """Return the highest start offset among the nodes that respond."""
 
-        async def ask(client: AsyncClient) -> int:
-            first = await client.status()  # one node must answer, and has the whole timeout for that
-            answers = await ask_all(client.status, node_addresses(self._session), within_s=_STRAGGLER_S)
-            return max(answer.begin for answer in (first, *answers.values()) if isinstance(answer, Status))
+        async def fetch(client: AsyncClient) -> int:
+            first = await client.status()  # at least one node must respond, so allow the full timeout
+            responses = await fetch_statuses(client.status, node_addresses(self._session), within_s=_STRAGGLER_S)
+            return max(response.begin for response in (first, *responses.values()) if isinstance(response, Status))
 
-        return run_with_client(self._session, ask, timeout_s=self._timeout_s)
+        return run_with_client(self._session, fetch, timeout_s=self._timeout_s)
 
 
 def _audit(auditor: Auditor, output: Output) -> None:
-    """Run the auditor's check and print its result. Raises Failure for an alarm, and for a drop without --keep."""
+    """Run the audit and print the result. Raises Failure on an alarm, or on any deletion without --keep."""
     try:
         result = auditor.check()
     except AuditAlarm as alarm:
         remedy = (
-            f"keep {auditor.state_file}, {auditor.observations_file}, {auditor.refused_file} and the policy as evidence; "
-            "no record is lost if one history has both checkpoints: replicad-archive verify TARGET --policy POLICY "
-            f"--checkpoint {auditor.state_file} --checkpoint {auditor.refused_file}; "
-            "to begin again, move the three files away"
+            f"keep {auditor.state_file}, {auditor.observations_file}, {auditor.evidence_file} and the policy as "
+            "evidence; no records were lost if both checkpoints belong to one archived history, which you can check "
+            "with: replicad-archive verify TARGET --policy POLICY "
+            f"--checkpoint {auditor.state_file} --checkpoint {auditor.evidence_file}; "
+            "to start over, move the three files away"
         )
         raise verification_failure(alarm, remedy=remedy) from alarm
-    sightings = result.sightings
-    if sightings.drops:
+    observations = result.observations
+    if observations.drops:
         raise Failure(
-            f"the log has dropped offsets {sightings.begin} to {sightings.last_begin - 1}; it was not rewritten",
+            f"offsets {observations.begin} to {observations.last_begin - 1} were deleted; the log was not rewritten",
             exit_code=ExitCode.DROPPED,
-            remedy="if the cluster may drop records, give the agreed period as --keep; otherwise ask its operator",
-            facts={"begin": sightings.last_begin},
+            remedy="if retention is expected, pass the agreed period as --keep; otherwise contact the cluster operator",
+            facts={"begin": observations.last_begin},
         )
     fields = {
         **_fields(result.checkpoint),
-        "begin": sightings.begin,
+        "begin": observations.begin,
         "old_size": result.old_size,
         "old_begin": result.old_begin,
     }
@@ -178,13 +174,13 @@ def _audit(auditor: Auditor, output: Output) -> None:
 def _result_text(result: AuditResult) -> str:
     records = count_text(result.checkpoint.size, "record")
     if result.old_size is None:
-        text = f"saved the first checkpoint, of {records}; nothing was compared"
+        text = f"saved the first checkpoint ({records}); nothing to compare yet"
     else:
-        text = f"consistent: the log has {records}, and continues the saved {result.old_size}"
-    begin = result.sightings.begin
-    text += f"; it begins at offset {begin}"
+        text = f"consistent: the log has {records} and extends the saved checkpoint of size {result.old_size}"
+    begin = result.observations.begin
+    text += f"; start offset {begin}"
     if result.old_begin is not None and result.old_begin < begin:
-        text += f"\ndropped: offsets {result.old_begin} to {begin - 1}; no run has seen that they were too young"
+        text += f"\ndeleted: offsets {result.old_begin} to {begin - 1}; no early deletion detected"
     return text
 
 

@@ -1,4 +1,4 @@
-"""``replicad-cli completion``: print the scripts that click provides."""
+"""The ``replicad-cli completion`` command, which prints click's shell completion scripts."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ Examples:
   # bash: load into the current shell only
   eval "$(replicad-cli completion bash)"
 
-  # zsh: write into a directory of $fpath
+  # zsh: install into a directory on $fpath
   replicad-cli completion zsh > ~/.zfunc/_replicad-cli
 
   # fish
@@ -37,7 +37,7 @@ def command(ctx: click.Context, shell: str) -> None:
 
     The Debian packages install these scripts.
     """
-    # Not source(), which runs the shell to check its version: the shell may not be installed on a build host.
+    # Avoid source(): it runs the shell to check its version, and a build host may not have that shell installed.
     completer = SHELLS[shell](ctx.find_root().command, {}, "replicad-cli", "_REPLICAD_CLI_COMPLETE")
     script = completer.source_template % completer.source_vars()
     Output(ctx.ensure_object(Session)).show(script.removesuffix("\n"), {"shell": shell, "script": script})

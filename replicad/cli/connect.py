@@ -1,4 +1,4 @@
-"""Create the client from the command line and the environment, and run a command's asynchronous work."""
+"""Helpers that configure a client from the command line and environment, and run a command's coroutine."""
 
 from __future__ import annotations
 
@@ -19,20 +19,20 @@ from replicad.client import AsyncClient, Encryption, Status
 from replicad.client.settings import ADDRESS_VARIABLE, CA_VARIABLE, CERTIFICATE_VARIABLE, checked_address, make_settings
 from replicad.errors import ConfigError, Unavailable
 from replicad.files import DEFAULT_CONFIG
-from replicad.net.dial import resolve_patiently
+from replicad.net.dial import resolve_with_timeout
 from replicad.security import fernet_keys
 
-if TYPE_CHECKING:  # slow to import, and only for the commands that read a config
+if TYPE_CHECKING:  # slow to import, and needed only by commands that read a config
     from replicad.config.model import Config, NodeEntry
 
-DEFAULT_TIMEOUT_S = 10.0  # enough for the restart of a node
+DEFAULT_TIMEOUT_S = 10.0  # long enough to ride out a node restart
 DEFAULT_TIMEOUT = f"{DEFAULT_TIMEOUT_S:g}s"
 
 _Result = TypeVar("_Result")
 
 
 def node_addresses(session: Session) -> tuple[str, ...]:
-    """Return the addresses from --address, the environment, or this host's config. Raises click.UsageError."""
+    """Return the addresses from --address, the environment or the local config. Raises click.UsageError."""
     use_local_config(session)
     if session.addresses:
         source = "--address"
@@ -41,12 +41,12 @@ def node_addresses(session: Session) -> tuple[str, ...]:
         source = ADDRESS_VARIABLE
         addresses = os.environ.get(ADDRESS_VARIABLE) or DEFAULT_ADDRESS
     try:
-        # First the addresses alone, so that an error can say where they came from.
+        # Validate the addresses separately first, so that an error can name their source.
         make_settings(addresses, token="", timeout_s=DEFAULT_TIMEOUT_S, write_concern=None, env={})
     except ValueError as exc:
         raise click.UsageError(f"{source}: {exc}") from exc
     try:
-        # Then with the token and the options for TLS, so that the client will accept them.
+        # Then validate them together with the token and TLS options, as the client will.
         settings = make_settings(
             addresses,
             token=None,
@@ -62,24 +62,25 @@ def node_addresses(session: Session) -> tuple[str, ...]:
 
 
 def address_for(session: Session, node: NodeEntry) -> str:
-    """Return the address of a node. A caller with a client certificate needs its port for mutual TLS."""
+    """Return the node's address, or its mutual TLS address if the caller uses a client certificate."""
     by_certificate = session.certificate or os.environ.get(CERTIFICATE_VARIABLE)
     return node.mutual_address if by_certificate and node.mutual_address else node.address
 
 
 def fill_from_config(session: Session, config: Config) -> None:
-    """Take addresses and CA from a node's config if neither the command line nor the environment has them."""
+    """Fall back to the addresses and CA in a node config where the command line and environment do not set them."""
     if not session.addresses and not os.environ.get(ADDRESS_VARIABLE):
-        nodes = sorted(config.nodes, key=lambda node: node.name != config.node)  # this host's node first
+        nodes = sorted(config.nodes, key=lambda node: node.name != config.node)  # local node first
         session.addresses = [address_for(session, node) for node in nodes]
     if session.ca is None and not os.environ.get(CA_VARIABLE) and config.tls is not None:
         session.ca = config.tls.ca
 
 
 def use_local_config(session: Session) -> Config | None:
-    """Take what the session lacks from the config of this host's node, and return that config.
+    """Fill in missing connection settings from the local node's config and return that config.
 
-    Returns None if nothing is lacking, if the host has no valid config, or if an address is not in that config.
+    Return None if nothing is missing, there is no valid local config, or the user specified an address that the config
+    does not list.
     """
     addresses = ",".join(session.addresses) or os.environ.get(ADDRESS_VARIABLE, "")
     has_ca = session.ca is not None or bool(os.environ.get(CA_VARIABLE))
@@ -91,23 +92,23 @@ def use_local_config(session: Session) -> Config | None:
 
     try:
         config = load_as_unit(Path(DEFAULT_CONFIG), "replicad", unused=OVERRIDES)
-    except ConfigError:  # such as the package's example
+    except ConfigError:  # for example, the unedited sample config from the package
         return None
     configured = {address_for(session, node) for node in config.nodes}
     if addresses and not configured.issuperset(addresses.split(",")):
-        return None  # the user may mean another cluster, with another CA
+        return None  # this may be a different cluster with a different CA
     fill_from_config(session, config)
     return config
 
 
 def find_encryption(key_file: Path | None) -> Encryption | None:
-    """Return the keys from the file, else from the environment, else None. Raises KeyFileError."""
+    """Load encryption keys from ``key_file`` or the environment; None if there are none. Raises KeyFileError."""
     keys = fernet_keys.from_file(key_file) if key_file is not None else fernet_keys.from_environment()
     return Encryption(keys) if keys else None
 
 
 def make_client(session: Session, *, timeout_s: float, encryption: Encryption | None = None) -> AsyncClient:
-    """Return a client for :func:`node_addresses`, with the token in AUTH_TOKEN. Raises click.UsageError."""
+    """Create a client for :func:`node_addresses` that authenticates with AUTH_TOKEN. Raises click.UsageError."""
     return AsyncClient(
         node_addresses(session),
         stream=session.stream or False,
@@ -120,23 +121,23 @@ def make_client(session: Session, *, timeout_s: float, encryption: Encryption | 
 
 
 def status_by(client: AsyncClient) -> Callable[[str], Coroutine[Any, Any, Status]]:
-    """Return a function that gets the status of the node at an address.
+    """Return a function that fetches a node's status by address.
 
-    It resolves the host name first, so that a slow resolver does not count against the node's timeout.
+    The hostname is resolved first, so that slow DNS does not count against the node's timeout.
     """
 
-    async def ask(address: str) -> Status:
+    async def fetch(address: str) -> Status:
         try:
-            await resolve_patiently(checked_address(address))
+            await resolve_with_timeout(checked_address(address))
         except ConnectionError as exc:
             raise Unavailable(str(exc)) from exc
         return await client.status(address)
 
-    return ask
+    return fetch
 
 
 def run(work: Coroutine[Any, Any, _Result]) -> _Result:
-    """Run a command's work. Ctrl-C cancels it and raises Interrupted."""
+    """Run a command's coroutine. Ctrl-C cancels it and raises Interrupted."""
     try:
         return asyncio.run(work)
     except KeyboardInterrupt:
@@ -146,7 +147,7 @@ def run(work: Coroutine[Any, Any, _Result]) -> _Result:
 def run_with_client(
     session: Session, call: Callable[[AsyncClient], Awaitable[_Result]], *, timeout_s: float
 ) -> _Result:
-    """Return the result of ``call`` with a new client, which is closed afterwards. Ctrl-C raises Interrupted."""
+    """Run ``call`` with a temporary client and return its result. Ctrl-C raises Interrupted."""
 
     async def connect_and_call() -> _Result:
         async with make_client(session, timeout_s=timeout_s) as client:
@@ -156,13 +157,13 @@ def run_with_client(
 
 
 def run_until_signal(work: Coroutine[Any, Any, _Result]) -> _Result:
-    """Run work that SIGTERM cancels as Ctrl-C does, so that the caller can clean up or report what was not posted."""
+    """Like :func:`run`, but also cancel on SIGTERM, so that the caller can clean up or report unposted messages."""
 
     async def until_sigterm() -> _Result:
         loop = asyncio.get_running_loop()
 
         def terminate(*_: object) -> None:
-            signal.signal(signal.SIGTERM, signal.SIG_DFL)  # a second one ends the process, even if its output blocks
+            signal.signal(signal.SIGTERM, signal.SIG_DFL)  # a second SIGTERM kills us, even if output is blocked
             loop.call_soon_threadsafe(stop, Interrupted(TERMINATED))
 
         with stoppable() as stop:
@@ -177,7 +178,7 @@ def run_until_signal(work: Coroutine[Any, Any, _Result]) -> _Result:
 
 @contextmanager
 def stoppable() -> Iterator[Callable[[Exception], None]]:
-    """Yield a function that cancels the current task. The context then raises the exception that it was called with."""
+    """Yield a ``stop(exception)`` function that cancels the current task and makes the block raise that exception."""
     task = asyncio.current_task()
     reasons: list[Exception] = []
 

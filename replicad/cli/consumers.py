@@ -1,9 +1,4 @@
-"""``replicad-cli consumers``.
-
-A *consumer* is a named reader whose *position*, the offset of its next record, is stored in the log. The *begin* is the
-oldest offset that a log still keeps. Retention can wait for a consumer before it drops records. For an archiver, it
-waits for a *release*: the statement that the records are intact in the archive.
-"""
+"""The ``replicad-cli consumers`` commands."""
 
 from __future__ import annotations
 
@@ -33,72 +28,73 @@ _PLACE = "start|end|OFFSET|TIME"
 
 @contextmanager
 def consumer_remedies(name: str = "") -> Iterator[None]:
-    """Replace the usual remedies, which are about messages and tokens, in the errors about a consumer.
+    """Replace the default remedies, which refer to messages and tokens, with ones that apply to consumers.
 
-    ``name`` is the consumer whose records are being read, if any.
+    ``name`` is the consumer that is reading records, if any.
     """
     try:
         yield
     except OffsetExpired as error:
         failure = service_failure(error)
-        how = f"replicad-cli consumers reset {name} --to start" if name else "give the position start"
-        failure.remedy = f"to skip the dropped records: {how}"
+        how = f"replicad-cli consumers reset {name} --to start" if name else "specify `start` as the position"
+        failure.remedy = f"to skip the deleted records: {how}"
         raise failure from error
     except (NotFound, Forbidden) as error:
         failure = service_failure(error)
         if isinstance(error, NotFound) or error.variant in (ErrorVariant.NOT_OWNER, ErrorVariant.LIMITED):
-            failure.remedy = ""  # the node's message says what an admin can do
+            failure.remedy = ""  # the node's error message already includes a remedy
         raise failure from error
 
 
-def _ask(session: Session, timeout_s: float, call: Callable[[AsyncClient], Awaitable[T]]) -> T:
-    """Return the result of one call about consumers."""
+def _request(session: Session, timeout_s: float, call: Callable[[AsyncClient], Awaitable[T]]) -> T:
+    """Run a single consumer request and return its result."""
     with consumer_remedies():
         return run_with_client(session, call, timeout_s=timeout_s)
 
 
 def _show(session: Session, verb: str, consumer: Consumer) -> None:
-    """Print a consumer after a change. ``verb`` names the change, such as "added"."""
-    text = (
-        f"{verb} the consumer {consumer.name}: position {consumer.position}, lag {count_text(consumer.lag, 'record')}"
-    )
-    if consumer.given_up > consumer.begin:  # --give-up-below covers records that the log still has
-        text += f"; offsets {consumer.begin} to {consumer.given_up - 1} are given up"
+    """Print the state of a consumer after a change. ``verb`` describes the change, for example "added"."""
+    text = f"{verb} consumer {consumer.name}: position {consumer.position}, lag {count_text(consumer.lag, 'record')}"
+    if consumer.given_up > consumer.begin:  # --give-up-below covers records that are still in the log
+        text += f"; offsets {consumer.begin} to {consumer.given_up - 1} may be deleted without being archived"
     Output(session).show_completed(text, consumer._asdict())
 
 
-def note_archive(output: Output, consumer: Consumer) -> None:
-    """Say that moving the consumer of an archiver skips nothing."""
-    if consumer.released is not None:  # only an archiver releases records to retention
+def warn_if_archiver(output: Output, consumer: Consumer) -> None:
+    """Warn that changing an archiver's position does not make it skip records."""
+    if consumer.released is not None:  # only archivers issue deletion approvals
         output.hint(
-            f"{consumer.name} is the consumer of an archiver, which continues at the end of its archive whatever the "
-            "position is; only the archiver lets retention drop records"
+            f"{consumer.name} belongs to an archiver, which resumes from the end of its archive regardless of this "
+            "position; only the archiver can approve records for deletion"
         )
 
 
 def _options(function: Callable[..., None]) -> Callable[..., None]:
-    """Add the options that all of these commands have, and pass the session."""
+    """Add the options shared by all consumer commands and pass in the session."""
     function = click.pass_obj(function)
     function = common_options(function)
-    return timeout_option(DEFAULT_TIMEOUT, "How long to wait for an answer.")(function)
+    return timeout_option(DEFAULT_TIMEOUT, "How long to wait for a response.")(function)
 
 
 def _settings(function: Callable[..., None]) -> Callable[..., None]:
-    """Add the options for a consumer's settings, which ``add`` and ``reset`` share."""
+    """Add the consumer settings shared by ``add`` and ``reset``."""
     function = click.option(
         "--plain/--no-plain",
         default=None,
-        help="It is no archive: in retention.wait_for, its position alone lets the nodes drop records.",
+        help="Declare that the consumer is not an archiver. If it is listed in retention.wait_for, records can then be "
+        "deleted as soon as its position has passed them.",
     )(function)
     function = click.option(
         "--warn-after",
         "warn_after_s",
         type=period,
         metavar="PERIOD",
-        help="The status is a warning while a record has waited longer; at first 3h.",
+        help="Report a warning in the cluster status if a record is pending for longer than this (initially 3h).",
     )(function)
     return click.option(
-        "--owner", metavar="PRINCIPAL", help="Who may move the position forward, besides admins; needs the role reader."
+        "--owner",
+        metavar="PRINCIPAL",
+        help="Principal allowed to advance the position, in addition to admins. Must have the `reader` role.",
     )(function)
 
 
@@ -109,7 +105,7 @@ def _settings(function: Callable[..., None]) -> Callable[..., None]:
     epilog=epilog(
         """\
 POSITION: the offset of the next record to process.
-LAG, AGE: the number of records that wait, and the age of the first one.""",
+LAG, AGE: the number of pending records and the age of the oldest one.""",
         _FIELDS,
         """\
 Examples:
@@ -121,23 +117,25 @@ Examples:
 def command(session: Session, timeout_s: float) -> None:
     """List, add, reset and remove named consumers.
 
-    A consumer is a name with a position, which is stored in the log. Without a command, this lists them. All
-    changes need the role admin.
+    A consumer is a named reader whose position is stored in the log. Without a subcommand, this command lists the
+    consumers. All changes require the `admin` role.
     """
     if click.get_current_context().invoked_subcommand:
         return
     output = Output(session)
 
-    async def ask(client: AsyncClient) -> tuple[list[Consumer], Principal]:
+    async def fetch(client: AsyncClient) -> tuple[list[Consumer], Principal]:
         return await client.list_consumers(), await client.principal()
 
-    consumers, principal = _ask(session, timeout_s, ask)
+    consumers, principal = _request(session, timeout_s, fetch)
     titles = ("NAME", "POSITION", "LAG", "AGE", "WARN-AFTER", "OWNER")
     output.table(titles, [(_cells(consumer), consumer._asdict()) for consumer in consumers])
     if limited := [escape_text(consumer.name) for consumer in consumers if consumer.limited]:
-        output.hint(f"these have read only some streams, so retention does not follow them: {', '.join(limited)}")
+        output.hint(
+            f"these consumers have read only some streams, so they do not advance retention: {', '.join(limited)}"
+        )
     if principal.streams:
-        output.note(f"the token is limited to streams, so this shows only the consumers that {principal.name} owns")
+        output.note(f"the token is stream-limited, so only consumers owned by {principal.name} are shown")
     elif not consumers:
         output.hint("there are no consumers; to add one: replicad-cli consumers add NAME --from start")
 
@@ -154,7 +152,7 @@ def _cells(consumer: Consumer) -> list[str]:
         _FIELDS,
         """\
 Examples:
-  # For a program with the token "siem", which gets the whole log
+  # For a program that reads the entire log with the "siem" token
   replicad-cli consumers add siem --from start --owner siem
 
   # For a nightly job that needs only new records
@@ -162,12 +160,12 @@ Examples:
     )
 )
 @click.argument("name")
-@click.option("--from", "place", required=True, metavar=_PLACE, help="The first position.")
+@click.option("--from", "place", required=True, metavar=_PLACE, help="Initial position.")
 @_settings
 @_options
 def add(session: Session, /, *, name: str, place: str, owner: str | None, timeout_s: float, **settings: Any) -> None:
     """Create a consumer."""
-    added = _ask(session, timeout_s, lambda client: client.add_consumer(name, place, owner=owner or "", **settings))
+    added = _request(session, timeout_s, lambda client: client.add_consumer(name, place, owner=owner or "", **settings))
     _show(session, "added", added)
 
 
@@ -176,7 +174,7 @@ def add(session: Session, /, *, name: str, place: str, owner: str | None, timeou
         _FIELDS,
         """\
 Examples:
-  # Deliver the last two days again
+  # Redeliver the last two days of records
   replicad-cli consumers reset siem --to 2d
 
   # Change only the owner
@@ -184,24 +182,24 @@ Examples:
     )
 )
 @click.argument("name")
-@click.option("--to", "place", metavar=_PLACE, help="The new position.")
+@click.option("--to", "place", metavar=_PLACE, help="New position.")
 @click.option(
     "--give-up-below",
     type=offset,
     metavar="OFFSET",
-    help="Let retention drop the records below this offset, even if they are not archived. They can be lost for ever.",
+    help="Allow retention to delete records below OFFSET even if they are not archived. They may be lost permanently.",
 )
 @_settings
 @_options
 def reset(session: Session, /, *, name: str, timeout_s: float, **changes: Any) -> None:
-    """Change the position or the settings of a consumer.
+    """Change a consumer's position or settings.
 
-    A running replicad-cli consume of this name ends with exit code 6.
+    If replicad-cli consume is running for this consumer, it exits with code 6.
     """
-    consumer = _ask(session, timeout_s, lambda client: client.reset_consumer(name, **changes))
+    consumer = _request(session, timeout_s, lambda client: client.reset_consumer(name, **changes))
     _show(session, "reset", consumer)
     if changes["place"] not in (None, "start"):  # the admin may have meant to skip records
-        note_archive(Output(session), consumer)
+        warn_if_archiver(Output(session), consumer)
 
 
 @command.command(epilog=epilog(_FIELDS, "Examples:\n  replicad-cli consumers remove siem"))
@@ -209,4 +207,4 @@ def reset(session: Session, /, *, name: str, timeout_s: float, **changes: Any) -
 @_options
 def remove(session: Session, name: str, timeout_s: float) -> None:
     """Remove a consumer."""
-    _show(session, "removed", _ask(session, timeout_s, lambda client: client.remove_consumer(name)))
+    _show(session, "removed", _request(session, timeout_s, lambda client: client.remove_consumer(name)))

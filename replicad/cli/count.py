@@ -1,4 +1,4 @@
-"""``replicad-cli count``."""
+"""The ``replicad-cli count`` command."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import click
 
 from replicad.admin.text import escape_text
 from replicad.cli.connect import DEFAULT_TIMEOUT, make_client, run
-from replicad.cli.filters import QUERY_HELP, Notes, QueryCommand, filter_options
+from replicad.cli.filters import QUERY_HELP, HintPrinter, QueryCommand, filter_options
 from replicad.cli.options import FORMATS, Session, common_options, epilog, offset, period, timeout_option
 from replicad.cli.output import Output
 from replicad.cli.records import field_names
@@ -22,15 +22,15 @@ from replicad.wire.csv_text import csv_head, csv_line
 from replicad.wire.json_text import time_text
 from replicad.wire.periods import Periods
 
-MAX_EMPTY_ROWS = 6  # a longer run of empty periods takes one line
+MAX_EMPTY_ROWS = 6  # longer runs of empty periods are collapsed into one row
 MAX_BAR_WIDTH = 40
 _EIGHTHS = "▏▎▍▌▋▊▉█"
-#: How much of 2027-01-31T12:00:00.000Z tells periods apart whose length is a multiple of so many ms.
+#: Maps a time unit in ms to the number of characters of 2027-01-31T12:00:00.000Z needed to label its multiples.
 _TIME_CHARS = {DAY_S * 1000: 10, 60_000: 16, 1000: 19, 1: 23}
 
 
 def _checked_period(text: str) -> str:
-    """Return a valid period as text, because the library needs its unit."""
+    """Validate a period but return the original string, because the client library needs the unit."""
     period(text)
     return text
 
@@ -41,20 +41,20 @@ def _checked_period(text: str) -> str:
     epilog=epilog(
         QUERY_HELP,
         """\
-Without --by and --every, text output is only the number. Otherwise a pipe
-  gets a line for each row, separated by tabs: the start of the period, the
-  values (- for records without the field), and the count.
-JSON is one object: total, by, every_ms, rows (time, values, count),
+Without --by or --every, text output is just the total. Otherwise, piped
+  output has one tab-separated line per row: the start of the period, the
+  values (- if the field is missing), and the count.
+JSON output is one object: total, by, every_ms, rows (time, values, count),
   distinct, missing, from_offset, before_offset, stale, explanation.""",
         """\
 Examples:
-  # Count the deletions of the last day
+  # Count deletions in the last 24 hours
   replicad-cli count verb:delete --since 24h
 
-  # Show the ten users who were refused most often
+  # Show the ten users who were denied access most often
   replicad-cli count 'code:(401 OR 403)' --by user.name --top 10
 
-  # Show in which hours logins failed
+  # Count failed logins per hour
   replicad-cli count '"login failed"' --every 1h --clock event""",
     ),
 )
@@ -63,46 +63,45 @@ Examples:
     multiple=True,
     metavar="FIELD",
     callback=field_names,
-    help="Count each value of this field; can be given twice.",
+    help="Group by this field; can be specified twice.",
 )
-@click.option(
-    "--top", type=click.IntRange(1), metavar="N", help="Print only the N values that are most frequent overall."
-)
+@click.option("--top", type=click.IntRange(1), metavar="N", help="Print only the N most frequent values overall.")
 @click.option("--rarest", type=click.IntRange(1), metavar="N", help="Print only the N least frequent values instead.")
 @click.option(
     "--every",
     type=_checked_period,
     metavar="PERIOD",
-    help="Count each period in UTC, such as 10m, 1d, 1w (ISO weeks) or 1y (calendar years).",
+    help="Group by UTC time period, such as 10m, 1d, 1w (ISO weeks) or 1y (calendar years).",
 )
 @filter_options
-@click.option("--from", "from_offset", type=offset, metavar="N", help="Only records from this offset on.")
+@click.option("--from", "from_offset", type=offset, metavar="N", help="Only records at or after this offset.")
 @click.option("--before", "before_offset", type=offset, metavar="N", help="Only records below this offset.")
 @click.option(
     "--level",
     type=click.Choice(COUNT_LEVELS),
     default="committed",
     show_default=True,
-    help="Which records to count; committed: those that cannot be lost; linearizable: the newest committed ones, "
-    "confirmed by the master.",
+    help="Consistency level. committed counts only records that cannot be lost; linearizable also confirms with the "
+    "master that the result is up to date.",
 )
 @click.option("--min-offset", type=offset, metavar="N", help="Wait until the node has the record at this offset.")
 @click.option("--scan", is_flag=True, help="Read all records instead of using the search index; much slower.")
-@timeout_option(DEFAULT_TIMEOUT, "How long to wait for an answer.")
+@timeout_option(DEFAULT_TIMEOUT, "How long to wait for a response.")
 @partial(common_options, formats=(*FORMATS, "csv"))
 @click.pass_obj
 def command(session: Session, /, *, timeout_s: float, **options: Any) -> None:
-    """Count records: in all, by the values of fields, or over time.
+    """Count records, optionally grouped by field value or time.
 
-    A count is exact, or it fails. A record with several values of a field counts once for each of them.
+    Counts are always exact: the command fails rather than return an estimate. If a field has multiple values, the
+    record is counted once per value.
     """
     if options["top"] and options["rarest"]:
-        raise click.UsageError("give either --top or --rarest")
+        raise click.UsageError("--top and --rarest are mutually exclusive")
     cut = "rarest" if options["rarest"] else "top"
     if options[cut] and not options["by"]:
-        raise click.UsageError(f"--{cut} ranks the values of a field: add --by FIELD.")
+        raise click.UsageError(f"--{cut} requires --by FIELD")
     output = Output(session)
-    notes = Notes(output, options)
+    hints = HintPrinter(output, options)
 
     async def work() -> Counts:
         async with make_client(session, timeout_s=timeout_s) as client:
@@ -110,12 +109,12 @@ def command(session: Session, /, *, timeout_s: float, **options: Any) -> None:
                 return await client.count(**options, all_notes=True, progress=progress.show)
 
     counts = run(work())
-    with notes.around_answer(counts.explanation, is_empty=not counts.total):
+    with hints.around_results(counts.explanation, is_empty=not counts.total):
         print_counts(output, counts, cut=cut)
 
 
 def print_counts(output: Output, counts: Counts, *, cut: str = "top") -> None:
-    """Print the counts in the output's format. ``cut`` says which values they have if not all: "top" or "rarest"."""
+    """Print counts in the selected format. ``cut`` is how the values were limited, if at all: "top" or "rarest"."""
     has_rows = counts.by or counts.every_ms
     if output.csv:
         time_title = ["time"] if counts.every_ms else []
@@ -137,7 +136,7 @@ def _time_cell(row: CountRow) -> list[str]:
 
 
 def _chart(counts: Counts, *, bar_ends: str) -> list[str]:
-    """Return the titles, and a line with a bar for each row. The values come last, because they can be long."""
+    """Render a header line and one bar per row. Field values come last because they can be long."""
     every_ms = counts.every_ms
     greatest = max(row.count for row in counts.rows)
     bar_width = min(MAX_BAR_WIDTH, shutil.get_terminal_size().columns // (5 if counts.by else 2))
@@ -170,7 +169,7 @@ def _period_text(start_ms: int, every_ms: int) -> str:
 
 
 def _bar(width: float, ends: str) -> str:
-    """Return a bar that is never empty. ``ends`` has the parts of one character, from the thinnest to the whole."""
+    """Render a non-empty bar. ``ends`` lists the block characters from thinnest to full width."""
     steps = max(1, round(width * len(ends)))
     whole, end = divmod(steps - 1, len(ends))
     return ends[-1] * whole + ends[end]
@@ -184,5 +183,5 @@ def _summary(counts: Counts, cut: str) -> str:
         if counts.missing:
             text += ", counting (none) as one"
     if sum(row.count for row in counts.rows) > counts.total:
-        text += "; a record with several values counts for each"
+        text += "; records with multiple values are counted once per value"
     return text

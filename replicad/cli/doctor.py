@@ -1,4 +1,4 @@
-"""``replicad-cli doctor``. :mod:`replicad.admin.doctor` has the checks."""
+"""The ``replicad-cli doctor`` command. The checks are in :mod:`replicad.admin.doctor`."""
 
 from __future__ import annotations
 
@@ -27,23 +27,23 @@ _COLORS = {Result.OK: "green", Result.WARNING: "yellow", Result.FAILED: "red", R
         """\
 Checks:
   config, key, certificate, tokens, data, disk, log: the node's files
-  service: the same files with the rights of the systemd unit (as root)
-  names: the host names in the config resolve
-  listen: the node has its ports, or can get them
-  node: it runs with this config and release, and reports no problem
-  outbound: this host reaches each node
-  peers: the problems that the other nodes report, such as a lost link
-  cluster: the verdict of replicad-cli status
+  service: the systemd unit can access those files (requires root)
+  names: the hostnames in the config resolve
+  listen: the node is listening on its ports, or can bind to them
+  node: the node is running this config and release and reports no problems
+  outbound: every node is reachable from this host
+  peers: problems reported by other nodes, such as a lost connection
+  cluster: the verdict from replicad-cli status
   time-sync: this host's clock is synchronized
 Exit code 0: no check failed, but there may be warnings; 13: a check failed.
 JSON fields, one object per line: check, result (ok, warning, failed or
   skipped), message, remedy.""",
         """\
 Examples:
-  # Check the node of this host
+  # Check the local node
   sudo replicad-cli doctor
 
-  # Check a node of `replicad dev`
+  # Check a `replicad dev` node
   replicad-cli doctor --config replicad-dev/node-1/replicad.yaml
 
   # List only the problems
@@ -51,17 +51,17 @@ Examples:
     ),
 )
 @config_option("Config of the node to check.")
-@timeout_option("5s", "How long to wait for the disk, and for each answer from the network.")
+@timeout_option("5s", "How long to wait for the disk and for each network response.")
 @output_option
 @click.pass_obj
 def command(session: Session, *, config_file: Path, timeout_s: float) -> int:
-    """Check this host's node, and say what to do about each problem.
+    """Diagnose problems with the local node and suggest fixes.
 
-    Run it on the node's host, as root or as the daemon's user. The node may be running or stopped. The command changes
-    nothing.
+    Run this command on the node's host, as root or as the daemon user. It makes no changes and works whether or not the
+    node is running.
 
-    With TLS, it asks the other nodes with this node's certificate, and needs no token. It uses AUTH_TOKEN without TLS,
-    and if this node's certificate cannot be used.
+    With TLS, the command authenticates to the other nodes with the local node's certificate, so no token is needed. It
+    falls back to AUTH_TOKEN if TLS is disabled or the certificate is unusable.
     """
     from replicad.admin.doctor.diagnose import diagnose  # noqa: PLC0415
     from replicad.cli.connect import run  # noqa: PLC0415 - slow to import; --help does not need them
@@ -79,7 +79,7 @@ def command(session: Session, *, config_file: Path, timeout_s: float) -> int:
 
 
 def _text(finding: Finding, output: Output) -> str:
-    """Return a line with the columns result, check and message. A remedy goes on a second line, below the message."""
+    """Format a finding as result, check and message columns, with any remedy on a second line."""
     result = output.style(finding.result.ljust(_RESULT_WIDTH), fg=_COLORS[finding.result])
     text = f"{result} {finding.check.ljust(_CHECK_WIDTH)} {escape_text(finding.message)}"
     if finding.remedy:
@@ -88,8 +88,8 @@ def _text(finding: Finding, output: Output) -> str:
 
 
 def _summary(findings: Sequence[Finding]) -> str:
-    """Return the last line of the report, which counts the findings by result."""
+    """Return the report's summary line, which counts the findings by result."""
     counts = Counter(finding.result for finding in findings)
     warnings = count_text(counts[Result.WARNING], "warning")
     text = f"{counts[Result.OK]} ok, {warnings}, {counts[Result.FAILED]} failed, {counts[Result.SKIPPED]} skipped"
-    return f"{text}; begin with the first failure, which may cause the others" if counts[Result.FAILED] > 1 else text
+    return f"{text}; start with the first failure, which may cause the others" if counts[Result.FAILED] > 1 else text

@@ -1,9 +1,9 @@
-"""Error messages and exit codes: turn an exception into what standard error shows.
+"""Conversion of exceptions into error messages and exit codes.
 
-A message has up to three parts: what happened, whether the posted message was applied, and what to do.
+An error report has up to three parts: what happened, whether the posted message was applied, and what to do next.
 
-*Applied* means that the message is in the log. After a timeout that can be unknown, and a script must then repeat the
-post with the same id, or risk storing it twice.
+A message is *applied* if it is in the log. After a timeout the outcome can be unknown, in which case a script must
+retry with the same ID or risk storing the message twice.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ if TYPE_CHECKING:  # the client imports gRPC, which is slow
 
 INTERRUPTED = 130  # 128 + SIGINT, as in a shell
 TERMINATED = 143  # 128 + SIGTERM
-CLOSED_OUTPUT = 141  # 128 + SIGPIPE, as other programs end in `list | head`
+CLOSED_OUTPUT = 141  # 128 + SIGPIPE, the conventional status in pipelines such as `list | head`
 
 #: The meaning of each exit code, for `replicad-cli --help` and the man pages.
 EXIT_CODES: dict[int, str] = {
@@ -58,17 +58,17 @@ EXIT_CODES: dict[int, str] = {
     Exit.USAGE: "invalid command line or request",
     Exit.CONFIG: "invalid configuration, key file or data directory",
     Exit.DENIED: "missing or invalid credentials, or a missing role",
-    Exit.NOT_FOUND: "the id does not exist, or the offset is no longer stored",
-    Exit.CONFLICT: "another message has the id, or the log does not have the expected size",
+    Exit.NOT_FOUND: "the ID does not exist, or the offset is no longer stored",
+    Exit.CONFLICT: "the ID belongs to another message, or the log size is not as expected",
     Exit.TRY_AGAIN: "temporarily unavailable; nothing was applied",
-    Exit.CONCERN_TIMEOUT: "applied, but not on the requested number of nodes in time",
-    Exit.UNKNOWN_OUTCOME: "no answer; the message may have been applied",
-    Exit.VERIFY_FAILED: "verification of a log, a backup, a receipt or a checkpoint failed",
-    Exit.STORAGE: "disk error, full disk or damaged data",
-    Exit.NO_POSTS: "status: the cluster accepts no posts, or its log has forked",
+    Exit.CONCERN_TIMEOUT: "applied, but the write concern was not met in time",
+    Exit.UNKNOWN_OUTCOME: "no response; the message may have been applied",
+    Exit.VERIFY_FAILED: "verification of a log, backup, receipt or checkpoint failed",
+    Exit.STORAGE: "disk error, full disk or corrupt data",
+    Exit.NO_POSTS: "status: the cluster cannot accept posts, or its log has forked",
     Exit.CHECK_FAILED: "doctor: at least one check failed",
-    Exit.POLICY_OUTDATED: "keys or voters have changed, so another policy is needed",
-    Exit.DROPPED: "records were dropped: use --keep, or a newer --checkpoint",
+    Exit.POLICY_OUTDATED: "keys or voters have changed, so a different policy is needed",
+    Exit.DROPPED: "records were deleted; use --keep or a newer --checkpoint",
     INTERRUPTED: "interrupted by Ctrl-C",
     CLOSED_OUTPUT: "standard output was closed by its reader (no message)",
     TERMINATED: "terminated by SIGTERM",
@@ -82,26 +82,26 @@ _REMEDIES: dict[type[ReplicadError], str] = {
     Forbidden: "use a token with the required role",
     OffsetExpired: "start at a later offset",
     NotMaster: "add the master's address to --address or REPLICAD_ADDRESS",
-    Unavailable: "check that the nodes run, and check --address or REPLICAD_ADDRESS; then try again",
+    Unavailable: "check that the nodes are running and that --address or REPLICAD_ADDRESS is correct, then retry",
     RateLimited: "try again later, or post more slowly",
-    StorageFull: "free disk space on the master; it then accepts posts again automatically",
-    PeerError: "read from another node, and check the log of this node",
+    StorageFull: "free disk space on the master; it will resume accepting posts automatically",
+    PeerError: "read from another node and check this node's diagnostic log",
 }
 
-#: The remedy for payloads that are too large; the log's format sets the maximum.
+#: The remedy for oversized payloads. The maximum is imposed by the log format.
 RAISE_LIMIT = "raise limits.payload in every node's config (maximum: 64MiB)"
 
-#: Exit codes that mean that the message is not in the log.
+#: Exit codes that guarantee the message is not in the log.
 NOTHING_APPLIED = (Exit.USAGE, Exit.DENIED, Exit.TRY_AGAIN)
 
-#: Errors of the disk; all others are errors of the path.
+#: Errors that indicate a disk problem. Any other errno is attributed to the path.
 _DISK_ERRORS = (errno.EIO, errno.ENOSPC, errno.EDQUOT, errno.EROFS)
 
 
 class Interrupted(Exception):
-    """Ctrl-C or SIGTERM, raised after the work was cancelled.
+    """Raised after Ctrl-C or SIGTERM has canceled the command.
 
-    It replaces KeyboardInterrupt, which click would catch to print a message of its own.
+    Used instead of KeyboardInterrupt, which click would intercept to print its own message.
     """
 
     def __init__(self, exit_code: int = INTERRUPTED) -> None:
@@ -111,11 +111,11 @@ class Interrupted(Exception):
 
 @dataclass(eq=False)
 class Failure(Exception):
-    """A complete error message with its exit code.
+    """A user-facing error report with its exit code.
 
-    ``code`` and ``name`` are those of docs/understand/semantics.md. For an error that no node reported, ``code`` is
-    None and ``name`` is the exit code's. ``facts`` are additional JSON fields. ``excerpt`` shows people where the
-    fault is in their input.
+    ``code`` and ``name`` are defined in docs/understand/semantics.md. If the error did not come from a node, ``code``
+    is None and ``name`` is the name of the exit code. ``facts`` holds additional JSON fields, and ``excerpt`` points to
+    the error in the user's input.
     """
 
     message: str
@@ -132,20 +132,20 @@ class Failure(Exception):
         self.name = self.name or Exit(self.exit_code).name
 
     def of_post(self, error: ServiceError) -> Failure:
-        """Add whether the message was applied. If that is unknown, the exit code must not mean "not applied"."""
+        """Record whether the message was applied. If unknown, avoid any exit code that implies it was not."""
         self.applied = error.applied
         if self.applied is Applied.UNKNOWN and self.exit_code in NOTHING_APPLIED:
             self.exit_code = Exit.UNKNOWN_OUTCOME
         return self
 
     def of_posted(self, posted: Posted) -> Failure:
-        """Add that the message is in the log, despite the error."""
+        """Record that the message is in the log despite the error."""
         self.applied = Applied.YES
         self.facts |= {"id": posted.id, "offset": posted.offset, "nodes": posted.nodes}
         return self
 
     def as_json(self) -> str:
-        """Return the error as a JSON object on one line."""
+        """Format the error as a single-line JSON object."""
         fields = {
             "code": self.code,
             "name": self.name,
@@ -158,7 +158,7 @@ class Failure(Exception):
         return to_json(fields)
 
     def as_text(self) -> str:
-        """Return the lines with the error, whether the message was applied, and what to do."""
+        """Format the error as ``error:``, ``applied:`` and ``try:`` lines."""
         status = "" if self.code is None else f" ({self.code} {self.name})"
         lines = [f"error: {self.message}{status}"]
         if self.excerpt:
@@ -170,7 +170,7 @@ class Failure(Exception):
         return "\n".join(lines)
 
     def _applied_text(self) -> str:
-        """Return whether the message was applied; if so, also where, as far as that is known."""
+        """Describe whether the message was applied, including its offset and node count if known."""
         text: str = self.applied.value
         offset = self.facts.get("offset")
         if self.applied is not Applied.YES or offset is None:
@@ -182,9 +182,9 @@ class Failure(Exception):
 
 
 def input_failure(exc: OSError) -> Failure:
-    """Return the error for a standard input that cannot be read."""
+    """Return the Failure for a read error on standard input."""
     return Failure(
-        f"standard input cannot be read: {exc.strerror}",
+        f"cannot read standard input: {exc.strerror}",
         exit_code=Exit.USAGE,
         applied=Applied.NO,
         remedy="redirect standard input from a file or a pipe",
@@ -192,12 +192,12 @@ def input_failure(exc: OSError) -> Failure:
 
 
 def output_failure(exc: OSError) -> Failure:
-    """Return the error for a standard output that cannot be written."""
-    return Failure(f"standard output cannot be written: {exc.strerror}", exit_code=Exit.STORAGE)
+    """Return the Failure for a write error on standard output."""
+    return Failure(f"cannot write to standard output: {exc.strerror}", exit_code=Exit.STORAGE)
 
 
 def service_failure(error: ServiceError) -> Failure:
-    """Return the message for a service error of a command that posts nothing."""
+    """Convert a service error to a Failure. For posts, use :func:`post_failure`."""
     return Failure(
         error.message,
         exit_code=error.exit_code,
@@ -209,7 +209,7 @@ def service_failure(error: ServiceError) -> Failure:
 
 
 def id_arguments(message_id: str) -> str:
-    """Return an id for the command in a remedy; with --stream if the environment would put another one before it."""
+    """Quote an ID for a suggested command, adding --stream if REPLICAD_STREAM would prepend a different stream."""
     stream = stream_of(message_id)
     if stream and os.environ.get(STREAM_VARIABLE, stream) != stream:
         return f"{shlex.quote(message_id)} --stream {stream}"
@@ -217,26 +217,30 @@ def id_arguments(message_id: str) -> str:
 
 
 def post_failure(error: ServiceError, *, message_id: str) -> Failure:
-    """Return the message for a service error of the post with this id."""
+    """Convert the service error from a failed post to a Failure."""
     failure = service_failure(error).of_post(error)
     failure.facts["id"] = message_id
     quoted = id_arguments(message_id)
     id_option = f"--id {quoted}"
     if isinstance(error, WriteConcernTimeout):
-        # If another node becomes the master before a majority has the record, the record goes to quarantine.
+        # If the master changes before the record reaches a majority, the record is quarantined.
         failure.remedy = (
-            "replication continues; until a majority has the message, it can be lost; to wait for that, "
+            "replication continues, but the message can be lost until it reaches a majority; to keep waiting, "
             f"post the same message again with {id_option}"
         )
-    elif isinstance(error, IdConflict) and error.applied is Applied.UNKNOWN:  # no key decrypts the other message
+    elif isinstance(error, IdConflict) and error.applied is Applied.UNKNOWN:  # cannot decrypt the stored message
         failure.remedy = (
             f"provide all encryption keys, newest first, and post the message again with {id_option}; "
-            f"to see the message with this id: replicad-cli list --from {error.offset} --limit 1"
+            f"to see the existing message: replicad-cli list --from {error.offset} --limit 1"
         )
     elif isinstance(error, OutcomeUnknown) or error.applied is Applied.UNKNOWN:
         failure.remedy = f"replicad-cli outcome {quoted}, or post the same message again with {id_option}"
     elif isinstance(error, IdConflict):
-        how_to_see = "" if error.offset is None else f"; to see it: replicad-cli list --from {error.offset} --limit 1"
+        how_to_see = (
+            ""
+            if error.offset is None
+            else f"; to see the existing message: replicad-cli list --from {error.offset} --limit 1"
+        )
         failure.remedy = f"use another --id, or omit --id{how_to_see}"
     elif isinstance(error, TooLarge):
         failure.remedy = f"split the message, or {RAISE_LIMIT}"
@@ -244,9 +248,9 @@ def post_failure(error: ServiceError, *, message_id: str) -> Failure:
 
 
 def interrupted_post(message_id: str, exit_code: int) -> Failure:
-    """Return the message for Ctrl-C or SIGTERM during a post. It shows the id, which may be recorded nowhere else."""
+    """Return the Failure for an interrupted post. It includes the ID, which may not be recorded anywhere else."""
     failure = post_failure(
-        OutcomeUnknown(f"interrupted while posting the message with id {message_id}"), message_id=message_id
+        OutcomeUnknown(f"interrupted while posting the message with ID {message_id}"), message_id=message_id
     )
     failure.exit_code = exit_code
     failure.name = "INTERRUPTED"
@@ -255,7 +259,7 @@ def interrupted_post(message_id: str, exit_code: int) -> Failure:
 
 
 def expected_failure(exc: BaseException) -> Failure | None:
-    """Return the message for an exception; None if the exception is a bug."""
+    """Convert an exception to a Failure, or return None if the exception indicates a bug."""
     failure: Failure | None = None
     match exc:
         case Failure():
@@ -267,7 +271,7 @@ def expected_failure(exc: BaseException) -> Failure | None:
         case VerificationError():
             failure = verification_failure(exc)
         case PeerError():
-            failure = Failure(f"invalid answer from a node: {exc}", exit_code=Exit.FAILED, remedy=_remedy(exc))
+            failure = Failure(f"invalid response from a node: {exc}", exit_code=Exit.FAILED, remedy=_remedy(exc))
         case ReplicadError() if not isinstance(exc, InvariantError):
             failure = Failure(str(exc), exit_code=exc.exit_code)
         case click.UsageError():
@@ -277,7 +281,7 @@ def expected_failure(exc: BaseException) -> Failure | None:
             failure = Failure(_on_one_line(exc), exit_code=Exit.USAGE)
         case OSError(filename=str(path)):
             failure = file_failure(exc, path)
-        case OSError(errno=errno.ENOSPC | errno.EDQUOT | errno.EFBIG):  # no file: click has printed a help page
+        case OSError(errno=errno.ENOSPC | errno.EDQUOT | errno.EFBIG):  # no filename: click failed to print help
             failure = output_failure(exc)
         case OSError():
             failure = Failure(str(exc), exit_code=Exit.FAILED)
@@ -285,13 +289,13 @@ def expected_failure(exc: BaseException) -> Failure | None:
 
 
 def verification_failure(error: VerificationError, *, remedy: str = "") -> Failure:
-    """Return the message for a receipt or a checkpoint that was refused."""
-    text = f"Verification failed at the check {error.check}: {error}"
+    """Return the Failure for a rejected receipt or checkpoint."""
+    text = f"verification failed ({error.check} check): {error}"
     return Failure(text, exit_code=error.exit_code, remedy=remedy, facts={"check": error.check})
 
 
 def file_failure(exc: OSError, path: str) -> Failure:
-    """Return the message for an error of the operating system about a file or directory."""
+    """Return the Failure for an OS error on a file or directory."""
     if exc.errno in _DISK_ERRORS:
         return Failure(f"{path}: {exc.strerror}", exit_code=Exit.STORAGE)
     remedy = "check the path, or use another one"
@@ -301,24 +305,24 @@ def file_failure(exc: OSError, path: str) -> Failure:
 
 
 def _on_one_line(exc: click.ClickException) -> str:
-    """Join the lines of a message; click puts each choice of a missing option on its own line."""
+    """Collapse a message to one line. For a missing option, click lists each choice on a separate line."""
     return re.sub(r"\s*\n\s*", " ", exc.format_message())
 
 
 def unexpected_failure(exc: BaseException) -> Failure:
-    """Return the message for a bug in replicad-cli."""
+    """Return the Failure for a bug in replicad-cli."""
     return Failure(
         f"internal error: {type(exc).__name__}: {exc}",
         exit_code=Exit.FAILED,
         name="INTERNAL_ERROR",
-        remedy="report this bug, with the output above",
+        remedy="report this bug and include the output above",
     )
 
 
 def _remedy(error: ReplicadError) -> str:
-    """Return what the user can do about an error; "" if there is no advice."""
+    """Return the suggested remedy for an error, or an empty string if there is none."""
     if isinstance(error, Unauthorized) and os.environ.get("AUTH_TOKEN"):
-        return "ask the operator for a new token in place of that in AUTH_TOKEN; a new one works after the nodes reload"
+        return "ask the operator for a new token and update AUTH_TOKEN; new tokens take effect after the nodes reload"
     if isinstance(error, NotMaster) and error.master_address:
         return f"the master is {error.master}: use --address {error.master_address}"
     if isinstance(error, NotFound):
@@ -331,7 +335,7 @@ def _remedy(error: ReplicadError) -> str:
 
 
 def _remedy_if_limited() -> str:
-    remedy = "give one of the token's streams with --stream, or set AUTH_TOKEN to a token with more streams"
+    remedy = "select one of the token's streams with --stream, or set AUTH_TOKEN to a token with broader access"
     if stream := os.environ.get(STREAM_VARIABLE):
         return f"{remedy}; {STREAM_VARIABLE} is {stream}"
     return remedy
@@ -339,31 +343,31 @@ def _remedy_if_limited() -> str:
 
 def _remedy_if_not_found(error: NotFound) -> str:
     if error.variant == ErrorVariant.SOURCE_EVENT_ID:
-        return "use the whole id of a record; to see the records: replicad-cli list --id ID"
-    if error.offset:  # the log has dropped the records below it
+        return "use the full record ID; to list the matching records: replicad-cli list --id ID"
+    if error.offset:  # retention has deleted the records below this offset
         return (
-            "check the id, and look in the archive: replicad-archive receipt TARGET ID; a message with the id of a "
-            "dropped record is stored again"
+            "check the ID, or search the archive: replicad-archive receipt TARGET ID; deleted records are not "
+            "deduplicated, so reposting one stores it again"
         )
-    return "check the id and the stream; it is safe to post a message again with the same id and stream"
+    return "check the ID and stream; it is safe to repost a message with the same ID and stream"
 
 
 def _remedy_if_unavailable(error: Unavailable) -> str:
     if error.variant == ErrorVariant.EVENT_TIME_DIFFERS:
-        return "until all nodes have the same search.event_time, ask without --clock event, @event_time and @undated"
+        return "until all nodes have the same search.event_time, avoid --clock event, @event_time and @undated"
     if error.variant == ErrorVariant.STREAMS_DIFFER:
-        return "run the command again; with --stream, a change of the token's other streams does not end it"
+        return "run the command again; with --stream, changes to the token's other streams do not interrupt it"
     if error.variant == ErrorVariant.OLD_RELEASE:
-        return "replicad-cli status shows the releases"
-    if error.offset is not None:  # a read has met damaged records, which end there
-        return f"continue after the damaged records: --from {error.offset}"
-    if error.master:  # a worker has answered, but the master that it names has not
+        return "check each node's release with replicad-cli status"
+    if error.offset is not None:  # a read hit a corrupt range that ends at this offset
+        return f"resume after the corrupt records: --from {error.offset}"
+    if error.master:  # a worker responded, but its master did not
         return f"start {error.master}; if it is lost, promote another node: replicad-cli promote NODE"
     return tls_errors.remedy(error.message) or _REMEDIES[Unavailable]
 
 
 def _facts(error: ServiceError) -> dict[str, object]:
-    """Return the values that the error has, as JSON fields."""
+    """Return the error's non-empty attributes as JSON fields."""
     known: dict[str, object] = {
         "offset": error.offset,
         "nodes": error.nodes or None,

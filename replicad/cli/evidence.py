@@ -1,9 +1,7 @@
-"""The options with which ``verify`` and ``restore`` compare a copy of the log with checkpoints, and the result.
+"""Checkpoint options and result formatting shared by ``verify`` and ``restore``.
 
-A *checkpoint* is the log's name (its *origin*), size and Merkle root, signed by the master and *cosigned* by the nodes.
-A *policy* lists the public keys that a verifier trusts, and how many cosignatures it requires. Records are *proved* if
-a valid checkpoint covers them. Others are at best *undamaged*: their hashes fit, but the holder of one node's key could
-have rewritten them.
+Records are reported as *verified* if a valid checkpoint covers them. Other records are at best *intact*: their hashes
+are consistent, but anyone holding a single node's key could have rewritten them.
 """
 
 from __future__ import annotations
@@ -26,7 +24,7 @@ from replicad.storage.verify import VerificationReport
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 
-#: The checks that fail after routine maintenance, with their exit codes. All others indicate tampering or corruption.
+#: Exit codes for checks that can fail after routine maintenance. Any other failure indicates tampering or corruption.
 INCONCLUSIVE = {OUTDATED: ExitCode.POLICY_OUTDATED, TRUNCATED: ExitCode.DROPPED}
 NEWER_CHECKPOINT = "use a newer --checkpoint, or compare this one with the archive: replicad-archive verify"
 
@@ -39,49 +37,49 @@ def evidence_options(function: _Function) -> _Function:
         type=FilePath(),
         multiple=True,
         metavar="FILE",
-        help="A checkpoint that you have kept elsewhere; the copy must have its records. Can be repeated.",
+        help="A separately stored checkpoint whose records the copy must contain. Can be repeated.",
     )(function)
     return policies_option(
-        "Policy that verifies the checkpoints; a copy without a valid one then fails. Can be repeated.  "
+        "Verify checkpoints against this policy, and fail if none is valid. Can be repeated.  "
         "[default: a majority of the config's voters]"
     )(function)
 
 
 def evidence_of(config: Config | None, policy_files: Sequence[Path], checkpoint_files: Sequence[Path]) -> Evidence:
-    """Return the evidence from the options. Raises click.UsageError, KeyFileError, VerificationError, OSError."""
+    """Load the given policies and checkpoints. Raises click.UsageError, KeyFileError, VerificationError, OSError."""
     evidence = gather_evidence(config, policy_files, checkpoint_files)
     if evidence.kept and not evidence.policies:
-        raise click.UsageError("--checkpoint requires --policy or --config.")
+        raise click.UsageError("--checkpoint requires --policy or --config")
     return evidence
 
 
 def records_text(report: VerificationReport) -> str:
-    """Return how many records a copy has, and where they begin."""
+    """Format a copy's record count and start offset."""
     kept = count_text(max(0, report.records - report.begin), "record")
-    return f"{kept} from offset {report.begin} on" if report.begin else kept
+    return f"{kept} from offset {report.begin}" if report.begin else kept
 
 
 def proof_text(report: VerificationReport) -> str:
-    """Return what is proved of an undamaged copy, and what is not."""
+    """Describe how much of an intact copy is verified by checkpoints."""
     proof = report.proof
     if proof.cosigned is None:
-        return f"undamaged, not proved: it may be incomplete or rewritten; {proof.remark}"
+        return f"intact but not verified: the copy may be incomplete or rewritten; {proof.remark}"
     _, cosigners, nodes = proof.cosigned
     when = f" as of {second_text(min(cosigners.values()))}" if cosigners else ""
-    parts = [f"proved up to offset {proof.size - 1}{when}, by {cosigners_text(cosigners, nodes)}"]
+    parts = [f"verified up to offset {proof.size - 1}{when}, by {cosigners_text(cosigners, nodes)}"]
     unproved = report.records - proof.size
     if unproved:
         verb = "is" if unproved == 1 else "are"
-        parts.append(f"{count_text(unproved, 'later record')} {verb} undamaged, not proved")
+        parts.append(f"{count_text(unproved, 'later record')} {verb} intact but not verified")
     for name in proof.unverified:
-        parts.append(f"{name} matches, but its signatures were not verified (that needs the --policy of its time)")
+        parts.append(f"{name} matches, but its signatures were not verified (pass the --policy in effect at the time)")
     if not proof.was_kept:
-        parts.append("only a checkpoint that you have kept elsewhere shows that the copy is complete (--checkpoint)")
+        parts.append("to confirm that the copy is complete, pass a separately stored checkpoint with --checkpoint")
     return "; ".join(parts)
 
 
 def proof_fields(report: VerificationReport) -> dict[str, object]:
-    """Return :func:`proof_text` as JSON fields."""
+    """Return the JSON equivalent of :func:`proof_text`."""
     cosigned = report.proof.cosigned
     return {
         "proved": report.ok and cosigned is not None and report.proof.size == report.records,

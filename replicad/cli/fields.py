@@ -1,4 +1,4 @@
-"""``replicad-cli fields``."""
+"""The ``replicad-cli fields`` command."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import click
 
 from replicad.admin.text import count_text
 from replicad.cli.connect import DEFAULT_TIMEOUT, make_client, run
-from replicad.cli.filters import QUERY_HELP, Notes, QueryCommand, filter_options
+from replicad.cli.filters import QUERY_HELP, HintPrinter, QueryCommand, filter_options
 from replicad.cli.options import FORMATS, Session, common_options, epilog, timeout_option
 from replicad.cli.output import Output
 from replicad.cli.tables import Columns, value_in_pipe, value_on_terminal
@@ -24,15 +24,15 @@ from replicad.wire.public import PAGE_RECORDS
     epilog=epilog(
         QUERY_HELP,
         """\
-A pipe gets a line for each field, separated by tabs: its name, the number of
-  examined records that have it, and the beginning of its newest value.
-JSON is one object: total, fields (name, count, example), explanation.""",
+Piped output has one tab-separated line per field: its name, the number of
+  examined records that contain it, and the start of its most recent value.
+JSON output is one object: total, fields (name, count, example), explanation.""",
         """\
 Examples:
-  # Show what you can ask for
+  # Show the fields that you can search
   replicad-cli fields
 
-  # Show the fields of deletions
+  # Show the fields of delete events
   replicad-cli fields verb:delete""",
     ),
 )
@@ -42,31 +42,32 @@ Examples:
     default=PAGE_RECORDS,
     show_default=True,
     metavar="N",
-    help="The most records to examine.",
+    help="Maximum number of records to examine.",
 )
 @filter_options
-@timeout_option(DEFAULT_TIMEOUT, "How long to wait for an answer.")
+@timeout_option(DEFAULT_TIMEOUT, "How long to wait for a response.")
 @partial(common_options, formats=(*FORMATS, "csv"))
 @click.pass_obj
 def command(session: Session, /, *, timeout_s: float, **options: Any) -> None:
-    """List the fields of the newest records, with an example of each.
+    """List the fields in recent records, with an example value for each.
 
-    A field is a header, or a path in a JSON payload. Older records can have other fields: select them with a filter.
+    A field is a header or a path in a JSON payload. Older records may contain different fields; use a filter to examine
+    them.
     """
     output = Output(session)
-    notes = Notes(output, options)
+    hints = HintPrinter(output, options)
 
     async def work() -> RecentFields:
         async with make_client(session, timeout_s=timeout_s) as client:
             return await client.fields(**options, all_notes=True)
 
     recent = run(work())
-    with notes.around_answer(recent.explanation, is_empty=not recent.total):
+    with hints.around_results(recent.explanation, is_empty=not recent.total):
         print_fields(output, recent)
 
 
 def print_fields(output: Output, recent: RecentFields) -> None:
-    """Print the fields in the output's format."""
+    """Print the fields in the selected output format."""
     fields = recent.fields
     examined = f"the newest {count_text(recent.total, 'matching record')}"
     if output.json:
@@ -84,4 +85,4 @@ def print_fields(output: Output, recent: RecentFields) -> None:
         summary = f"{count_text(len(fields), 'field')} in {examined}"
         output.lines([output.style(head, bold=True), *lines, output.style(summary, dim=True)])
     if recent.total and not fields:
-        output.note(f"there are no headers and no readable JSON fields in {examined}; search for words")
+        output.note(f"no headers or readable JSON fields found in {examined}; search for words instead")

@@ -1,4 +1,4 @@
-"""The query and the other filters of the commands that read, and the notes on their answers."""
+"""The query argument and filter options shared by read commands, and the printing of search hints."""
 
 from __future__ import annotations
 
@@ -18,30 +18,31 @@ from replicad.cli.output import Output
 from replicad.cli.tables import width_of
 from replicad.errors import BadRequest, ErrorVariant
 from replicad.log.streams import STREAM_VARIABLE, streams_text
+from replicad.wire.hints import Hint, HintCode
 
-if TYPE_CHECKING:  # the client imports gRPC, which takes long
+if TYPE_CHECKING:  # the client imports gRPC, which is slow
     from replicad.client import Explanation
 
 QUERY_HELP = """\
-QUERY is in a subset of Lucene's syntax. Put it in single quotes.
-  anna  "order 4711"  ann*      words of the payload, in any case
-  user.name:anna  uri:/api/*    the whole value of a JSON field or a header
-  code:>=400  ip:10.0.0.0/8     a range of numbers; a network
+QUERY uses a subset of Lucene syntax. Enclose it in single quotes.
+  anna  "order 4711"  ann*      words in the payload, case-insensitive
+  user.name:anna  uri:/api/*    the entire value of a JSON field or header
+  code:>=400  ip:10.0.0.0/8     a numeric range; a network
   a b  a OR b  NOT a  (a)       both; either; not; a group
   verb:(get OR list)  user:*    one of several values; any value"""
 
-#: A negated field, phrase or group. No option looks like this.
+#: Matches a negated field, phrase or group, none of which can be mistaken for an option.
 _NEGATION = re.compile(r'-(?:["(]|[^-\s][^\s:]*:)')
 _FIELD_AND_VALUE = re.compile(r"(?:^|\s)[A-Za-z_@][\w.]*[:=](?!//|:)\S")
 
 
 class QueryCommand(click.Command):
-    """A command with :func:`filter_options`. Its query may begin with a dash, and a fault in it gets a caret."""
+    """A command that uses :func:`filter_options`. It accepts a leading dash in queries and points out query errors."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         options = [option for option in self.params if isinstance(option, click.Option)]
         take_a_value = {name for option in options if not option.is_flag for name in option.opts}
-        # Click would read -name:x as the option -n. A space before it prevents that, and _joined_query removes it.
+        # Prefix -name:x with a space so that click does not parse it as -n. _joined_query strips the space.
         marked = [
             f" {argument}" if _NEGATION.match(argument) and before not in take_a_value else argument
             for before, argument in pairwise(["", *args])
@@ -62,7 +63,7 @@ class QueryCommand(click.Command):
 
 
 def caret_lines(query: str, position: int, *, columns: int) -> str:
-    """Return the query, and below it a caret after ``position`` characters. A long one is cut, so it does not wrap."""
+    """Render the query with a caret under index ``position``, truncating long queries so that they do not wrap."""
     text = _on_one_line(query)
     room = max(20, columns - len("  ......"))
     before = text[:position][-room:]
@@ -78,27 +79,27 @@ def caret_lines(query: str, position: int, *, columns: int) -> str:
 
 
 def _on_one_line(query: str) -> str:
-    """Return a query for a terminal. Escapes would move its characters, and be taken for a part of it."""
+    """Replace unprintable characters with spaces. Escaping them would shift the caret and look like query syntax."""
     return "".join(character if character.isprintable() else " " for character in query)
 
 
 def _joined_query(_ctx: click.Context, _parameter: click.Parameter, arguments: tuple[str, ...]) -> str | None:
-    """Return the arguments as one query; None if there are none. Raises click.UsageError."""
+    """Join the arguments into one query, or return None if there are none. Raises click.UsageError."""
     parts = [argument.removeprefix(" ") for argument in arguments]
     for part in parts:
-        if not part.strip():  # it would match all records
-            raise click.UsageError("The query is empty: check that the variable is set, or omit the query.")
-        # The shell has removed its quotes, which may have meant a phrase, or a group.
+        if not part.strip():  # an empty query would match every record
+            raise click.UsageError("the query is empty; check for an unset shell variable, or omit the query")
+        # The shell has stripped the quotes, so we cannot tell whether the user meant a phrase or a group.
         if len(parts) > 1 and len(part.split()) > 1:
             raise click.UsageError(
-                f"The query is in several arguments, and {part!r} has a space: put the whole query in single quotes,"
-                " and a phrase in double quotes within them."
+                f"the query spans several arguments and {part!r} contains a space; enclose the whole query in single"
+                " quotes and any phrases in double quotes"
             )
     return " ".join(parts) or None
 
 
 def filter_options(command: Callable[..., None], *, include_system: bool = False) -> Callable[..., None]:
-    """Add the query and the other filters to a :class:`QueryCommand`, under the names of the library's arguments."""
+    """Add the query and filter options to a :class:`QueryCommand`, named after the client library's arguments."""
     options = (
         click.argument("query", nargs=-1, metavar="[QUERY]", callback=_joined_query),
         click.option(
@@ -106,25 +107,27 @@ def filter_options(command: Callable[..., None], *, include_system: bool = False
             multiple=True,
             metavar="NAME",
             callback=stream_filter,
-            help="Only records of this stream, or with NAME.* of all below a name; can be repeated.  [default: "
-            f"{STREAM_VARIABLE}, else all that the token may read]",
+            help="Only records in this stream, or in all streams matching NAME.*; can be repeated.  [default: "
+            f"{STREAM_VARIABLE}, else all streams that the token can read]",
         ),
         click.option(
-            "--id", metavar="ID", help="Only the record with this id; if there is none, the records ID~... of a source."
+            "--id",
+            metavar="ID",
+            help="Only the record with this ID or, if there is none, records that a source stored as ID~...",
         ),
-        click.option("--author", metavar="NAME", help="Only records that this principal posted."),
+        click.option("--author", metavar="NAME", help="Only records posted by this principal."),
         header_option("Only records with this header; can be repeated."),
         click.option(
             "--text",
             multiple=True,
             metavar="TEXT",
-            help="Only records whose payload has this text as whole words, in any case; can be repeated.",
+            help="Only records whose payload contains this text as whole words, ignoring case; can be repeated.",
         ),
         click.option(
             "--since",
             type=timestamp,
             metavar="TIME",
-            help="Only records from this time on: ISO 8601 (default: UTC), an age such as 2h or 7d, or Unix time.",
+            help="Only records at or after this time: ISO 8601 (default: UTC), an age such as 2h or 7d, or Unix time.",
         ),
         click.option("--until", type=timestamp, metavar="TIME", help="Only records before this time."),
         click.option(
@@ -132,14 +135,14 @@ def filter_options(command: Callable[..., None], *, include_system: bool = False
             type=click.Choice(("arrival", "event")),
             default="arrival",
             show_default=True,
-            help="Which time of a record counts; arrival: when the master received it; event: when it happened, by "
-            "its own fields.",
+            help="Which timestamp to use. arrival is when the master received the record; event is when the event "
+            "occurred, according to the record's fields.",
         ),
         click.option(
             "--include-system/--no-include-system",
             default=include_system,
-            help="Whether to include replicad's own records. A filter on a replicad: id or header, or on a node: "
-            f"author, always includes them.  [default: {'yes' if include_system else 'no'}]",
+            help="Include replicad's internal records. They are always included if you filter on a replicad: ID or "
+            f"header, or on a node: author.  [default: {'yes' if include_system else 'no'}]",
         ),
     )
     for option in reversed(options):
@@ -147,55 +150,58 @@ def filter_options(command: Callable[..., None], *, include_system: bool = False
     return command
 
 
-class Notes:
-    """Prints the notes on one question and its answer on standard error, each once."""
+class HintPrinter:
+    """Prints the hints for one query to standard error, without duplicates."""
 
     def __init__(self, output: Output, filters: Mapping[str, Any]) -> None:
-        """``filters`` has the values of :func:`filter_options`."""
+        """``filters`` holds the parsed values of :func:`filter_options`."""
         self._output = output
         self._filters = filters
-        self._printed: set[str] = set()
-        self.explanation: Explanation | None = None  # the latest one
+        self._printed: set[Hint] = set()
+        self.explanation: Explanation | None = None  # the most recently received
 
     def keep(self, explanation: Explanation) -> None:
-        """Remember the explanation, and print its notes later."""
+        """Store the explanation so that its hints can be printed later."""
         self.explanation = explanation
 
     def show(self, explanation: Explanation | None) -> None:
-        """Remember the explanation, and print its new notes now."""
+        """Store the explanation and immediately print any new hints."""
         self.explanation = explanation
-        for note in self._notes_of(explanation) if explanation else ():
-            if note not in self._printed:
-                self._printed.add(note)
-                self._output.note(note)
+        for hint in self._hints_of(explanation) if explanation else ():
+            if hint not in self._printed:
+                self._printed.add(hint)
+                self._output.search_hint(hint)
 
-    def _notes_of(self, explanation: Explanation) -> Iterator[str]:
-        """Yield the notes, and first one on a limit that the command line does not show."""
+    def _hints_of(self, explanation: Explanation) -> Iterator[Hint]:
+        """Yield the hints, starting with any stream restriction that is not visible on the command line."""
         if explanation.streams and not self._filters["stream"]:
             cause = STREAM_VARIABLE if STREAM_VARIABLE in os.environ else "the token"
-            yield f"{cause} limits this answer to {streams_text(explanation.streams)}"
-        yield from explanation.notes
+            text = f"{cause} limits the results to {streams_text(explanation.streams)}"
+            yield HintCode.STREAM_LIMIT.hint(text, streams=",".join(explanation.streams))
+        yield from explanation.hints
 
-    def before_answer(self) -> None:
-        """Print the notes so far, unless a terminal can show them below the answer. A pipe may be closed before."""
+    def before_results(self) -> None:
+        """Print pending hints now if output is piped, as the pipe may close early. On a terminal, they come last."""
         if not self._output.terminal:
             self.show(self.explanation)
 
     @contextmanager
-    def around_answer(self, explanation: Explanation, *, is_empty: bool) -> Iterator[None]:
-        """Print all notes on a complete answer, which the block prints."""
+    def around_results(self, explanation: Explanation, *, is_empty: bool) -> Iterator[None]:
+        """Wrap a block that prints a complete result, and print the hints before or after it as appropriate."""
         self.keep(explanation)
         if not is_empty:
-            self.before_answer()
+            self.before_results()
         yield
         self.finish(is_empty=is_empty)
 
     def finish(self, *, is_empty: bool) -> None:
-        """Print the remaining notes, below the answer."""
+        """Print the remaining hints after the results."""
         self._output.flush()
         if is_empty and self.explanation:
             query = _on_one_line(self.explanation.query)
-            self._output.note(f"no record matches: {query}" if query else "no record matches")
+            self._output.note(f"no records match: {query}" if query else "no records match")
             for text in filter(_FIELD_AND_VALUE.search, self._filters["text"]):
-                self._output.note(f"--text searches for the words of {text!r}; for a field, give the QUERY field:value")
+                self._output.note(
+                    f"--text searches for the words in {text!r}; to match a field, pass field:value as the QUERY"
+                )
         self.show(self.explanation)

@@ -1,7 +1,4 @@
-"""``replicad-cli init``. :mod:`replicad.storage.bootstrap` does the work.
-
-The *log id* is a random number for the new log. Nodes with different ones never follow each other.
-"""
+"""The ``replicad-cli init`` command, a front end to :mod:`replicad.storage.bootstrap`."""
 
 from __future__ import annotations
 
@@ -21,8 +18,8 @@ from replicad.errors import ExitCode
     epilog=epilog(
         """\
 JSON fields: data_dir, cluster, node, log_id, changed.
-Exit code 3: the node does not have `role: master`, or it runs, or it already
-  has a log.""",
+Exit code 3: the node is not configured with `role: master`, is running, or
+  already has a log.""",
         """\
 Examples:
   # On the node with `role: master`, before its first start
@@ -34,25 +31,26 @@ Examples:
 @output_option
 @click.pass_obj
 def command(session: Session, *, config_file: Path) -> None:
-    """Allow a node to begin the log of a new cluster.
+    """Initialize a new cluster on its first master.
 
-    Run the command once for each cluster: on the node with "role: master", while it is stopped, as root or as the
-    daemon's user. Then start all nodes. The log begins when all voters run.
+    Run this command once per cluster, as root or as the daemon user, on the node configured with "role: master". The
+    node must be stopped. Then start all nodes; the log is created once all voters are running.
 
-    Do not use it to add a node or to replace a disk. A node with an empty data directory gets the log from the others.
+    Do not use this command to add a node or replace a disk. A node with an empty data directory replicates the log from
+    its peers.
     """
     from replicad.storage.bootstrap import mark_new_cluster  # noqa: PLC0415 - slow to import
 
     config = load_for_tool(config_file)
     if config.role != "master":
         raise Failure(
-            f"Node {config.node} cannot begin a new cluster: it has `role: {config.role}`",
+            f"node {config.node} cannot initialize a new cluster: it is configured with `role: {config.role}`",
             exit_code=ExitCode.CONFIG,
             remedy="run `replicad-cli init` only on the node with `role: master`",
         )
     log_id, changed = mark_new_cluster(Path(config.data_dir), cluster=config.cluster, node=config.node)
     Output(session).show_completed(
-        f"{config.data_dir}: node {config.node} begins the log of cluster {config.cluster} when all voters run",
+        f"{config.data_dir}: node {config.node} will initialize cluster {config.cluster} once all voters are running",
         {
             "data_dir": str(config.data_dir),
             "cluster": config.cluster,

@@ -1,8 +1,4 @@
-"""``replicad-cli keys``: signing keys of nodes, keys that encrypt payloads, and the id key of gateways.
-
-The *id key* is a secret that all gateways share. They hash each event with it to make the event's id, so a retry gets
-the same id, but an outsider cannot use that id to test guesses of the content.
-"""
+"""The ``replicad-cli keys`` commands for node signing keys, payload encryption keys and the gateway ID key."""
 
 from __future__ import annotations
 
@@ -26,8 +22,8 @@ SUFFIX = ".key"
 def command() -> None:
     """Create, show and rotate keys.
 
-    Nodes sign the log with a private key each. Clients can encrypt payloads with Fernet keys. Gateways share an
-    id key.
+    There are three kinds of key: each node signs the log with its own private key, clients can encrypt payloads with
+    Fernet keys, and all gateways share an ID key.
     """
 
 
@@ -41,7 +37,7 @@ command.add_command(keys_rotate.command)
 JSON fields: node, key_file, public_key.""",
         """\
 Examples:
-  # On the host of node-1
+  # On node-1's host
   replicad-cli keys generate node-1 --out /etc/replicad/node.key""",
     ),
 )
@@ -51,19 +47,20 @@ Examples:
     "path",
     type=FilePath(),
     metavar="FILE",
-    help=f"New key file; an existing one is never overwritten.  [default: ./NODE{SUFFIX}]",
+    help=f"Key file to create. An existing file is never overwritten.  [default: ./NODE{SUFFIX}]",
 )
 @output_option
 @click.pass_obj
 def generate(session: Session, node: str, path: Path | None) -> None:
-    """Create the signing key of a node and print its public key.
+    """Create a node's signing key and print its public key.
 
-    The private key is written to a file with mode 0600, which only this node needs. Add the public key to the config of
-    every node, as public_key of NODE.
+    The private key is written to a file with mode 0600 and is needed only by this node. Add the public key to every
+    node's config, as the public_key of NODE.
     """
     if not is_name(node):
         raise click.UsageError(
-            f"{node!r} is not a valid node name: use 1 to 64 of a-z 0-9 . _ -, starting with a letter or digit."
+            f"{node!r} is not a valid node name: use 1 to 64 characters from a-z 0-9 . _ -, "
+            "starting with a letter or digit"
         )
     key_file = path if path is not None else Path(f"{node}{SUFFIX}")
     public_key = signing_key.generate(node, key_file)
@@ -83,7 +80,7 @@ def generate(session: Session, node: str, path: Path | None) -> None:
 JSON fields: node, key_file, public_key.""",
         """\
 Examples:
-  # Show the public key of this host's node
+  # Show the local node's public key
   replicad-cli keys show /etc/replicad/node.key
 
   # Show the public key in ./node-1.key
@@ -95,17 +92,17 @@ Examples:
 @output_option
 @click.pass_obj
 def show(session: Session, file_or_node: str, node: str | None) -> None:
-    """Print the public key of a key file.
+    """Print the public key for a private key file.
 
-    The public key contains the node's name. Add it to the config of every node.
+    The public key includes the node name. Add it to every node's config.
     """
     key_file = Path(file_or_node)
     is_path = os.sep in file_or_node or file_or_node.endswith(SUFFIX) or is_file(key_file)
-    if not is_path:  # it names a node, whose key is where `keys generate` writes it by default
+    if not is_path:  # treat it as a node name and use the default path of `keys generate`
         key_file = Path(f"{file_or_node}{SUFFIX}")
         node = node or file_or_node
     if node is not None and not is_name(node):
-        raise click.UsageError(f"{node!r} is not a valid node name; use --node NAME.")
+        raise click.UsageError(f"{node!r} is not a valid node name; use --node NAME")
     key = signing_key.load_signer(key_file, node).verifier
     Output(session).show(key.line, {"node": key.name, "key_file": str(key_file), "public_key": key.line})
 
@@ -114,9 +111,9 @@ def show(session: Session, file_or_node: str, node: str | None) -> None:
     "generate-fernet",
     epilog=epilog(
         """\
-To rotate the key, put the new key first: FERNET_KEY=NEW,OLD, or the new key
-  on the first line of the key file. Clients encrypt with the first key and
-  decrypt with all of them.
+To rotate keys, list the new key first: set FERNET_KEY=NEW,OLD, or put it on
+  the first line of the key file. Clients encrypt with the first key and try
+  all keys when decrypting.
 JSON fields: key, or key_file with --out.""",
         """\
 Examples:
@@ -137,10 +134,10 @@ Examples:
 @output_option
 @click.pass_obj
 def generate_fernet(session: Session, path: Path | None) -> None:
-    """Create a key that clients use to encrypt payloads.
+    """Create a key for client-side payload encryption.
 
-    Everyone who has the key can read the payloads and create valid ones. Nodes never get the key. If you lose it, the
-    payloads cannot be decrypted.
+    Anyone who holds the key can decrypt payloads and create valid new ones. The key is never sent to the nodes, so if
+    you lose it, the payloads cannot be decrypted.
     """
     key = fernet_keys.generate()
     if path is None:
@@ -157,7 +154,7 @@ def generate_fernet(session: Session, path: Path | None) -> None:
 JSON fields: key_file, fingerprint.""",
         """\
 Examples:
-  # Once for a cluster that has no id key
+  # Run once, if the cluster does not have an ID key yet
   replicad-cli keys generate-id --out id.key""",
     ),
 )
@@ -167,18 +164,19 @@ Examples:
     type=FilePath(),
     default=id_key.FILE_NAME,
     metavar="FILE",
-    help=f"New key file; an existing one is never overwritten.  [default: ./{id_key.FILE_NAME}]",
+    help=f"Key file to create. An existing file is never overwritten.  [default: ./{id_key.FILE_NAME}]",
 )
 @output_option
 @click.pass_obj
 def generate_id(session: Session, path: Path) -> None:
-    """Create the gateways' id key and print its fingerprint.
+    """Create the gateway ID key and print its fingerprint.
 
-    With this key, the id of an event from a source does not confirm a guess of its content. Give the file to every
-    gateway with --id-key, and set id_key_fingerprint in the config of every node.
+    Gateways use this secret to derive record IDs for events from sources, so that an ID cannot be used to test guesses
+    about an event's content. Pass the file to every gateway with --id-key, and set id_key_fingerprint in every node's
+    config.
 
-    With a new key, an event that is sent again is stored twice. Let all senders finish, and stop them, before you
-    install it.
+    An event that is resent after a key change is stored twice, so drain and stop all senders before you install a new
+    key.
     """
     fingerprint = id_key.generate_id_key(path).fingerprint
     output = Output(session)
@@ -187,4 +185,4 @@ def generate_id(session: Session, path: Path) -> None:
         {"key_file": str(path), "fingerprint": fingerprint},
         completed=f"the key was created; its fingerprint is {fingerprint}",
     )
-    output.hint(f"id key: {path} (keep it secret, with a backup); the line above is the nodes' id_key_fingerprint")
+    output.hint(f"ID key: {path} (keep it secret and back it up); set the nodes' id_key_fingerprint to the value above")

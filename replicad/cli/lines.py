@@ -1,9 +1,9 @@
-"""``replicad-cli post --lines``: report progress, the result, or how to resume. :mod:`replicad.client.lines` posts.
+"""Progress, result and error reporting for ``replicad-cli post --lines``.
 
-A line is *confirmed* when it and all earlier lines are in the log.
+:mod:`replicad.client.lines` does the posting. A line is *confirmed* once it and all earlier lines are in the log.
 
-After a failure, a file can be posted again, but a pipe, a terminal or a socket cannot be read twice. Their lines
-therefore wait without limit until the cluster accepts them.
+A file can be reposted after a failure, but a pipe, terminal or socket cannot be read twice. For such input, the command
+therefore waits indefinitely for the cluster to accept each line.
 """
 
 from __future__ import annotations
@@ -33,20 +33,20 @@ from replicad.client.lines.reading import UnreadableInput
 from replicad.errors import Applied, BadRequest, IdConflict, ServiceError, TooLarge
 from replicad.log.streams import stream_of
 
-DELAY_NOTE_S = DEFAULT_TIMEOUT_S  # after this delay, a note reports that lines wait
-CHECK_INTERVAL_S = 1.0  # between two checks for waiting lines
+DELAY_NOTE_S = DEFAULT_TIMEOUT_S  # notify the user when lines have been pending this long
+CHECK_INTERVAL_S = 1.0  # how often to check for pending lines
 
 
 def counting_ids(first_id: str | None, *, stream: str = "") -> LineIds:
-    """Return the ids that count up from the value of --id. Raises click.UsageError."""
+    """Return sequential line IDs starting at the value of --id. Raises click.UsageError."""
     try:
         return LineIds(first_id, stream=stream)
     except ValueError as exc:
         if stream_of(first_id or "") not in ("", stream):
-            raise click.UsageError(f"--id {first_id} begins with a stream: also give that as --stream.") from exc
+            raise click.UsageError(f"--id {first_id} has a stream prefix; pass the same stream as --stream") from exc
         raise click.UsageError(
-            f"With --lines, --id must be a UUID, from which the ids of the lines count up; {first_id!r} is not "
-            "one. To create one, run `uuidgen`."
+            f"with --lines, --id must be a UUID from which to number the lines, not {first_id!r}; "
+            "generate one with `uuidgen`"
         ) from exc
 
 
@@ -63,29 +63,29 @@ def post_lines(
     file_timeout_s: float = DEFAULT_TIMEOUT_S,
     delay_note_s: float = DELAY_NOTE_S,
 ) -> None:
-    """Post each line from ``descriptor``. Raises Failure, which reports the confirmed lines and how to resume.
+    """Post each line read from ``descriptor``. Raises Failure, which lists the confirmed lines and how to resume.
 
-    Lines longer than ``line_max`` bytes are split; None splits no line. If ``timeout_s`` is None, it is
-    ``file_timeout_s`` for a file. Other input then waits without limit, with a note after ``delay_note_s``.
+    Lines longer than ``line_max`` bytes are split, unless it is None. If ``timeout_s`` is None, regular files use
+    ``file_timeout_s``. Other input has no timeout, but the user is notified of delays longer than ``delay_note_s``.
     """
     is_file = stat.S_ISREG(os.fstat(descriptor).st_mode)
     if timeout_s is None:
         timeout_s = file_timeout_s if is_file else math.inf
     output = Output(session)
-    on_taken_ids = partial(_note_taken_ids, output)
+    on_taken_ids = partial(_report_taken_ids, output)
     poster = LinePoster(ids, headers=headers, line_max=line_max, write_concern=write_concern, on_taken_ids=on_taken_ids)
-    delay_notes = _DelayNotes(poster, output, after_s=delay_note_s)
-    began = time.monotonic()
+    delay_reporter = _DelayReporter(poster, output, after_s=delay_note_s)
+    started = time.monotonic()
 
     async def post_and_report() -> None:
         async with make_client(session, timeout_s=timeout_s, encryption=encryption) as client:
             with ExitStack() as stack:
                 show_progress = stack.enter_context(_progress_bar(session, descriptor))
                 if timeout_s == math.inf:
-                    watcher = asyncio.create_task(delay_notes.watch(client))
+                    watcher = asyncio.create_task(delay_reporter.watch(client))
                     stack.callback(watcher.cancel)
                 async for results in poster.post(client, descriptor):
-                    delay_notes.on_answer()
+                    delay_reporter.on_response()
                     if session.json:
                         output.write(posted_json(results), flush=True)
                     if show_progress is not None:
@@ -99,11 +99,11 @@ def post_lines(
         if poster.counts.split:
             output.note(f"split {count_text(poster.counts.split, 'line')} longer than --line-max")
     if not session.json:
-        output.show_completed(_summary(poster.counts, time.monotonic() - began), {})
+        output.show_completed(_summary(poster.counts, time.monotonic() - started), {})
 
 
 def _progress_bar(session: Session, descriptor: int) -> AbstractContextManager[Callable[[int, int], None] | None]:
-    """Return a context with a progress bar; with None if nobody watches, or if the user types the lines."""
+    """Return a progress bar context, or a no-op one if output is not interactive or the user is typing the input."""
     if session.json or not sys.stderr.isatty() or os.isatty(descriptor):
         return nullcontext()
     from replicad.cli.progress import line_progress  # noqa: PLC0415 - importing rich takes 50 ms
@@ -111,8 +111,8 @@ def _progress_bar(session: Session, descriptor: int) -> AbstractContextManager[C
     return line_progress(descriptor)
 
 
-class _DelayNotes:
-    """Prints one note when lines have waited for ``after_s``, and one when that wait ends."""
+class _DelayReporter:
+    """Notifies the user once when lines have been pending for ``after_s``, and again when posting resumes."""
 
     def __init__(self, poster: LinePoster, output: Output, *, after_s: float) -> None:
         self._poster = poster
@@ -121,31 +121,29 @@ class _DelayNotes:
         self._is_reported = False
 
     async def watch(self, client: AsyncClient) -> None:
-        """Look for waiting lines until the task is cancelled."""
+        """Poll for delayed lines until canceled."""
         while True:
             await asyncio.sleep(min(CHECK_INTERVAL_S, self._after_s))
             if self._is_reported or self._poster.waited_s < self._after_s:
                 continue
             error = await client.delay_reason()
-            reason = error.message if error else "no answer yet"
+            reason = error.message if error else "no response yet"
             self._is_reported = True
             line = self._poster.counts.first_unconfirmed
-            self._output.note(
-                f"waiting for the cluster, from line {line} on: {reason}; to limit the wait, use --timeout"
-            )
+            self._output.note(f"waiting for the cluster at line {line}: {reason}; to limit the wait, use --timeout")
 
-    def on_answer(self) -> None:
+    def on_response(self) -> None:
         if self._is_reported:
-            self._output.note("the cluster accepts lines again")
+            self._output.note("the cluster is accepting lines again")
             self._is_reported = False
 
 
-def _note_taken_ids(output: Output, conflicts: Sequence[IdConflict]) -> None:
-    """Report lines whose derived ids belong to other messages. They are posted under substitute ids."""
+def _report_taken_ids(output: Output, conflicts: Sequence[IdConflict]) -> None:
+    """Report lines that are posted under substitute IDs because other messages already use their derived IDs."""
     first = conflicts[0]
     output.note(
-        f"another writer took the id of {count_text(len(conflicts), 'line')}, first {first.id} at offset "
-        f"{first.offset}; posting under new ids"
+        f"ID already used by another writer for {count_text(len(conflicts), 'line')}, starting with {first.id} at "
+        f"offset {first.offset}; posting under new IDs"
     )
 
 
@@ -160,7 +158,7 @@ def _summary(counts: LineCounts, seconds: float) -> str:
 
 
 def _failure_of(error: ServiceError | UnreadableInput | Failure | Interrupted, poster: LinePoster) -> Failure:
-    """Return the message for what has ended the run."""
+    """Convert the exception that aborted the run to a Failure."""
     match error:
         case ServiceError():
             return service_failure(error).of_post(error)
@@ -173,19 +171,19 @@ def _failure_of(error: ServiceError | UnreadableInput | Failure | Interrupted, p
 
 
 def _with_progress(failure: Failure, poster: LinePoster, *, is_file: bool) -> Failure:
-    """Return a copy of a failure that also says which lines are confirmed, and how to resume."""
+    """Return a copy of ``failure`` that also reports the confirmed lines and how to resume."""
     counts = poster.counts
     line = counts.first_unconfirmed
-    may_have_posted = counts.confirmed > 0 or poster.was_line_refused or failure.applied is not Applied.NO
+    may_have_posted = counts.confirmed > 0 or poster.was_line_rejected or failure.applied is not Applied.NO
 
     message = f"line {line}: {failure.message}; {_confirmed_text(counts)}"
-    if not is_file and counts.read > counts.confirmed:  # these lines are gone from the pipe
+    if not is_file and counts.read > counts.confirmed:  # these lines cannot be reread from the pipe
         message += f"; read but not confirmed: {_lines_text(line, counts.read)}"
     if may_have_posted and poster.has_lines_in_flight:
         message += "; later lines may also be in the log"
 
     facts = {**failure.facts, "line": line, "lines_confirmed": counts.confirmed, "lines_read": counts.read}
-    if isinstance(poster.ids, LineIds):  # a program needs these to resume
+    if isinstance(poster.ids, LineIds):  # scripts need these to resume
         facts["id"] = poster.ids.of(line)
         facts["first_id"] = poster.ids.first
 
@@ -196,7 +194,7 @@ def _with_progress(failure: Failure, poster: LinePoster, *, is_file: bool) -> Fa
 
 
 def _remedy(failure: Failure, resume: str, *, is_half_done: bool) -> str:
-    """Return how to correct the cause. A run that is half done must then be resumed, or lines are posted twice."""
+    """Return the remedy. A partially completed run must be resumed rather than restarted, to avoid duplicates."""
     correction = failure.remedy
     if failure.applied is Applied.NO:
         if failure.name == IdConflict.name:
@@ -211,13 +209,13 @@ def _remedy(failure: Failure, resume: str, *, is_half_done: bool) -> str:
 
 
 def _how_to_resume(ids: LineIds | TextIds, line: int, *, is_file: bool) -> str:
-    """Return how to give the lines the same ids again. ``line`` is the first unconfirmed one."""
+    """Explain how to resume so that each line keeps its ID. ``line`` is the first unconfirmed line."""
     if isinstance(ids, TextIds):
-        start = "" if is_file else f" from line {line} or any earlier line on"
+        start = "" if is_file else f" from line {line} or earlier"
         return f"post the same input again{start}, with --unique"
     if is_file:
         return f"run the command again with the same input and --id {ids.first}"
-    return f"post the input again from line {line} on, with --id {ids.of(line)}"
+    return f"post the input again from line {line}, with --id {ids.of(line)}"
 
 
 def _confirmed_text(counts: LineCounts) -> str:

@@ -1,6 +1,6 @@
-"""The ``replicad-cli`` command group: the list of commands, and how every run ends.
+"""The top-level ``replicad-cli`` group, with the command table and error handling.
 
-A command's module is imported only when the command is called, so that ``--help`` and shell completion stay fast.
+Command modules are imported lazily to keep ``--help`` and shell completion fast.
 """
 
 from __future__ import annotations
@@ -38,46 +38,46 @@ PROGRAM = "replicad-cli"
 
 
 class Listed(NamedTuple):
-    """What the help and shell completion know of a command without importing it."""
+    """The metadata needed to list a command in help and shell completion without importing it."""
 
-    module: str  # in replicad.cli; it has the attribute `command`
+    module: str  # a module in replicad.cli that defines `command`
     summary: str  # the first sentence of the command's help
 
 
-#: The commands by section of the help.
+#: The commands, grouped by help section.
 SECTIONS: dict[str, dict[str, Listed]] = {
     "Messages": {
         "post": Listed("post", "Post a message, or one message per line of standard input."),
-        "list": Listed("listing", "Print records of the log."),
-        "tail": Listed("tail", "Print records of the log, and wait for new ones."),
-        "count": Listed("count", "Count records: in all, by the values of fields, or over time."),
-        "fields": Listed("fields", "List the fields of the newest records, with an example of each."),
+        "list": Listed("listing", "Print records from the log."),
+        "tail": Listed("tail", "Print records from the log and wait for new ones."),
+        "count": Listed("count", "Count records, optionally grouped by field value or time."),
+        "fields": Listed("fields", "List the fields in recent records, with an example value for each."),
         "outcome": Listed("outcome", "Show whether a message is in the log, and at which offset."),
     },
     "Consumers": {
-        "consume": Listed("consume", "Give each record to a command at least once, and keep the position."),
+        "consume": Listed("consume", "Deliver each record to a command at least once, tracking the position."),
         "consumers": Listed("consumers", "List, add, reset and remove named consumers."),
     },
     "Proofs": {
-        "receipt": Listed("receipt", "Print the proof that a record is in the log."),
+        "receipt": Listed("receipt", "Print a receipt proving that a record is in the log."),
         "verify-receipt": Listed("verify_receipt", "Verify a receipt offline."),
         "policy": Listed("policy", "Print the public keys that verify receipts and checkpoints."),
-        "checkpoint": Listed("checkpoint", "Print the log's signed size and root, or compare them with saved ones."),
+        "checkpoint": Listed("checkpoint", "Print a signed checkpoint, or check the log against a saved one."),
     },
     "Cluster": {
         "bundle": Listed("bundle", "Set up the hosts of a new cluster."),
         "status": Listed("status", "Show the state of all nodes."),
         "switchover": Listed("switchover", "Move the master role to another node without data loss."),
-        "promote": Listed("promote", "Make a node the master after the master has failed."),
+        "promote": Listed("promote", "Promote a node to replace a failed master."),
     },
-    "This host's node": {
-        "init": Listed("init", "Allow a node to begin the log of a new cluster."),
-        "doctor": Listed("doctor", "Check this host's node, and say what to do about each problem."),
+    "Local node": {
+        "init": Listed("init", "Initialize a new cluster on its first master."),
+        "doctor": Listed("doctor", "Diagnose problems with the local node and suggest fixes."),
         "verify": Listed("verify", "Verify a data directory or a backup offline."),
-        "backup": Listed("backup", "Back up a node's log to a file while the node runs."),
-        "restore": Listed("restore", "Restore a node's log from a backup, after all nodes of a cluster were lost."),
-        "rebuild": Listed("rebuild", "Rebuild a damaged log with records from other nodes."),
-        "reset": Listed("reset", "Give up this node's history for that of another node."),
+        "backup": Listed("backup", "Back up a running node's log to a file."),
+        "restore": Listed("restore", "Restore a node's log from a backup after losing the entire cluster."),
+        "rebuild": Listed("rebuild", "Rebuild a corrupt log using records from other nodes."),
+        "reset": Listed("reset", "Abandon this node's history and adopt another node's."),
         "quarantine": Listed("quarantine", "List, show and resubmit quarantined records."),
     },
     "Credentials": {
@@ -90,8 +90,8 @@ SECTIONS: dict[str, dict[str, Listed]] = {
     },
 }
 COMMANDS = {name: entry for section in SECTIONS.values() for name, entry in section.items()}
-#: What people type who know other tools, and the command that does it here.
-_MEANT = {
+#: Command names familiar from other tools, mapped to their replicad equivalents.
+_EQUIVALENTS = {
     **dict.fromkeys(("search", "find", "grep", "query"), "replicad-cli list QUERY"),
     **dict.fromkeys(("top", "histogram"), "replicad-cli count"),
     **dict.fromkeys(("get", "show"), "replicad-cli list --id ID"),
@@ -107,17 +107,17 @@ _EXIT_CODES = "\n".join(f"  {code:>3}  {meaning}" for code, meaning in EXIT_CODE
 _EPILOG = epilog(
     """\
 Environment:
-  REPLICAD_ADDRESS          addresses of nodes: HOST:PORT,HOST:PORT
-  AUTH_TOKEN                access token; there is no option for it, because
-                            `ps` shows options to all users
-  REPLICAD_STREAM           default of --stream for posts and reads
-  REPLICAD_CA               CA bundle of the nodes; turns on TLS
-  REPLICAD_CERTIFICATE      client certificate, for nodes' mutual_address
-  REPLICAD_KEY              private key of the client certificate
-  FERNET_KEY                keys that encrypt payloads, separated by commas,
-                            newest first
-  REPLICAD_FERNET_KEY_FILE  file with these keys, one per line
-  NO_COLOR                  if set, no colors on a terminal""",
+  REPLICAD_ADDRESS          node addresses: HOST:PORT,HOST:PORT
+  AUTH_TOKEN                access token (not available as an option, because
+                            `ps` would expose it to all users)
+  REPLICAD_STREAM           default --stream for posts and reads
+  REPLICAD_CA               CA bundle for verifying nodes; enables TLS
+  REPLICAD_CERTIFICATE      client certificate, for a node's mutual_address
+  REPLICAD_KEY              private key for the client certificate
+  FERNET_KEY                comma-separated payload encryption keys, newest
+                            first
+  REPLICAD_FERNET_KEY_FILE  file containing those keys, one per line
+  NO_COLOR                  if set, disables colored output""",
     f"Exit codes:\n{_EXIT_CODES}",
     """\
 Examples:
@@ -130,14 +130,14 @@ Examples:
   # Print the number of records on each node
   replicad-cli status --output json | jq .size
 
-  # Follow the log of one node
+  # Follow the log on a specific node
   AUTH_TOKEN=$(cat token) replicad-cli --address 127.0.0.1:50053 tail""",
-    "Use `replicad-cli COMMAND --help` for the options of a command.",
+    "Use `replicad-cli COMMAND --help` to see a command's options.",
 )
 
 
 class Commands(StrictGroup):
-    """A group that imports a command's module only when it is called."""
+    """A group that imports each command's module on first use."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(COMMANDS)
@@ -146,8 +146,8 @@ class Commands(StrictGroup):
         if cmd_name not in COMMANDS:
             return None
         command: click.Command = importlib.import_module(f"replicad.cli.{COMMANDS[cmd_name].module}").command
-        if not gc.isenabled():  # __main__.py has paused it for the imports
-            gc.freeze()  # the imported objects stay, so no collection needs to look at them
+        if not gc.isenabled():  # __main__.py disabled it to speed up imports
+            gc.freeze()  # imported objects are permanent, so exclude them from collections
             gc.enable()
         return command
 
@@ -155,8 +155,8 @@ class Commands(StrictGroup):
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         name = args[0]
-        if name not in COMMANDS and not ctx.resilient_parsing:  # which is set during shell completion
-            remedy = _suggestion(name)  # without one, click reports the error
+        if name not in COMMANDS and not ctx.resilient_parsing:  # resilient_parsing means shell completion
+            remedy = _suggestion(name)  # if there is no suggestion, let click report the error
             if remedy:
                 raise Failure(f"No such command {name!r}", exit_code=ExitCode.USAGE, remedy=remedy)
         return super().resolve_command(ctx, args)
@@ -171,14 +171,14 @@ class Commands(StrictGroup):
         names = [
             CompletionItem(name, help=entry.summary) for name, entry in COMMANDS.items() if name.startswith(incomplete)
         ]
-        options = click.Command.shell_complete(self, ctx, incomplete)  # the method of Group would import each command
+        options = click.Command.shell_complete(self, ctx, incomplete)  # Group.shell_complete would import every command
         return names + options
 
 
 def _suggestion(name: str) -> str:
-    """Return the command that a user probably means by an unknown one; "" if none is similar."""
-    if name in _MEANT:
-        return _MEANT[name]
+    """Suggest a replacement for an unknown command, or return an empty string if nothing is similar."""
+    if name in _EQUIVALENTS:
+        return _EQUIVALENTS[name]
     similar = get_close_matches(name, COMMANDS, n=1, cutoff=0.7)
     return f"{PROGRAM} {similar[0]}" if similar else ""
 
@@ -187,21 +187,21 @@ def _suggestion(name: str) -> str:
     PROGRAM,
     cls=Commands,
     epilog=_EPILOG,
-    no_args_is_help=False,  # its exit code depends on the release of click
+    no_args_is_help=False,  # the resulting exit code would vary between click versions
     context_settings={"help_option_names": ["-h", "--help"]},
 )
 @common_options
 @click.version_option(__version__, prog_name=PROGRAM, message="%(prog)s %(version)s")
 def cli() -> None:
-    """Post messages to a replicad log, read records, and operate the nodes.
+    """Post messages to a replicad log, read records, and manage the cluster.
 
-    Results go to standard output, errors and notes to standard error. With --output json, each result and each error is
-    one JSON object on one line. The options below can be given before or after the command.
+    Results are written to standard output, and errors and notices to standard error. With --output json, each result or
+    error is a single-line JSON object. The options below can appear before or after the command.
     """
 
 
 def main(argv: Sequence[str] | None = None, *, program: click.Command = cli) -> int:
-    """Run ``program`` and return the exit code. ``argv`` defaults to the arguments of the process."""
+    """Run ``program`` and return the exit code. ``argv`` defaults to ``sys.argv[1:]``."""
     fill_standard_streams()
     arguments = list(sys.argv[1:] if argv is None else argv)
     if program is cli and not arguments:
@@ -215,8 +215,8 @@ def main(argv: Sequence[str] | None = None, *, program: click.Command = cli) -> 
         Output(session).flush()
         return result if isinstance(result, int) else ExitCode.OK
     except (OutputClosed, SystemExit) as exc:
-        # If click itself meets a closed pipe, as in `--help | true`, it replaces sys.stdout and exits. Any other
-        # SystemExit has its own exit code.
+        # When click itself hits a closed pipe, as in `--help | true`, it replaces sys.stdout and exits. Any other
+        # SystemExit keeps its own exit code.
         if isinstance(exc, SystemExit) and sys.stdout is original_stdout:
             raise
         discard_output()
@@ -224,11 +224,11 @@ def main(argv: Sequence[str] | None = None, *, program: click.Command = cli) -> 
     except (Interrupted, click.Abort, KeyboardInterrupt):
         discard_output()
         if sys.stderr.isatty():
-            print(file=sys.stderr)  # puts the shell's prompt on a new line after ^C
+            print(file=sys.stderr)  # start the shell prompt on a new line after ^C
         return INTERRUPTED
-    except Exception as exc:  # every error ends in a message and an exit code
+    except Exception as exc:  # turn every error into a message and an exit code
         try:
-            Output(session).flush()  # the results so far come before the error
+            Output(session).flush()  # print buffered results before the error
         except (OutputClosed, Failure):
             discard_output()
         return _report(exc, session)

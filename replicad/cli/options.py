@@ -1,4 +1,4 @@
-"""The options that commands share, and the types of option values. Imports nothing that is slow to import."""
+"""Shared command-line options and value parsers. This module must remain fast to import."""
 
 from __future__ import annotations
 
@@ -27,10 +27,11 @@ _Function = TypeVar("_Function", bound=Callable[..., Any])
 
 
 class FilePath(click.Path):
-    """The path of a file; with ``directory``, of a directory that may not exist yet.
+    """A file path or, with ``directory``, the path of a directory that need not exist yet.
 
-    Rejects an empty path, which pathlib takes for the current directory and which an unset variable causes. Also
-    rejects ``backups/`` for a file if there is no such directory, because pathlib removes the slash.
+    Empty paths are rejected because they usually come from an unset variable, and pathlib would treat them as the
+    current directory. A file path such as ``backups/`` is rejected unless that directory exists, because pathlib would
+    strip the slash.
     """
 
     def __init__(self, *, directory: bool = False) -> None:
@@ -40,27 +41,27 @@ class FilePath(click.Path):
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         text = str(value)
         if not text:
-            self.fail("the path is empty; check that the variable is set", param, ctx)
-        if text.endswith(os.sep) and not self._may_be_new and not os.path.isdir(text):  # noqa: PTH112 - as it is given
-            self.fail(f"the directory {text} does not exist; create it, or omit the {os.sep} at the end", param, ctx)
+            self.fail("the path is empty; check for an unset shell variable", param, ctx)
+        if text.endswith(os.sep) and not self._may_be_new and not os.path.isdir(text):  # noqa: PTH112 - raw string
+            self.fail(f"the directory {text} does not exist; create it, or omit the trailing {os.sep}", param, ctx)
         return super().convert(value, param, ctx)
 
 
 @dataclass(slots=True)
 class Session:
-    """The values of the options that all commands share.
+    """Values of the global options.
 
-    These options can stand before or after the command's name. So they are not passed as arguments: their callbacks
-    collect them here.
+    Because these options can appear before or after the command name, their callbacks store them here instead of
+    passing them as arguments.
     """
 
-    addresses: list[str] = field(default_factory=list)  # empty: use REPLICAD_ADDRESS, or the default
+    addresses: list[str] = field(default_factory=list)  # if empty, use REPLICAD_ADDRESS or the default
     json: bool = False
-    csv: bool = False  # only commands that read records have this format
-    ca: str | None = None  # None: use the environment
+    csv: bool = False  # supported only by commands that read records
+    ca: str | None = None  # if None, use the environment
     certificate: str | None = None
     key: str | None = None
-    stream: str = ""  # the client's; only commands with --stream set it, so the environment narrows no other one
+    stream: str = ""  # set only by commands that accept --stream, so REPLICAD_STREAM does not affect the others
 
 
 def _add_addresses(ctx: click.Context, _: click.Parameter, values: tuple[str, ...]) -> None:
@@ -87,7 +88,7 @@ def output_option(function: _Function, formats: Sequence[str] = FORMATS) -> _Fun
 
 
 def config_option(help_text: str) -> Callable[[_Function], _Function]:
-    """Add --config, passed as ``config_file``, for commands that work on the files of a node."""
+    """Add --config, passed as ``config_file``, to a command that operates on a node's files."""
     return click.option(
         "--config",
         "config_file",
@@ -109,19 +110,19 @@ def common_options(
     function: _Function,
     *,
     address_help: str = f"REPLICAD_ADDRESS, else the nodes in {DEFAULT_CONFIG}, else {DEFAULT_ADDRESS}",
-    ca_help: str = "that of this host's node, else no TLS",
+    ca_help: str = "the local node's CA, else no TLS",
     formats: Sequence[str] = FORMATS,
 ) -> _Function:
-    """Add the options of all commands that connect to nodes.
+    """Add the options shared by all commands that connect to nodes.
 
-    ``address_help`` describes the default of --address, ``ca_help`` that of --ca without REPLICAD_CA.
-    Both are only text for --help, and set no value.
+    ``address_help`` and ``ca_help`` affect only the help text. They describe the default for --address and the fallback
+    for --ca when REPLICAD_CA is unset.
     """
     function = output_option(function, formats)
     for name, help_text in (
-        ("key", "Private key of the client certificate.  [default: REPLICAD_KEY]"),
-        ("certificate", "Client certificate, for nodes' mutual_address.  [default: REPLICAD_CERTIFICATE]"),
-        ("ca", f"CA bundle of the nodes; turns on TLS.  [default: REPLICAD_CA, else {ca_help}]"),
+        ("key", "Private key for the client certificate.  [default: REPLICAD_KEY]"),
+        ("certificate", "Client certificate, for a node's mutual_address.  [default: REPLICAD_CERTIFICATE]"),
+        ("ca", f"CA bundle for verifying nodes; enables TLS.  [default: REPLICAD_CA, else {ca_help}]"),
     ):
         function = click.option(
             f"--{name}",
@@ -142,7 +143,7 @@ def common_options(
 
 
 def wants_json(arguments: Sequence[str]) -> bool:
-    """Return whether the arguments contain --output json, even if others are invalid: errors need the format too."""
+    """Detect --output json without a full parse, so that usage errors can also be reported as JSON."""
     value = ""
     for position, argument in enumerate(arguments):
         if argument == "--":
@@ -155,8 +156,8 @@ def wants_json(arguments: Sequence[str]) -> bool:
 
 
 def epilog(*paragraphs: str) -> str:
-    """Return paragraphs for the end of a help page, without wrapping."""
-    # Click does not wrap a paragraph that begins with "\b". An empty line would end it, so such lines get a space.
+    """Join paragraphs into a help epilog that click will not rewrap."""
+    # Click does not wrap a paragraph that starts with "\b". An empty line would end it, so pad those with a space.
     return "\n\n".join("\b\n" + paragraph.replace("\n\n", "\n \n") for paragraph in paragraphs)
 
 
@@ -167,14 +168,14 @@ class StrictGroup(click.Group):
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         name, command, arguments = super().resolve_command(ctx, args)
-        if command is not None and not ctx.resilient_parsing:  # which is set during shell completion
-            # A dry run that skips callbacks, and leaves syntax errors to the real one.
+        if command is not None and not ctx.resilient_parsing:  # resilient_parsing means shell completion
+            # This trial parse skips callbacks and leaves syntax errors to the real parse.
             settings = {**command.context_settings, "resilient_parsing": True}
             trial = click.Context(command, parent=ctx, info_name=name, **settings)
             _, _, parameters = command.make_parser(trial).parse_args(list(arguments))
             for parameter, times in Counter(parameters).items():
                 if times > 1 and not _may_repeat(parameter):
-                    raise click.UsageError(f"{parameter.opts[-1]} was specified {times} times; pass it once.", trial)
+                    raise click.UsageError(f"{parameter.opts[-1]} was specified {times} times; pass it once", trial)
         return name, command, arguments
 
 
@@ -185,7 +186,7 @@ def _may_repeat(parameter: click.Parameter) -> bool:
 
 
 class CommandGroup(StrictGroup):
-    """A group whose help has the whole first sentence of each command; click shortens it to about 45 characters."""
+    """A group that lists each command's full first sentence, which click would truncate to about 45 characters."""
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         rows = [(name, self.commands[name].get_short_help_str(limit=1000)) for name in self.list_commands(ctx)]
@@ -194,18 +195,18 @@ class CommandGroup(StrictGroup):
 
 
 def duration(text: str) -> float:
-    """Return the seconds of a duration from 1 ms to 24 h: see :func:`replicad.config.units.parse_duration`."""
+    """Parse a duration between 1 ms and 24 h into seconds. See :func:`replicad.config.units.parse_duration`."""
     try:
         seconds = parse_duration(text)
     except ValueError as exc:
         raise click.BadParameter(f"{text!r} is not a duration; {exc}") from exc
     if not 0.001 <= seconds <= DAY_S:
-        raise click.BadParameter(f"{text!r} is not from 1ms to 24h")
+        raise click.BadParameter(f"{text!r} must be between 1ms and 24h")
     return seconds
 
 
 def period(text: str) -> float:
-    """Return the seconds of a period: see :func:`replicad.config.units.parse_period`."""
+    """Parse a period into seconds. See :func:`replicad.config.units.parse_period`."""
     try:
         return parse_period(text)
     except ValueError as exc:
@@ -213,31 +214,31 @@ def period(text: str) -> float:
 
 
 def size(text: str) -> int:
-    """Return the bytes of a size up to the largest payload: see :func:`replicad.config.units.parse_size`."""
+    """Parse a size into bytes, up to the maximum payload size. See :func:`replicad.config.units.parse_size`."""
     try:
         size_bytes = parse_size(text)
     except ValueError as exc:
         raise click.BadParameter(f"{text!r} is not a size; {exc}") from exc
     if not 1 <= size_bytes <= MAX_PAYLOAD_BYTES:
-        raise click.BadParameter(f"{text!r} is not from 1B to 64MiB")
+        raise click.BadParameter(f"{text!r} must be between 1B and 64MiB")
     return size_bytes
 
 
 def offset(text: str, what: str = "an offset") -> int:
-    """Return the offset of a record. ``what`` describes the valid values."""
-    # The length is checked first, because int() raises ValueError for a very long text.
+    """Parse a record offset. ``what`` describes the expected value in the error message."""
+    # Check the length first, because int() raises ValueError for very long strings.
     if not (text.isascii() and text.isdigit() and len(text) <= len(str(MAX_INT64)) and int(text) <= MAX_INT64):
         raise click.BadParameter(f"{text!r} is not {what}; use a number from 0 to {MAX_INT64}")
     return int(text)
 
 
 def count(text: str) -> int:
-    """Return the number of records or days."""
+    """Parse a non-negative count, such as a number of records or days."""
     return offset(text, "a count")
 
 
 def timestamp(text: str) -> datetime:
-    """Return a time: see :func:`replicad.config.units.parse_filter_time`."""
+    """Parse a timestamp. See :func:`replicad.config.units.parse_filter_time`."""
     try:
         return parse_filter_time(text, now=datetime.now(UTC))
     except ValueError as exc:
@@ -245,7 +246,7 @@ def timestamp(text: str) -> datetime:
 
 
 def write_concern(text: str) -> str:
-    """Return the write concern. The master checks that the cluster has that many nodes."""
+    """Validate the syntax of a write concern. The master checks that the cluster has enough nodes."""
     if not re.fullmatch("majority|all|0*[1-9][0-9]{0,3}", text):
         raise click.BadParameter(f"{text!r} is not a write concern; use a number (1 or more), majority or all")
     return text
@@ -270,7 +271,7 @@ def write_concern_option(default: str | None, help_text: str) -> Callable[[_Func
 
 
 def _headers(_ctx: click.Context, _parameter: click.Parameter, values: tuple[str, ...]) -> dict[str, str]:
-    """Return the headers from KEY=VALUE. Raises click.BadParameter, also if a key is repeated."""
+    """Parse KEY=VALUE headers. Raises click.BadParameter for malformed input or duplicate keys."""
     headers: dict[str, str] = {}
     for value in values:
         key, equals, text = value.partition("=")
@@ -281,20 +282,20 @@ def _headers(_ctx: click.Context, _parameter: click.Parameter, values: tuple[str
         except UnicodeEncodeError as exc:
             raise click.BadParameter(f"{value!r} is not UTF-8") from exc
         if key in headers:
-            raise click.BadParameter(f"the key {key!r} is given twice; use each key once")
+            raise click.BadParameter(f"duplicate key {key!r}; specify each key only once")
         headers[key] = text
     return headers
 
 
 def header_option(help_text: str) -> Callable[[_Function], _Function]:
-    """Add --header, which can be repeated, passed as the dict ``headers``."""
+    """Add a repeatable --header, passed as the ``headers`` dict."""
     return click.option("--header", "headers", multiple=True, metavar="K=V", callback=_headers, help=help_text)
 
 
 def _set_stream(ctx: click.Context, _parameter: click.Parameter, names: tuple[str, ...]) -> None:
-    """Store the one name in the session, or else the stream of the environment. Raises click.UsageError."""
+    """Store the value of --stream in the session, falling back to REPLICAD_STREAM. Raises click.UsageError."""
     if len(names) > 1:
-        raise click.BadParameter("a record has only one stream; give the option once")
+        raise click.BadParameter("a record can belong to only one stream; specify the option once")
     if names and (fault := stream_fault(names[0])):
         raise click.BadParameter(fault)
     try:
@@ -304,19 +305,19 @@ def _set_stream(ctx: click.Context, _parameter: click.Parameter, names: tuple[st
 
 
 def stream_option(function: _Function) -> _Function:
-    """Add --stream for a command that posts, or looks up an id."""
+    """Add --stream to a command that posts a message or looks up an ID."""
     return click.option(
         "--stream",
-        multiple=True,  # or click would silently take the last one
+        multiple=True,  # otherwise click would silently use the last value
         metavar="NAME",
         callback=_set_stream,
         expose_value=False,
-        help=f"Stream of the record: NAME: is put before an id that lacks it.  [default: {STREAM_VARIABLE}, else none]",
+        help=f"The record's stream. Prefixes the ID with NAME: if needed.  [default: {STREAM_VARIABLE}, else none]",
     )(function)
 
 
 def stream_filter(ctx: click.Context, parameter: click.Parameter, patterns: tuple[str, ...]) -> tuple[str, ...] | None:
-    """Return the values of a reader's --stream. Without any, the session gets the stream of the environment."""
+    """Parse a read command's --stream patterns. If there are none, store REPLICAD_STREAM in the session."""
     if not patterns:
         _set_stream(ctx, parameter, ())
         return None
@@ -327,7 +328,7 @@ def stream_filter(ctx: click.Context, parameter: click.Parameter, patterns: tupl
 
 
 def key_file_option(help_text: str) -> Callable[[_Function], _Function]:
-    """Add --fernet-key-file. There is no option for a key itself, because `ps` shows options to all users."""
+    """Add --fernet-key-file. The key itself is never an option, because `ps` would expose it to all users."""
     return click.option("--fernet-key-file", "key_file", type=FilePath(), metavar="FILE", help=help_text)
 
 
@@ -345,5 +346,5 @@ def timeout_option(default: str | None, help_text: str) -> Callable[[_Function],
 
 
 def wants_color() -> bool:
-    """Return whether a terminal gets colors: https://no-color.org."""
+    """Return whether terminal output should be colored (see https://no-color.org)."""
     return not os.environ.get("NO_COLOR") and os.environ.get("TERM") != "dumb"

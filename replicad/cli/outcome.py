@@ -1,4 +1,4 @@
-"""``replicad-cli outcome``."""
+"""The ``replicad-cli outcome`` command."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from replicad.wire.json_text import time_text
 JSON fields: id, offset, epoch, time, committed, nodes.""",
         """\
 Examples:
-  # After a timeout: was the message stored?
+  # Check whether a message was stored after a timeout
   replicad-cli outcome 01a207f3-5112-77b6-880f-42eb1c828373
 
   # Print only the offset
@@ -27,13 +27,13 @@ Examples:
 )
 @click.argument("message_id", metavar="ID")
 @stream_option
-@timeout_option(DEFAULT_TIMEOUT, "How long to wait for an answer.")
+@timeout_option(DEFAULT_TIMEOUT, "How long to wait for a response.")
 @common_options
 @click.pass_obj
 def command(session: Session, message_id: str, timeout_s: float) -> None:
     """Show whether a message is in the log, and at which offset.
 
-    ID is the id that the message was posted with. The exit code is 5 if the log has no message with this id.
+    Specify the ID that the message was posted with. The command exits with code 5 if the ID is not found.
     """
     output = Output(session)
     outcome = run_with_client(session, lambda client: client.outcome(message_id), timeout_s=timeout_s)

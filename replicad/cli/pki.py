@@ -1,4 +1,4 @@
-"""``replicad-cli pki``: a private CA and its certificates. :mod:`replicad.security.pki` creates them."""
+"""The ``replicad-cli pki`` commands for managing a private CA, a front end to :mod:`replicad.security.pki`."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _Function = TypeVar("_Function", bound=Callable[..., Any])
 
 
 def _dir_option(function: _Function) -> _Function:
-    """Add --dir and --output, which all of these commands have."""
+    """Add the --dir and --output options shared by all ``pki`` commands."""
     return click.option(
         "--dir",
         "directory",
@@ -31,7 +31,7 @@ def _dir_option(function: _Function) -> _Function:
         default=DEFAULT_DIR,
         show_default=True,
         metavar="DIR",
-        help="Directory of the CA. Do not store it on a node: with its ca.key, anyone can add nodes.",
+        help="CA directory. Do not store it on a node, because anyone who obtains ca.key can add nodes.",
     )(output_option(function))
 
 
@@ -42,7 +42,7 @@ def _days_option(default: int) -> Callable[[_Function], _Function]:
         default=default,
         show_default=True,
         metavar="N",
-        help="Lifetime in days; it also ends with the CA.",
+        help="Lifetime in days, limited by the CA's own expiry.",
     )
 
 
@@ -53,7 +53,7 @@ _hosts_option = click.option(
     multiple=True,
     required=True,
     metavar="HOST|IP",
-    help="Host name or IP address at which it is reached; can be repeated.",
+    help="Hostname or IP address to include in the certificate; can be repeated.",
 )
 
 
@@ -62,8 +62,8 @@ _hosts_option = click.option(
 def command() -> None:
     """Create a CA and certificates for nodes and clients.
 
-    Use these commands if you do not have a PKI. Copy NAME.crt and NAME.key to each node, and ca.crt to all nodes and
-    clients. Nodes load a replaced certificate within seconds, without a restart.
+    Use these commands if you do not already have a PKI. Copy each NAME.crt and NAME.key to the corresponding node, and
+    ca.crt to all nodes and clients. Nodes pick up a replaced certificate within seconds, without a restart.
     """
 
 
@@ -71,7 +71,7 @@ def command() -> None:
     "init",
     epilog=epilog(
         """\
-JSON fields: those of `pki show`, and made (false if the CA already existed).""",
+JSON fields: as for `pki show`, plus made (false if the CA already existed).""",
         """\
 Examples:
   # Create a CA in ./pki
@@ -82,18 +82,18 @@ Examples:
     ),
 )
 @click.option(
-    "--name", default="replicad CA", show_default=True, metavar="NAME", help="Beginning of the CA's common name."
+    "--name", default="replicad CA", show_default=True, metavar="NAME", help="Prefix of the CA's common name."
 )
 @_days_option(pki.CA_DAYS)
 @_dir_option
 @click.pass_obj
 def init(session: Session, directory: Path, name: str, days: int) -> None:
-    """Create a CA: the secret ca.key and the public ca.crt.
+    """Create a CA, consisting of the private ca.key and the public ca.crt.
 
-    An existing CA is not changed.
+    An existing CA is left unchanged.
     """
     authority, is_new = Authority.create(directory, name=name, days=days, now=_now())
-    ca = authority.entries()[0]  # the CAs come before the certificates that they have issued
+    ca = authority.entries()[0]  # CAs are listed before the certificates they issued
     _show(Output(session), [ca], is_new=is_new)
 
 
@@ -107,7 +107,7 @@ def issue() -> None:
     "node",
     epilog=epilog(
         """\
-JSON fields: those of `pki show`, and made (false if it already existed).""",
+JSON fields: as for `pki show`, plus made (false if it already existed).""",
         """\
 Examples:
   # A node that clients reach by name and by IP address
@@ -123,8 +123,8 @@ Examples:
 def issue_node(session: Session, *, directory: Path, name: str, hosts: tuple[str, ...], days: int, force: bool) -> None:
     """Issue a certificate for a node.
 
-    NAME is the node's name in the config. The certificate is written to DIR/NAME.crt, its key to DIR/NAME.key. An
-    existing certificate with the same names is not changed.
+    NAME is the node name from the config. The certificate and key are written to DIR/NAME.crt and DIR/NAME.key. An
+    existing certificate with the same names is left unchanged.
     """
     _issue(session, directory, name, kind=pki.NODE, hosts=hosts, days=days, force=force)
 
@@ -133,7 +133,7 @@ def issue_node(session: Session, *, directory: Path, name: str, hosts: tuple[str
     "server",
     epilog=epilog(
         """\
-JSON fields: those of `pki show`, and made (false if it already existed).""",
+JSON fields: as for `pki show`, plus made (false if it already existed).""",
         """\
 Examples:
   # An HTTP gateway
@@ -151,8 +151,8 @@ def issue_server(
 ) -> None:
     """Issue a certificate for an HTTP gateway.
 
-    Nodes do not accept it from a caller. NAME must not be that of a node. The certificate is written to DIR/NAME.crt,
-    its key to DIR/NAME.key. An existing certificate with the same names is not changed.
+    Nodes do not accept this certificate for client authentication. NAME must not be a node name. The certificate and
+    key are written to DIR/NAME.crt and DIR/NAME.key. An existing certificate with the same names is left unchanged.
     """
     _issue(session, directory, name, kind=pki.SERVER, hosts=hosts, days=days, force=force)
 
@@ -161,10 +161,10 @@ def issue_server(
     "client",
     epilog=epilog(
         """\
-JSON fields: those of `pki show`, and made (false if it already existed).""",
+JSON fields: as for `pki show`, plus made (false if it already existed).""",
         """\
 Examples:
-  # A client that the nodes know as "billing"
+  # A client that authenticates as "billing"
   replicad-cli pki issue client billing""",
     ),
 )
@@ -176,8 +176,8 @@ Examples:
 def issue_client(session: Session, directory: Path, name: str, days: int, force: bool) -> None:
     """Issue a certificate for a client.
 
-    NAME is the client's name in the nodes' tokens_file. The certificate is written to DIR/NAME.crt, its key to
-    DIR/NAME.key. An existing certificate is not changed.
+    NAME is the client's name in the nodes' tokens_file. The certificate and key are written to DIR/NAME.crt and
+    DIR/NAME.key. An existing certificate is left unchanged.
     """
     _issue(session, directory, name, kind=pki.CLIENT, hosts=(), days=days, force=force)
 
@@ -185,7 +185,7 @@ def issue_client(session: Session, directory: Path, name: str, days: int, force:
 def _issue(
     session: Session, directory: Path, name: str, *, kind: str, hosts: tuple[str, ...], days: int, force: bool
 ) -> None:
-    """Issue a certificate of any kind, and print it."""
+    """Issue a certificate of the given kind and print its details."""
     with Authority.changing(directory) as authority:
         entry, is_new = authority.issue(name, kind=kind, hosts=hosts, days=days, now=_now(), force=force)
     _show(Output(session), [entry], is_new=is_new)
@@ -195,13 +195,13 @@ def _issue(
     "renew",
     epilog=epilog(
         """\
-JSON fields: those of `pki show`, one object per certificate.""",
+JSON fields: as for `pki show`, one object per certificate.""",
         """\
 Examples:
   # Renew all certificates that expire within 30 days
   replicad-cli pki renew --within 30
 
-  # Renew the certificate of one node
+  # Renew one node's certificate
   replicad-cli pki renew node-1""",
         """\
 Replace the CA without downtime:
@@ -222,15 +222,17 @@ Replace the CA without downtime:
     metavar="DAYS",
     help="Renew only certificates that expire within this number of days.",
 )
-@click.option("--keep-key", is_flag=True, help="Keep the private keys, for nodes that get them as systemd credentials.")
-@click.option("--drop-old", is_flag=True, help="With the name ca: remove all CAs but the newest from ca.crt.")
+@click.option(
+    "--keep-key", is_flag=True, help="Reuse the private keys, for nodes that load them as systemd credentials."
+)
+@click.option("--drop-old", is_flag=True, help="With `renew ca`, remove all but the newest CA from ca.crt.")
 @click.option(
     "--days",
     type=_DAYS,
     metavar="N",
     help=f"Lifetime in days.  [default: {pki.LEAF_DAYS}; for a CA: {pki.CA_DAYS}]",
 )
-@click.option("--force", is_flag=True, help="With the name ca: continue although the previous step is not complete.")
+@click.option("--force", is_flag=True, help="With `renew ca`, proceed even if the previous step is incomplete.")
 @_dir_option
 @click.pass_obj
 def renew(
@@ -246,12 +248,12 @@ def renew(
 ) -> None:
     """Renew certificates.
 
-    Each certificate keeps its names, and gets a new lifetime and a new key. Without NAME, all certificates but the CA's
-    are renewed. The name ca creates a new CA, which issues all further certificates.
+    Each certificate is reissued with the same names, a new lifetime and a new key. Without NAME, all certificates
+    except the CA's are renewed. If NAME is ca, a new CA is created and used for all future certificates.
     """
     if pki.CA in names:
         if len(names) > 1 or within is not None:
-            raise click.UsageError("The name ca cannot be combined with other names or --within: renew the CA first.")
+            raise click.UsageError("`ca` cannot be combined with other names or --within; renew the CA first")
         with Authority.changing(directory) as authority:
             if drop_old:
                 authority.drop_old_cas(force=force)
@@ -260,7 +262,7 @@ def renew(
         _show(Output(session), [entry for entry in authority.entries() if entry.kind == pki.CA])
         return
     if drop_old:
-        raise click.UsageError("--drop-old requires the name ca.")
+        raise click.UsageError("--drop-old is valid only with `renew ca`")
     with Authority.changing(directory) as authority:
         renewed = renew_certificates(
             authority, names, within_days=within, days=days or pki.LEAF_DAYS, keep_key=keep_key, now=_now()
@@ -278,13 +280,13 @@ def renew(
         """\
 JSON fields, one object per certificate: name, kind (ca, node, server or
   client), subject, names (SAN), usages, expires_ms, issuer, file, current
-  (whether it is the CA that issues new certificates, or was issued by it).""",
+  (true for the active CA and the certificates that it issued).""",
         """\
 Examples:
   # List all certificates with their expiry dates
   replicad-cli pki show
 
-  # List the names of the nodes
+  # List the node names
   replicad-cli pki show --output json | jq -r 'select(.kind == "node") | .name'""",
     ),
 )
@@ -296,9 +298,9 @@ def show(session: Session, directory: Path) -> None:
 
 
 def _show(output: Output, entries: list[StoredCertificate], *, is_new: bool | None = None) -> None:
-    """Print certificates. ``is_new`` is only for the commands that create one, unless it exists already."""
+    """Print certificates. Commands that create one set ``is_new``, which is False if it already existed."""
     if is_new is False:
-        output.hint("nothing was changed, because the files already exist")
+        output.hint("nothing was changed because the files already exist")
     extra_fields = {} if is_new is None else {"made": is_new}
     output.table(_TITLES, [(_cells(entry), _fields(entry) | extra_fields) for entry in entries])
 
@@ -318,7 +320,7 @@ def _fields(entry: StoredCertificate) -> dict[str, object]:
 
 
 def _cells(entry: StoredCertificate) -> tuple[str, ...]:
-    """Return the cells for _TITLES. A replaced CA, and what it has issued, is marked as "old"."""
+    """Return a table row matching _TITLES. A replaced CA and its certificates are marked as old."""
     old = "" if entry.current else " (old)"
     issuer = "itself" if entry.kind == pki.CA else entry.certificate.issuer.rfc4514_string()
     subject = entry.certificate.subject.rfc4514_string()
@@ -329,5 +331,5 @@ def _cells(entry: StoredCertificate) -> tuple[str, ...]:
 
 
 def _now() -> datetime:
-    """Return the time in whole seconds, as certificates store it."""
+    """Return the current time truncated to seconds, the precision used in certificates."""
     return datetime.now(UTC).replace(microsecond=0)

@@ -1,8 +1,4 @@
-"""``replicad-cli policy``.
-
-A *policy* lists the public keys that a verifier trusts, and how many cosignatures it requires. A *cosignature* is a
-node's signature on the log's size and Merkle root.
-"""
+"""The ``replicad-cli policy`` command."""
 
 from __future__ import annotations
 
@@ -20,22 +16,22 @@ from replicad.cli.proofs import cosigners_option
         "JSON fields: policy.",
         """\
 Examples:
-  # Save the policy, to give it to those who verify receipts
+  # Save the policy to share with anyone who verifies receipts
   replicad-cli policy > prod.policy
 
   # Require all three nodes
   replicad-cli policy --cosigners 3 > strict.policy""",
     ),
 )
-@cosigners_option("How many nodes must have cosigned.  [default: a majority]")
-@timeout_option(DEFAULT_TIMEOUT, "How long to wait for an answer.")
+@cosigners_option("Number of cosignatures to require.  [default: a majority]")
+@timeout_option(DEFAULT_TIMEOUT, "How long to wait for a response.")
 @common_options
 @click.pass_obj
 def command(session: Session, *, cosigners: int | None, timeout_s: float) -> None:
     """Print the public keys that verify receipts and checkpoints.
 
-    The policy has no secret. It changes with the keys and the voters, and after a restore or accepted data loss. Keep
-    each version: a receipt needs the policy of its time.
+    The policy contains no secrets. It changes when keys or voters change, and after a restore or accepted data loss.
+    Keep every version, because a receipt must be verified against the policy that was in effect when it was issued.
     """
     policy = run_with_client(session, lambda client: client.policy(cosigners=cosigners), timeout_s=timeout_s)
     Output(session).document(policy, {"policy": policy})

@@ -1,4 +1,4 @@
-"""``replicad-cli post``. With ``--lines``, :mod:`replicad.cli.lines` does the work."""
+"""The ``replicad-cli post`` command. :mod:`replicad.cli.lines` implements ``--lines``."""
 
 from __future__ import annotations
 
@@ -52,9 +52,9 @@ from replicad.security import fernet_keys
     "post",
     epilog=epilog(
         """\
-If a run with --lines is interrupted, the error shows how to resume it: run
-  the command again with the same input and the --id in the error. Lines that
-  are already in the log are not posted twice.
+If --lines is interrupted, rerun the command with the same input and the --id
+  shown in the error message. Lines that are already in the log are not
+  posted twice.
 JSON fields: code (200, or 409 for a duplicate), name, id, offset, duplicate,
   nodes; with --lines, one object per line.""",
         """\
@@ -62,10 +62,10 @@ Examples:
   # Post a message
   replicad-cli post "hello, log"
 
-  # Wait until all nodes have the message; the id makes a retry safe
+  # Wait until all nodes have the message; the ID makes retries safe
   replicad-cli post -w all --timeout 5s --id order-7 --header kind=order '{"n": 1}'
 
-  # Post to a stream; the id is billing:inv-17
+  # Post to a stream; the ID becomes billing:inv-17
   replicad-cli post --stream billing --id inv-17 paid
 
   # Keep a receipt that others can verify
@@ -83,55 +83,57 @@ Examples:
 )
 @write_concern_option(
     None,
-    "How many nodes must store the message before the command returns.  [default: write_concern.default in the nodes' "
-    "config, normally majority]",
+    "Number of nodes that must store the message before the command returns.  [default: write_concern.default in the "
+    "node config, normally majority]",
 )
 @timeout_option(
     None,
-    "How long to try.  [default: 10s; with --lines from a pipe or a terminal: no limit]",
+    "How long to keep trying.  [default: 10s; with --lines from a pipe or a terminal: no limit]",
 )
 @click.option(
     "--id",
     "message_id",
     metavar="ID",
-    help="Id of the message, up to 128 ASCII characters; a message with the same id is stored only once. With --lines: "
-    "a UUID for the first line.  [default: a new UUIDv7]",
+    help="Message ID, up to 128 ASCII characters, used for deduplication. With --lines, "
+    "the UUID of the first line.  [default: a new UUIDv7]",
 )
 @stream_option
-@header_option("Header of the message; can be repeated.")
+@header_option("Message header; can be repeated.")
 @click.option(
     "--expected-size",
     type=offset,
     metavar="N",
-    help="Post only if the log has exactly N records, so that the message gets offset N; otherwise exit with 6.",
+    help="Post only if the log size is exactly N, so that the message is stored at offset N. Otherwise exit with "
+    "code 6.",
 )
 @click.option(
     "--encrypt",
     is_flag=True,
-    help="Encrypt the payload with the first key of FERNET_KEY or of the key file; ids and headers are not encrypted.",
+    help="Encrypt the payload with the first key in FERNET_KEY or the key file. IDs and headers are not encrypted.",
 )
-@key_file_option("File with the key for --encrypt.  [default: FERNET_KEY, else REPLICAD_FERNET_KEY_FILE]")
+@key_file_option("Key file for --encrypt.  [default: FERNET_KEY, else REPLICAD_FERNET_KEY_FILE]")
 @click.option(
     "--receipt",
     "receipt_file",
     type=FilePath(),
     metavar="FILE",
-    help="Write the proof that the message is in the log to this file. Waits until a majority has the message.",
+    help="Write a receipt to FILE as proof that the message is in the log. Waits until a majority has stored it.",
 )
-@cosigners_option("With --receipt: how many nodes must cosign.  [default: a majority]")
+@cosigners_option("With --receipt, the number of nodes that must cosign.  [default: a majority]")
 @click.option("--lines", is_flag=True, help="Post each line of standard input as one message.")
 @click.option(
     "--line-max",
     type=size,
     metavar="SIZE",
-    help="With --lines: split longer lines into several messages. Use at most the nodes' limits.payload.  [default: a "
-    "line that is too long is an error]",
+    help="With --lines, split lines longer than SIZE into several messages. Must not exceed limits.payload on the "
+    "nodes.  [default: fail on oversized lines]",
 )
 @click.option(
     "--unique",
     is_flag=True,
-    help="With --lines: skip lines that are already in the log. Use it only if every line is different, for example "
-    "because it has a timestamp. Each id is a hash of its line, and confirms a guess of it.",
+    help="With --lines, skip lines that are already in the log. Use this only if all lines are distinct, for example "
+    "because they contain timestamps. Each ID is a hash of its line, so it can be used to test guesses about the "
+    "content.",
 )
 @click.argument("text", required=False)
 @common_options
@@ -155,16 +157,16 @@ def command(
 ) -> None:
     """Post a message, or one message per line of standard input.
 
-    The message is TEXT. If TEXT is - or missing, the message is all of standard input. With --lines, every line is one
-    message.
+    TEXT is the message payload. If TEXT is - or omitted, all of standard input is posted as one message. With --lines,
+    each line is posted as a separate message.
     """
     encryption = _encryption(key_file, encrypt=encrypt)
     if cosigners is not None and receipt_file is None:
-        raise click.UsageError("--cosigners requires --receipt.")
+        raise click.UsageError("--cosigners requires --receipt")
     if lines:
         for option, value in (("--expected-size", expected_size), ("--receipt", receipt_file)):
             if value is not None:
-                raise click.UsageError(f"{option} is for one message: omit it, or omit --lines.")
+                raise click.UsageError(f"{option} applies to a single message and cannot be combined with --lines")
         _check_line_options(text, message_id, unique=unique, encrypt=encrypt)
         post_lines(
             session,
@@ -178,10 +180,10 @@ def command(
         )
         return
     if unique or line_max is not None:
-        raise click.UsageError(f"{'--unique' if unique else '--line-max'} requires --lines.")
+        raise click.UsageError(f"{'--unique' if unique else '--line-max'} requires --lines")
     if message_id is None:
-        message_id = PROCESS_IDS.one()  # chosen here, so that errors can show it
-    if message_id:  # the client refuses an empty one, which the stream would hide
+        message_id = PROCESS_IDS.one()  # generated here so that error messages can include it
+    if message_id:  # a stream prefix would hide an empty ID, which the client must reject
         message_id = id_in_stream(message_id, stream=session.stream)
     _post_one(
         session,
@@ -210,8 +212,8 @@ def _post_one(
     receipt_file: Path | None,
     cosigners: int | None,
 ) -> None:
-    """Post one message, save its receipt if that is wanted, and print the result. Raises Failure."""
-    acknowledged: Posted | None = None  # once this is set, an error must not say that nothing was posted
+    """Post one message, save its receipt if requested, and print the result. Raises Failure."""
+    acknowledged: Posted | None = None  # once set, errors must not claim that nothing was posted
 
     async def post_and_prove(payload: bytes) -> Posted:
         nonlocal acknowledged
@@ -220,12 +222,12 @@ def _post_one(
                 payload, id=message_id, headers=headers, expected_size=expected_size, write_concern=write_concern
             )
             if receipt_file is not None:
-                # all_voters waits briefly for every node's signature: a later verifier may require more than we do.
+                # Wait briefly for all voters to cosign, in case a later verifier uses a stricter policy.
                 receipt, record = await client.receipt(message_id, cosigners=cosigners, all_voters=True)
                 plain = encryption.open(record) if encryption else record
                 if plain.payload != payload or plain.headers != headers:
-                    raise VerificationError("record", "the record with this id has another payload or other headers")
-                # If less than a majority has acknowledged the post, a failover can give it another offset.
+                    raise VerificationError("record", "the record with this ID has a different payload or headers")
+                # Unless a majority acknowledged the post, a failover may have changed its offset.
                 acknowledged = acknowledged._replace(offset=record.offset)
                 write_file(receipt_file, receipt.encode())
             return acknowledged
@@ -247,14 +249,14 @@ def _post_one(
 
 
 def _receipt_failure(error: Exception, posted: Posted) -> Failure:
-    """Return the error for a message that was posted, but has no receipt."""
+    """Return the Failure for a message that was posted but whose receipt could not be obtained."""
     failure = expected_failure(error) or unexpected_failure(error)
     quoted = id_arguments(posted.id)
-    if isinstance(error, NotFound | VerificationError):  # the message may have been lost since
+    if isinstance(error, NotFound | VerificationError):  # the message may since have been lost
         failure.message = f"the message was acknowledged, but its verification failed: {failure.message}"
         failure.remedy = f"post it again with --id {quoted} and -w majority"
         return failure
-    failure.message = f"the message is in the log, but there is no receipt: {failure.message}"
+    failure.message = f"the message is in the log, but no receipt was saved: {failure.message}"
     failure.remedy = f"replicad-cli receipt {quoted}"
     if failure.exit_code in NOTHING_APPLIED:  # a script must not conclude that the message is missing
         failure.exit_code = ExitCode.CONCERN_TIMEOUT
@@ -262,22 +264,22 @@ def _receipt_failure(error: Exception, posted: Posted) -> Failure:
 
 
 def _check_line_options(text: str | None, message_id: str | None, *, unique: bool, encrypt: bool) -> None:
-    """Raise click.UsageError for options that contradict --lines or --unique."""
+    """Raise click.UsageError for options that conflict with --lines or --unique."""
     if text not in (None, "-"):
-        raise click.UsageError("--lines reads standard input: omit TEXT, or omit --lines.")
+        raise click.UsageError("--lines reads standard input: omit TEXT, or omit --lines")
     if unique and message_id is not None:
-        raise click.UsageError("--unique derives the ids from the lines: omit --id.")
+        raise click.UsageError("--unique derives IDs from the lines; omit --id")
     if unique and encrypt:
         raise click.UsageError(
-            "--unique derives ids from the text, and ids are not encrypted: omit --unique or --encrypt."
+            "--unique derives IDs from the plaintext, and IDs are not encrypted; omit --unique or --encrypt"
         )
 
 
 def _encryption(key_file: Path | None, *, encrypt: bool) -> Encryption | None:
-    """Return the keys for --encrypt. Without that option, a key in the environment encrypts nothing."""
+    """Return the keys for --encrypt. Without that option, keys in the environment are ignored."""
     if not encrypt:
         if key_file is not None:
-            raise click.UsageError("--fernet-key-file requires --encrypt.")
+            raise click.UsageError("--fernet-key-file requires --encrypt")
         return None
     encryption = find_encryption(key_file)
     if encryption is None:
@@ -289,22 +291,22 @@ def _encryption(key_file: Path | None, *, encrypt: bool) -> Encryption | None:
 
 
 def _payload(text: str | None) -> bytes:
-    """Return the payload of a single message: the argument TEXT, or all of standard input."""
+    """Return the payload for a single message, from the TEXT argument or standard input."""
     if text not in (None, "-"):
-        return os.fsencode(text)  # the bytes of the command line, in any locale
+        return os.fsencode(text)  # recover the raw argument bytes, regardless of the locale
     stream = _standard_input()
     if text is None and stream.isatty():
-        raise click.UsageError("Missing message: give TEXT, or - to read standard input, or --lines.")
+        raise click.UsageError("missing message; specify TEXT, or use - or --lines to read standard input")
     try:
         payload = stream.buffer.read(MAX_PAYLOAD_BYTES + 1)
     except OSError as exc:
         raise input_failure(exc) from exc
     if len(payload) > MAX_PAYLOAD_BYTES:
-        raise TooLarge(f"standard input is longer than {MAX_PAYLOAD_BYTES >> 20} MiB, the maximum for a message")
+        raise TooLarge(f"standard input is longer than {MAX_PAYLOAD_BYTES >> 20} MiB, the maximum message size")
     return payload
 
 
 def _standard_input() -> TextIO:
     if sys.stdin is None:  # closed by the parent process: `<&-`
-        raise click.UsageError("Standard input is closed.")
+        raise click.UsageError("standard input is closed")
     return sys.stdin

@@ -1,4 +1,4 @@
-"""Show progress on standard error while work goes on. Imported only on a terminal, because rich takes 50 ms."""
+"""Progress displays on standard error. Loaded only for terminals, because importing rich takes 50 ms."""
 
 from __future__ import annotations
 
@@ -16,22 +16,22 @@ from replicad.cli.options import wants_color
 
 
 def terminal() -> Console:
-    """Return rich's console for standard error."""
+    """Return a rich console for standard error."""
     return Console(stderr=True, no_color=not wants_color(), highlight=False, markup=False, emoji=False)
 
 
 @contextmanager
 def spinner(text: str) -> Iterator[None]:
-    """Show a text with a spinner while the context lasts."""
+    """Show ``text`` with a spinner for the duration of the block."""
     with terminal().status(Text(text)):
         yield
 
 
 @contextmanager
 def line_progress(descriptor: int) -> Iterator[Callable[[int, int], None]]:
-    """Show a progress bar for lines read from ``descriptor``; for a pipe, whose size is unknown, only the count.
+    """Show a progress bar for lines read from ``descriptor``, or just a counter if the input size is unknown.
 
-    The context yields a function to call with the number of lines and bytes that are done.
+    Yields a callback that takes the number of lines and bytes completed so far.
     """
     status = os.fstat(descriptor)
     total = status.st_size if stat.S_ISREG(status.st_mode) else None
@@ -39,11 +39,11 @@ def line_progress(descriptor: int) -> Iterator[Callable[[int, int], None]]:
     columns: list[ProgressColumn] = [SpinnerColumn(), lines]
     if total:
         columns = [BarColumn(), TextColumn("{task.percentage:>3.0f}%", markup=False), lines, TimeRemainingColumn()]
-    began = time.monotonic()
+    started = time.monotonic()
     with Progress(*columns, console=terminal(), transient=True) as progress:
         task = progress.add_task("", total=total, lines=0, rate=0.0)
 
         def update(count: int, done_bytes: int) -> None:
-            progress.update(task, completed=done_bytes, lines=count, rate=count / (time.monotonic() - began))
+            progress.update(task, completed=done_bytes, lines=count, rate=count / (time.monotonic() - started))
 
         yield update

@@ -1,4 +1,4 @@
-"""``replicad-cli promote``."""
+"""The ``replicad-cli promote`` command."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ from replicad.client import AsyncClient, NewMaster
     "promote",
     epilog=epilog(
         """\
-Requires a token with the role admin. You can repeat the command safely: it
-  continues an interrupted promotion, and does nothing if NODE already is the
+Requires a token with the `admin` role. The command is safe to repeat: it
+  resumes an interrupted promotion and does nothing if NODE is already the
   master.
 JSON fields: node, done, dry_run, epoch, size, took_s, plan.""",
         """\
@@ -28,7 +28,7 @@ Examples:
   # Replace a failed master
   replicad-cli promote node-2 --address 10.0.0.12:50052,10.0.0.13:50052
 
-  # Most voters are lost permanently: show what can be lost
+  # After permanently losing most voters, show which records are at risk
   replicad-cli promote node-2 --accept-data-loss --dry-run""",
     ),
 )
@@ -38,26 +38,27 @@ Examples:
     "--accept-data-loss", is_flag=True, help="Promote NODE without a quorum; acknowledged records can be lost."
 )
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation of --accept-data-loss.")
-@timeout_option(DEFAULT_TIMEOUT, "How long to wait until NODE accepts posts; it may still succeed after that.")
+@timeout_option(DEFAULT_TIMEOUT, "How long to wait for NODE to accept posts. The promotion may still succeed later.")
 @common_options
 @click.pass_obj
 def command(session: Session, *, node: str, dry_run: bool, accept_data_loss: bool, yes: bool, timeout_s: float) -> None:
-    """Make a node the master after the master has failed.
+    """Promote a node to replace a failed master.
 
-    You need this command with failover: manual, or if no node can be elected; replicad-cli status shows why.
+    Use this command if the cluster is configured with failover: manual, or if no node can be elected (replicad-cli
+    status shows why). If the master is still running, use replicad-cli switchover instead.
 
-    NODE asks the other voters for their votes and copies the records that it lacks from them. Committed records are not
-    lost. When the old master returns, it becomes a worker. While the master still runs, use replicad-cli switchover.
+    NODE requests votes from the other voters and fetches any missing records from them, so no committed records are
+    lost. If the old master comes back, it rejoins as a worker.
 
-    Use --accept-data-loss only if most voters will not return or have new or restored disks. First remove the voters
-    that will not return from the config of every remaining node. The command shows which offsets are at risk and asks
-    for confirmation. The log records the decision.
+    Use --accept-data-loss only if most voters are permanently lost or have new or restored disks. First remove the lost
+    voters from every remaining node's config. The command shows which offsets are at risk and asks for confirmation,
+    and the decision is recorded in the log.
     """
 
     async def act(client: AsyncClient, address: str) -> NewMaster:
         return await client.promote(address, accept_data_loss=accept_data_loss, timeout_s=timeout_s)
 
-    def ask() -> None:
+    def prompt() -> None:
         if accept_data_loss and not yes:
             confirm(f"Make {node} the master and accept the data loss?", node)
 
@@ -67,5 +68,5 @@ def command(session: Session, *, node: str, dry_run: bool, accept_data_loss: boo
         act,
         dry_run=dry_run,
         timeout_s=timeout_s,
-        ask=ask,
+        prompt=prompt,
     )

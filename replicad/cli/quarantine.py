@@ -1,9 +1,7 @@
-"""``replicad-cli quarantine``: list, show and resubmit quarantined records.
+"""The ``replicad-cli quarantine`` commands.
 
-:mod:`replicad.admin.quarantine` reads them, and :mod:`replicad.cli.resubmit` posts them.
-
-The *quarantine* has the records that a node removed from its log, because the cluster went on without them. Each
-removal is an *entry*: a file with the records, and a signed *manifest* that describes them.
+Each truncation creates one quarantine *entry*, which consists of a record file and a signed manifest.
+:mod:`replicad.admin.quarantine` reads the entries, and :mod:`replicad.cli.resubmit` reposts their records.
 """
 
 from __future__ import annotations
@@ -37,7 +35,7 @@ from replicad.wire.json_text import time_text
 COLUMNS = ("ENTRY", "STATE", "OFFSETS", "RECORDS", "EPOCH", "TIME", "REASON")
 
 
-_config_option = config_option("Config of the node on this host.")
+_config_option = config_option("Config of the local node.")
 
 
 @click.group("quarantine", cls=CommandGroup, no_args_is_help=False)
@@ -45,11 +43,11 @@ _config_option = config_option("Config of the node on this host.")
 def command() -> None:
     """List, show and resubmit quarantined records.
 
-    When a failed master returns, it may have records that no other node has. It moves them from its log to
-    DATA/quarantine. No majority has acknowledged them, but posts with write concern 1 may be among them. replicad never
-    deletes an entry. Delete its two files when you no longer need them.
+    When a failed master rejoins the cluster, it may hold records that never reached another node. It moves these from
+    its log to DATA/quarantine. They were never acknowledged by a majority, but may include posts made with write
+    concern 1. Entries are never deleted automatically; remove an entry's two files when you no longer need it.
 
-    Run these commands on the node's host, as root or as the daemon's user. The node may run.
+    Run these commands on the node's host, as root or as the daemon user. You do not need to stop the node.
     """
 
 
@@ -57,18 +55,18 @@ def command() -> None:
     "list",
     epilog=epilog(
         """\
-States: proven (signed by the node and intact), damaged (changed, or without
+States: proven (signed by the node and intact), damaged (modified, or missing
   a valid signature), unfinished (a crash interrupted the move; the records
   are still in the log).
 JSON fields: entry, state, fault, node, epoch, first_offset, end, records,
   batches, time, reason, key_id.
-Exit code 10: an entry is damaged.""",
+Exit code 10: an entry is corrupt.""",
         """\
 Examples:
-  # List the entries of this host's node
+  # List the local node's entries
   replicad-cli quarantine list
 
-  # Print only the names of the entries
+  # Print only the entry names
   replicad-cli quarantine list --output json | jq -r .entry""",
     ),
 )
@@ -76,20 +74,20 @@ Examples:
 @output_option
 @click.pass_obj
 def list_(session: Session, *, config_file: Path) -> None:
-    """List the entries and verify each of them."""
+    """List and verify the quarantine entries."""
     output = Output(session)
-    # These commands neither sign nor connect (dial) as the node, so the config may lack its private keys.
+    # These commands never sign or authenticate as the node, so the node's private keys are not required.
     entries = quarantine_entries(load_for_tool(config_file))
     output.table(COLUMNS, [(_row(entry), _fields(entry)) for entry in entries])
     if not entries and not session.json:
         output.write("the quarantine is empty\n")
     output.flush()
-    damaged = [entry for entry in entries if entry.state == "damaged"]
-    if damaged:
+    corrupt = [entry for entry in entries if entry.state == "damaged"]
+    if corrupt:
         raise Failure(
-            "; ".join(entry.fault for entry in damaged),
+            "; ".join(entry.fault for entry in corrupt),
             exit_code=ExitCode.VERIFY_FAILED,
-            remedy="keep the files; ask the client that posted the messages to post them again",
+            remedy="keep the files; have the original client repost the messages",
         )
 
 
@@ -97,15 +95,15 @@ def list_(session: Session, *, config_file: Path) -> None:
     "show",
     epilog=epilog(
         """\
-The output formats are those of `replicad-cli list`.
-Exit code 10: the entry is damaged. If only its signature is missing or
-  invalid, the records are printed, but anyone may have written them.""",
+The output formats are the same as for `replicad-cli list`.
+Exit code 10: the entry is corrupt. If only its signature is missing or
+  invalid, the records are still printed, but anyone could have written them.""",
         """\
 Examples:
   # Show the records of an entry from `quarantine list`
   replicad-cli quarantine show 3-1207-1310-0
 
-  # Save them, as one JSON object per line
+  # Save them as one JSON object per line
   replicad-cli quarantine show 3-1207-1310-0 --output json > lost.jsonl""",
     ),
 )
@@ -115,7 +113,7 @@ Examples:
 @output_option
 @click.pass_obj
 def show(session: Session, *, name: str, config_file: Path, key_file: Path | None) -> None:
-    """Print the records of an entry, with their former offsets."""
+    """Print the records in an entry, with their original offsets."""
     output = Output(session)
     encryption = find_encryption(key_file)
     config = load_for_tool(config_file)
@@ -124,23 +122,23 @@ def show(session: Session, *, name: str, config_file: Path, key_file: Path | Non
         for records in entry_batches(config, entry):
             output.records(map(encryption.open, records) if encryption else records)
     except CorruptionError:
-        require_proven(entry)  # if the damage is known, report it as a failed verification, not as a disk error
+        require_proven(entry)  # report known corruption as a verification failure, not a disk error
         raise
-    require_proven(entry)  # only now, so that the records of an entry without a valid signature can be read
+    require_proven(entry)  # checked last, so that an entry without a valid signature can still be read
 
 
 @command.command(
     "resubmit",
     epilog=epilog(
         """\
-You can repeat the command safely: messages that are already in the log, also
-  those that their client posted again, are not posted twice.
+The command is safe to repeat: it skips messages that are already in the log,
+  including any that the original client has reposted.
 JSON fields, one object per message: id, was_at, offset, result (posted,
-  present, or conflict: the id belongs to a message with different content).
+  present, or conflict: the ID belongs to a message with different content).
 Exit code 6: there are conflicts; all other messages were posted.""",
         """\
 Examples:
-  # Post the messages of an entry again
+  # Repost the messages in an entry
   replicad-cli quarantine resubmit 3-1207-1310-0
 
   # Wait until all nodes have them, and list the results
@@ -149,15 +147,15 @@ Examples:
 )
 @click.argument("name", metavar="ENTRY")
 @_config_option
-@write_concern_option("majority", "How many nodes must store each message.")
-@click.option("--yes", is_flag=True, help="Do not ask if the records are older than the begin of the log.")
+@write_concern_option("majority", "Number of nodes that must store each message.")
+@click.option("--yes", is_flag=True, help="Skip the confirmation for records below the log's start offset.")
 @partial(common_options, address_help="REPLICAD_ADDRESS, else the config's nodes", ca_help="the config's CA")
 @click.pass_obj
 def resubmit(session: Session, *, name: str, config_file: Path, write_concern: str, yes: bool) -> None:
-    """Post the messages of an entry again.
+    """Repost the messages in an entry.
 
-    They keep their ids and headers, and get new offsets at the end of the log. Their author is now the principal of
-    AUTH_TOKEN. The entry stays in quarantine.
+    The messages keep their IDs and headers but are appended at new offsets, with the AUTH_TOKEN principal as their
+    author. The entry remains in quarantine.
     """
     config = load_for_tool(config_file)
     entry = entry_named(config, name)
@@ -166,7 +164,7 @@ def resubmit(session: Session, *, name: str, config_file: Path, write_concern: s
 
 
 def _row(entry: QuarantineEntry) -> tuple[str, ...]:
-    """Return the cells for COLUMNS. Without a manifest, which describes the records, only the fault is known."""
+    """Return a table row matching COLUMNS. If the manifest is unavailable, show the error in place of the details."""
     manifest = entry.manifest
     if manifest is None:
         return (entry.name, entry.state, "", "", "", "", entry.fault)

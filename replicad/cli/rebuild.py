@@ -1,7 +1,4 @@
-"""``replicad-cli rebuild``. :mod:`replicad.node.rebuild` does the work.
-
-The *begin* is the oldest offset that a log still keeps. Its *base* is what it keeps in place of the older records.
-"""
+"""The ``replicad-cli rebuild`` command, a front end to :mod:`replicad.node.rebuild`."""
 
 from __future__ import annotations
 
@@ -23,11 +20,11 @@ from replicad.security.keyring import keyring_of
     epilog=epilog(
         """\
 JSON fields: data_dir, node, begin, size, own, fetched, root.
-Exit code 11: too many records are damaged, or no other node can provide them
-  now. The log is then unchanged.""",
+Exit code 11: too many records are corrupt, or no other node can currently
+  provide them. The log is left unchanged.""",
         """\
 Examples:
-  # Rebuild the log of this host's node
+  # Rebuild the local node's log
   systemctl stop replicad
   replicad-cli rebuild
   systemctl start replicad""",
@@ -37,26 +34,25 @@ Examples:
 @click.option(
     "--drop-older",
     is_flag=True,
-    help="If the other nodes have dropped a record that is damaged here, begin the log where theirs begins.",
+    help="If the other nodes have already deleted a record that is corrupt here, advance to their start offset.",
 )
 @output_option
 @click.pass_obj
 def command(session: Session, *, config_file: Path, drop_older: bool) -> None:
-    """Rebuild a damaged log with records from other nodes.
+    """Rebuild a corrupt log using records from other nodes.
 
-    A running node repairs single damaged records itself. Use this command if the node does not start because the
-    structure of its log file is damaged.
+    A running node repairs individual corrupt records automatically. Use this command when structural corruption of the
+    log file prevents the node from starting.
 
-    Stop the node first; the other nodes must run. Run the command on the node's host, as root or as the daemon's user.
-    It keeps the intact records, fetches the others and verifies all of them. If a record that the node has acknowledged
-    cannot be recovered, nothing is changed. The old file is kept as log.db.damaged-TIME. Delete it when you no longer
-    need it.
+    Stop the node, leave the others running, and run this command on the node's host as root or as the daemon user. It
+    keeps the intact records, fetches the rest and verifies them all. If any record that the node acknowledged cannot be
+    recovered, nothing is changed. The old file is kept as log.db.damaged-TIME until you delete it.
     """
     from replicad.admin.peers import repair_client  # noqa: PLC0415
     from replicad.node.rebuild import rebuild  # noqa: PLC0415 - slow to import; --help does not need it
 
     output = Output(session)
-    # Nothing is signed here, so the config may lack the node's signing key.
+    # A rebuild does not sign anything, so the node's signing key is not required.
     config = load_config(config_file, signs=False, unused=["PORT"])
     client = repair_client(config)
     require_keys(config, config_file)

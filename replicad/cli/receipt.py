@@ -1,8 +1,4 @@
-"""``replicad-cli receipt``.
-
-A *receipt* proves offline that one record is in the log. A *policy* lists the public keys that a verifier trusts, and
-how many cosignatures it requires.
-"""
+"""The ``replicad-cli receipt`` command."""
 
 from __future__ import annotations
 
@@ -24,7 +20,7 @@ from replicad.client import AsyncClient, Receipt
         "JSON fields: id, offset, headers (null with --bare), receipt.",
         """\
 Examples:
-  # Save the receipt of a message
+  # Save the receipt for a message
   replicad-cli receipt order-7 > order-7.tlog-proof
 
   # Read a record without trusting any single node
@@ -33,8 +29,8 @@ Examples:
 )
 @record_options
 @stream_option
-@cosigners_option("How many nodes must cosign.  [default: as many as --policy requires, else a majority]")
-@policy_option("Verify the signatures with this policy.  [default: trust the node that answers]")
+@cosigners_option("Number of nodes that must cosign.  [default: as many as --policy requires, else a majority]")
+@policy_option("Verify the signatures against this policy.  [default: trust the responding node]")
 @timeout_option(DEFAULT_TIMEOUT, "How long to wait for the commit and the cosignatures.")
 @common_options
 @click.pass_obj
@@ -49,19 +45,19 @@ def command(
     payload_out: Path | None,
     timeout_s: float,
 ) -> None:
-    """Print the proof that a record is in the log.
+    """Print a receipt proving that a record is in the log.
 
-    Anyone who has the policy can check it with replicad-cli verify-receipt. The command needs the role reader, or
-    writer for your own records.
+    Anyone who has the policy can check the receipt with replicad-cli verify-receipt. Requires the `reader` role, or the
+    `writer` role for your own records.
     """
-    chosen_record(message_id, at)  # raises unless exactly one of them is given
+    chosen_record(message_id, at)  # raises unless exactly one is set
     policy = read_policy(policy_file).text if policy_file else None
 
-    async def ask(client: AsyncClient) -> Receipt:
-        # all_voters waits briefly for every node's signature: a later verifier may require more than we do.
+    async def fetch(client: AsyncClient) -> Receipt:
+        # Wait briefly for all voters to cosign, in case a later verifier uses a stricter policy.
         return await client.receipt(
             message_id, offset=at, cosigners=cosigners, all_voters=True, bare=bare, policy=policy
         )
 
-    text, record = run_with_client(session, ask, timeout_s=timeout_s)
+    text, record = run_with_client(session, fetch, timeout_s=timeout_s)
     show_receipt(Output(session), text, record, payload_out, bare=bare)

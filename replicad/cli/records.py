@@ -1,4 +1,4 @@
-"""How ``list`` and ``tail`` print records: whole, or only some of their fields."""
+"""Record formatting for ``list`` and ``tail``, which print either entire records or selected fields."""
 
 from __future__ import annotations
 
@@ -13,22 +13,22 @@ from replicad.cli.tables import Columns, shortened, value_in_pipe, value_on_term
 from replicad.wire.csv_text import CSV_HEAD, csv_head, fields_csv, record_csv
 from replicad.wire.json_text import to_json
 
-if TYPE_CHECKING:  # the client imports gRPC, which takes long
+if TYPE_CHECKING:  # the client imports gRPC, which is slow
     from replicad.client import Explanation, Record
     from replicad.query.event import Event
 
-_Cells = list[tuple[str, ...]]  # the values of each field of one record
+_Cells = list[tuple[str, ...]]  # one record's values, with one tuple per field
 
 _JOURNAL_FIELDS = ("__REALTIME_TIMESTAMP", "MESSAGE", "_HOSTNAME", "SYSLOG_IDENTIFIER", "_COMM", "_PID")
-_UNPARSED_NOTE = "some records are unparsed, so values may be missing here; add @unparsed to --fields to see which"
-_UNDATED_NOTE = "@event_time is the arrival for records without a time; add @undated to --fields to see which"
+_UNPARSED_HINT = "some records are unparsed, so values may be missing here; add @unparsed to --fields to see which"
+_UNDATED_HINT = "@event_time shows the arrival time for undated records; add @undated to --fields to see which"
 
 
 def field_names(_ctx: click.Context, _parameter: click.Parameter, lists: tuple[str, ...]) -> list[str]:
-    """Return the fields of an option that can be repeated, and can have commas. Raises click.BadParameter."""
+    """Parse the field names from a repeatable, comma-separated option. Raises click.BadParameter."""
     names = [name.strip() for text in lists for name in text.split(",")]
     if not all(names):
-        raise click.BadParameter("a name is empty; write the fields without spaces, as in verb,user.name")
+        raise click.BadParameter("empty field name; separate fields with commas and no spaces, as in verb,user.name")
     return list(dict.fromkeys(names))
 
 
@@ -39,35 +39,37 @@ def printing_options(command: Callable[..., None]) -> Callable[..., None]:
         multiple=True,
         metavar="A,B.C",
         callback=field_names,
-        help="Print only these fields, as a table. The node adds @offset, @time, @event_time, @author, @id and"
+        help="Print only these fields as a table. Built-in fields include @offset, @time, @event_time, @author, @id and"
         " @stream.",
     )
-    full = click.option("--full", is_flag=True, help="On a terminal, print journal entries whole, not as a short line.")
+    full = click.option(
+        "--full", is_flag=True, help="On a terminal, print journal entries in full instead of summarizing them."
+    )
     return fields(full(command))
 
 
 class RecordPrinter:
-    """Prints the records of one read. Titles come with the first ones, so that an error leaves no output."""
+    """Prints the results of one read. The header waits for the first records, so an early error prints nothing."""
 
     def __init__(self, output: Output, *, fields: Sequence[str], full: bool) -> None:
         self._output = output
         self._fields = fields
         self._summary = None if full else journal_line
         self._columns = Columns(number_column=0)
-        self._missing = list(fields)  # that no record has had so far
-        self._flag_notes = {"@unparsed": _UNPARSED_NOTE}  # those that are not printed yet
+        self._missing = list(fields)  # fields not seen in any record so far
+        self._flag_hints = {"@unparsed": _UNPARSED_HINT}  # hints not printed yet
         if "@event_time" in fields:
-            self._flag_notes["@undated"] = _UNDATED_NOTE
+            self._flag_hints["@undated"] = _UNDATED_HINT
         self._has_undated = False
         self.is_empty = True
 
     def query_for(self, query: str | None) -> str | None:
-        """Return the query to send. Only the answer to a query says which fields have the time of an event."""
+        """Return the query to send, using ``*`` if needed: only query responses identify the event time fields."""
         needs_time_fields = "@event_time" in self._fields or "@undated" in self._fields
         return query or ("*" if needs_time_fields else None)
 
     def print(self, records: Sequence[Record], explanation: Explanation | None) -> None:
-        """Print the next records."""
+        """Print the next batch of records."""
         output = self._output
         if self.is_empty:
             self._print_csv_head()
@@ -82,20 +84,20 @@ class RecordPrinter:
         self.is_empty = False
 
     def finish(self) -> None:
-        """End a complete list."""
-        if self.is_empty:  # a CSV file without records still has its titles
+        """Finish the output after the last record."""
+        if self.is_empty:  # an empty CSV result still needs a header row
             self._print_csv_head()
             return
         self._output.flush()
         for name in self._missing:
-            self._output.note(f"no printed record has a value of {name!r}; replicad-cli fields lists the names")
+            self._output.note(f"no printed record has a value for {name!r}; to list field names: replicad-cli fields")
 
     def _at_event_time(self, record: Record, explanation: Explanation) -> Record:
-        """Return the record with the time of its event. Print a note for the first one that has none."""
+        """Replace the record's timestamp with its event time. Print a hint for the first undated record."""
         event = _event_of(record, explanation.event_time_fields)
         if not (self._has_undated or explanation.has_undated) and "true" in event.values("@undated"):
             self._has_undated = True
-            self._output.note("records without a time of their own show their arrival; @undated:true finds them")
+            self._output.note("records without an event time show their arrival time; find them with @undated:true")
         return record._replace(time_ms=event.time_ms("@event_time"))
 
     def _print_csv_head(self) -> None:
@@ -123,10 +125,10 @@ class RecordPrinter:
             output.lines("\t".join(map(_in_pipe, cells)) for cells in rows.values())
 
     def _cells_of(self, event: Event) -> _Cells:
-        """Return the values of the fields. Print a note for the first record whose values could mislead."""
-        for flag in list(self._flag_notes):
+        """Return the selected field values, printing a hint the first time they could be misleading."""
+        for flag in list(self._flag_hints):
             if flag not in self._fields and "true" in event.values(flag):
-                self._output.note(self._flag_notes.pop(flag))
+                self._output.note(self._flag_hints.pop(flag))
         return list(event.cells(self._fields))
 
 
@@ -141,18 +143,18 @@ def _in_pipe(values: Sequence[str]) -> str:
 
 
 def _event_of(record: Record, event_time_fields: Sequence[str] = ()) -> Event:
-    """Return the record as a query sees it."""
-    from replicad.query.event import Event, time_fields_with  # noqa: PLC0415 - it would slow each start
+    """Wrap the record in the view used for query evaluation."""
+    from replicad.query.event import Event, time_fields_with  # noqa: PLC0415 - would slow down startup
 
     return Event(record, time_fields_with(event_time_fields))
 
 
 def journal_line(record: Record) -> str:
-    """Return an entry of systemd's journal as journalctl shows it, without its time; "" for any other record."""
+    """Format a systemd journal entry like journalctl, minus the timestamp. Return "" for other records."""
     if b'"__REALTIME_TIMESTAMP"' not in record.payload:
         return ""
     cells = list(map(_event_of(record).values, _JOURNAL_FIELDS))
-    if any(len(values) > 1 for values in cells):  # journalctl writes a binary value as an array of its bytes
+    if any(len(values) > 1 for values in cells):  # journalctl encodes binary values as byte arrays
         return ""
     timestamp, message, host, identifier, command, pid = map("".join, cells)
     if not (timestamp and message):

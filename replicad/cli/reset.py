@@ -1,8 +1,4 @@
-"""``replicad-cli reset``. :mod:`replicad.admin.reset` does the work.
-
-After a *fork*, two nodes have different committed records: two *histories*. The *quarantine* is a signed copy of the
-records that this node gives up.
-"""
+"""The ``replicad-cli reset`` command, a front end to :mod:`replicad.admin.reset`."""
 
 from __future__ import annotations
 
@@ -25,7 +21,7 @@ from replicad.security import signing_key
         "JSON fields: data_dir, node, common, quarantined, entry.",
         """\
 Examples:
-  # After a fork, give up this node's history for that of node-2
+  # After a fork, abandon this node's history and adopt node-2's
   systemctl stop replicad
   replicad-cli reset --follow node-2
   systemctl start replicad
@@ -37,41 +33,42 @@ Examples:
 @click.option("--follow", "name", required=True, metavar="NODE", help="A running node with the history to keep.")
 @config_option("Config of the node to reset.")
 @click.option(
-    "--key", "key_file", type=FilePath(), metavar="FILE", help="This node's signing key, if the config has none."
+    "--key", "key_file", type=FilePath(), metavar="FILE", help="This node's signing key, if not set in the config."
 )
 @output_option
 @click.pass_obj
 def command(session: Session, *, config_file: Path, name: str, key_file: Path | None) -> None:
-    """Give up this node's history for that of another node.
+    """Abandon this node's history and adopt another node's.
 
-    Use it after a fork, for a node with another log id, or for one that stopped as a second instance. First stop all
-    nodes of the history that you give up. Run the command on the node's host, as root or as the daemon's user.
+    Use this command after a fork, when a node has a different log ID, or when a node shut down because it was a
+    duplicate instance. First stop all nodes that share the history you are abandoning. Then run the command on the
+    node's host, as root or as the daemon user.
 
-    The records that NODE has not committed go to quarantine, and the old file is kept as log.db.replaced-TIME. The node
-    then starts empty, gets the log from the master, and has no vote until it is in sync.
+    Records that NODE has not committed are quarantined, and the old file is kept as log.db.replaced-TIME. The node then
+    starts with an empty log and replicates from the master. It cannot vote until it is in sync.
     """
     from replicad.admin.peers import repair_client  # noqa: PLC0415
     from replicad.admin.reset import follow  # noqa: PLC0415 - slow to import
 
     output = Output(session)
-    # The config must name the signing key only if --key does not.
+    # The signing key is required in the config only if --key is not specified.
     config = load_config(config_file, signs=key_file is None, unused=["PORT"])
     others = [node.name for node in config.nodes if node.name != config.node]
     if name not in others:
-        raise click.UsageError(f"--follow must name another node of the config: {', '.join(others) or 'it has none'}")
+        raise click.UsageError(
+            f"--follow must name another node in the config: {', '.join(others) or 'there are none'}"
+        )
     # The node's key signs the new quarantine entry.
     signer = signing_key.load_signer(key_file or config.key_file, config.node)
     signing_key.check_matches(signer, config.this_node.signing_keys)
-    with output.busy(f"comparing the log with that of {name} ..."):
+    with output.busy(f"comparing logs with {name} ..."):
         result = asyncio.run(follow(config, name, fetch=repair_client(config).batches, signer=signer))
     if not result.entry:
         advice = ""
     elif result.are_dropped:
-        advice = (
-            f"; {name} has dropped these offsets, so do not post them again; keep or delete the entry {result.entry}"
-        )
+        advice = f"; {name} has deleted these offsets, so do not resubmit them; keep or delete entry {result.entry}"
     else:
-        advice = f", then post them again: replicad-cli quarantine resubmit {result.entry}"
+        advice = f", then resubmit the records: replicad-cli quarantine resubmit {result.entry}"
     output.show_completed(
         f"{config.data_dir}: {count_text(result.quarantined, 'record')} moved to quarantine; "
         f"start node {config.node}{advice}",

@@ -1,8 +1,6 @@
-"""``replicad-cli restore``. :mod:`replicad.admin.restore` does the work.
+"""The ``replicad-cli restore`` command, a front end to :mod:`replicad.admin.restore`.
 
-A *checkpoint* is the log's name (its *origin*), size and Merkle root, signed by the master and *cosigned* by the nodes.
-A *policy* lists the public keys that a verifier trusts, and how many cosignatures it requires. Records are *proved* if
-a valid checkpoint covers them. The new *log id* keeps restored nodes from following a node that still has the old log.
+A restore assigns a new log ID, so that restored nodes never replicate from a node that still holds the old log.
 """
 
 from __future__ import annotations
@@ -36,21 +34,21 @@ from replicad.storage.restore import UNPROVED
 from replicad.storage.verify import VerificationReport
 
 _WARNING = """\
-Restore only after the loss of all nodes. Every node of the cluster must be stopped, and must get the same file.
-Records that are newer than the backup are lost.
-To replace one of several nodes, start it with an empty data directory."""
+Restore only if all nodes have been lost. Every node must be stopped and restored from the same file.
+Records newer than the backup will be lost.
+To replace a single node in a cluster, start it with an empty data directory instead."""
 _HOW_TO_PROVE = (
-    "give the --policy of the backup's time, or a --checkpoint that covers it; if you know that nobody has changed the "
-    "file, give --unproved"
+    "pass the --policy in effect when the backup was made, or a --checkpoint that covers it; if you are sure that the "
+    "file has not been modified, pass --unproved"
 )
 
 
 def _parse_log_id(context: click.Context, parameter: click.Parameter, text: str | None) -> int | None:
-    """Return the value of --log-id: a number from 1 to 2**63 - 1, written as 16 hex digits."""
+    """Parse --log-id, a number from 1 to 2**63 - 1 written as 16 hex digits."""
     if text is None:
         return None
     if not re.fullmatch(r"[0-7][0-9a-fA-F]{15}", text) or int(text, 16) == 0:
-        raise click.BadParameter("give the 16 hex digits that the first restore printed", context, parameter)
+        raise click.BadParameter("expected the 16 hex digits printed by the first restore", context, parameter)
     return int(text, 16)
 
 
@@ -60,30 +58,30 @@ def _parse_log_id(context: click.Context, parameter: click.Parameter, text: str 
         """\
 JSON fields: data_dir, cluster, node, size, commit_size, last_epoch, root,
   log_id, proved, proved_size, origin, cosigners.
-Exit code 10: the backup is damaged, incomplete, rewritten or not proved; 3:
-  the file is not a backup, or belongs to another cluster, or the data
-  directory is in use or not empty, or a node runs; 11: disk error or full
-  disk.""",
+Exit code 10: the backup is corrupt, incomplete, rewritten or unverified;
+  3: the file is not a backup or belongs to another cluster, the data
+  directory is in use or not empty, or a node is running; 11: disk error or
+  full disk.""",
         """\
 Examples:
   # On the first node, while all nodes are stopped
   replicad-cli restore prod-node-2-20261125T031500Z.backup --checkpoint kept.checkpoint
 
-  # On each other node, with the log id that the first restore printed
+  # On each remaining node, with the log ID printed by the first restore
   replicad-cli restore log.backup --log-id 5f3a9c0e71d2b846 --yes""",
     ),
 )
 @click.argument("backup", metavar="FILE", type=FilePath())
 @config_option("Config of the node to restore; its data_dir must be missing or empty.")
 @click.option(
-    "--log-id", metavar="HEX", callback=_parse_log_id, help="The log id that the restore on the first node printed."
+    "--log-id", metavar="HEX", callback=_parse_log_id, help="The log ID printed when the first node was restored."
 )
 @evidence_options
 @click.option(
     "--unproved",
     is_flag=True,
-    help="Also restore records that no checkpoint proves, as in a backup that was made without a majority. "
-    "The nodes then cosign them.",
+    help="Also restore records not covered by a checkpoint, such as those in a backup made without a majority. "
+    "The nodes will then cosign them.",
 )
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @output_option
@@ -99,20 +97,20 @@ def command(
     unproved: bool,
     yes: bool,
 ) -> None:
-    """Restore a node's log from a backup, after all nodes of a cluster were lost.
+    """Restore a node's log from a backup after losing the entire cluster.
 
-    Stop all nodes. Restore the same file on every node. The first restore prints a new log id; pass it to the others
-    with --log-id. Then start all nodes. Records that are newer than the backup are lost; new records reuse their
-    offsets.
+    Stop all nodes and restore the same file on each of them. The first restore prints a new log ID, which you pass to
+    the others with --log-id. Then start all nodes. Records newer than the backup are lost, and their offsets are
+    reused.
 
-    The file is verified first, as by replicad-cli verify, and checkpoints must prove all its records.
-    An existing log is never overwritten: move it to another directory before you restore.
+    The file is first checked as in replicad-cli verify, and all of its records must be covered by checkpoints. An
+    existing log is never overwritten, so move it to another directory before you restore.
     """
     output = Output(session)
     config = load_for_tool(config_file)
     evidence = evidence_of(config, policy_files, checkpoint_files)
     if config.retention:
-        output.note("the config has retention, so the nodes will drop the expired records of the backup")
+        output.note("retention is configured, so the nodes will delete any restored records that have expired")
     if not yes:
         confirm(f"{_WARNING}\nRestore this node of cluster {config.cluster}?", config.cluster)
     data_dir = Path(config.data_dir)
@@ -124,7 +122,7 @@ def command(
             report = restore_node(config, backup, log_id=log_id, evidence=evidence, unproved=unproved)
         except CorruptionError as exc:
             raise Failure(
-                f"Verification failed: {backup} is damaged or incomplete: {exc}; nothing was restored",
+                f"verification failed: {backup} is corrupt or incomplete: {exc}; nothing was restored",
                 exit_code=ExitCode.VERIFY_FAILED,
                 remedy="use another copy of this backup, or another backup",
             ) from exc
@@ -139,7 +137,7 @@ def command(
 
 
 def _require_restored(report: VerificationReport, config: Config, backup: Path) -> None:
-    """Raise Failure, with the remedy for its cause, if the backup has failed its verification."""
+    """Raise Failure with a suitable remedy if the backup failed verification."""
     fault = report.fault
     if fault is None:
         return
@@ -152,7 +150,7 @@ def _require_restored(report: VerificationReport, config: Config, backup: Path) 
     else:
         remedy = "use another backup"
     raise Failure(
-        f"Verification failed: {backup}: {fault.reason}; nothing was restored",
+        f"verification failed: {backup}: {fault.reason}; nothing was restored",
         exit_code=INCONCLUSIVE.get(fault.check, ExitCode.VERIFY_FAILED),
         remedy=remedy,
         facts={"offset": fault.offset, "check": fault.check or None},

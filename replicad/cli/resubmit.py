@@ -1,7 +1,4 @@
-"""``replicad-cli quarantine resubmit``. :mod:`replicad.admin.resubmit` does the work.
-
-The *quarantine* has the records that a node removed from its log, because the cluster went on without them.
-"""
+"""The ``replicad-cli quarantine resubmit`` command, a front end to :mod:`replicad.admin.resubmit`."""
 
 from __future__ import annotations
 
@@ -18,13 +15,13 @@ from replicad.client import Record
 from replicad.config.model import Config
 from replicad.errors import ErrorVariant, ExitCode, ServiceError
 
-TIMEOUT_S = 30.0  # for each message; enough for a failover
+TIMEOUT_S = 30.0  # per message; long enough to ride out a failover
 
 
 def post_again(
     session: Session, config: Config, records: Iterable[Record], *, write_concern: str, is_confirmed: bool
 ) -> None:
-    """Post each record with its id. Raises Failure if one cannot be posted, or has a conflict."""
+    """Repost each record under its original ID. Raises Failure if any post fails or conflicts."""
     output = Output(session)
     results = Counter[RepostResult]()
     fill_from_config(session, config)
@@ -32,36 +29,36 @@ def post_again(
     def report(repost: Repost) -> None:
         record, result, offset = repost
         results[result] += 1
-        if session.json or result is RepostResult.CONFLICT:  # text output only counts the other results
-            text = f"{record.id}: conflict: offset {offset} has this id with different content"
+        if session.json or result is RepostResult.CONFLICT:  # text output lists only conflicts
+            text = f"{record.id}: conflict: offset {offset} has the same ID with different content"
             output.show(text, {"id": record.id, "was_at": record.offset, "offset": offset, "result": result.value})
 
     async def work() -> None:
-        ask = None if is_confirmed else _confirm_dropped
+        prompt = None if is_confirmed else _confirm_deleted
         async with make_client(session, timeout_s=TIMEOUT_S) as client:
-            await repost_records(client, records, write_concern=write_concern, report=report, confirm_dropped=ask)
+            await repost_records(client, records, write_concern=write_concern, report=report, confirm_dropped=prompt)
 
     try:
         run(work())
     except ServiceError as error:
         failure = service_failure(error).of_post(error)
-        failure.message = f"{failure.message} (before that: {_summary(results)})"
+        failure.message = f"{failure.message} (so far: {_summary(results)})"
         if error.variant == ErrorVariant.LIMITED:
-            failure.remedy = ""  # the usual one is --stream, which this command lacks
+            failure.remedy = ""  # the default remedy suggests --stream, which this command does not accept
         raise failure from error
     if not session.json:
         output.write(f"{_summary(results)}\n")
     if count := results[RepostResult.CONFLICT]:
         raise Failure(
-            f"{count_text(count, 'message')} not posted: the log has the same id with different content",
+            f"{count_text(count, 'message')} not posted: the ID is already in the log with different content",
             exit_code=ExitCode.CONFLICT,
-            remedy="print the entry with `replicad-cli quarantine show`, and post these messages with another id",
+            remedy="print the entry with `replicad-cli quarantine show` and post these messages under new IDs",
         )
 
 
-def _confirm_dropped(begin: int) -> None:
-    """Ask before posting: the log forgets the ids of dropped records, so it would not recognize duplicates."""
-    text = f"The log begins at offset {begin}, so these records may have been committed and dropped since."
+def _confirm_deleted(begin: int) -> None:
+    """Ask for confirmation, because messages cannot be deduplicated against deleted records."""
+    text = f"The log starts at offset {begin}, so these records may have been committed and later deleted."
     confirm(f"{text}\nPost them again?", "yes")
 
 

@@ -1,4 +1,4 @@
-"""Run a step of ``replicad-cli keys rotate`` and print its result. :mod:`replicad.admin.rotation` has the steps."""
+"""Runs a ``replicad-cli keys rotate`` step from :mod:`replicad.admin.rotation` and prints the result."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from replicad.security.key_rotation import KeyFiles
 
 
 def run_step(name: str, session: Session, config_file: Path, key_file: Path | None, timeout_s: float) -> None:
-    """Run the step with this name."""
-    # The config must name the signing key only if --key does not.
+    """Run the named rotation step."""
+    # The signing key is required in the config only if --key is not specified.
     config = load_config(config_file, signs=key_file is None, unused=["PORT"])
     key_path = key_file or Path(config.key_file)
-    files = KeyFiles(config.node, key_path.resolve())  # if it is a link, the new key replaces its target
-    options = f"--config {config_file}"  # for the commands that the result suggests
+    files = KeyFiles(config.node, key_path.resolve())  # for a symlink, the new key replaces the target
+    options = f"--config {config_file}"  # included in suggested follow-up commands
     if key_file:
         options += f" --key {key_file}"
     addresses = {node.name: address_for(session, node) for node in config.nodes}
@@ -35,12 +35,12 @@ def run_step(name: str, session: Session, config_file: Path, key_file: Path | No
 
     view = run(step())
     _show(view, Output(session))
-    if name == "retire":  # only after the result is printed, so that the step can be repeated if printing fails
+    if name == "retire":  # delete only after printing, so that the step can be retried if printing fails
         delete_retired_keys(view)
 
 
 def _show(view: KeyView, output: Output) -> None:
-    """Print the keys, the entry for the configs and the next step."""
+    """Print the keys, the node's config entry and the next step."""
     entry = view.entry
     step = next_step(view)
     text = [f"key file:    {view.files.path}, key {view.current.key_id}"]
@@ -49,7 +49,7 @@ def _show(view: KeyView, output: Output) -> None:
     text += [f"old key:     {path}" for path in view.old.values()]
     text.append(f"signs with:  {view.signs_with or 'unknown'}")
     text += [f"unreachable: {name}: {reason}" for name, reason in view.unreachable.items()]
-    text.append(f"\nKeys of {view.node.name}, for its entry under `nodes` in every node's config:\n")
+    text.append(f"\nKeys for the {view.node.name} entry under `nodes` in every node's config:\n")
     text.append(textwrap.indent(yaml.safe_dump(entry, sort_keys=False), "    "))
     text.append(f"Next: {step}")
     fields = {

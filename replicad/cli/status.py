@@ -1,8 +1,4 @@
-"""``replicad-cli status``.
-
-A *row* is what is known about one node after all nodes were asked for their status. The *verdict* is the condition of
-the whole cluster, with its most serious problem. A node's *mutual* port is the one at which callers show a certificate.
-"""
+"""The ``replicad-cli status`` command, which polls all nodes and prints one row per node and a cluster verdict."""
 
 from __future__ import annotations
 
@@ -17,9 +13,9 @@ import click
 
 from replicad.admin.maintenance import Maintenance, maintenance_of
 from replicad.admin.status import (
-    Ask,
     Condition,
     Row,
+    StatusFetcher,
     Verdict,
     failover_text,
     fault_tolerance_of,
@@ -35,33 +31,34 @@ from replicad.admin.text import count_text, escape_text
 from replicad.cli.connect import make_client, node_addresses, run, status_by, use_local_config
 from replicad.cli.errors import Failure
 from replicad.cli.options import Session, common_options, epilog, timeout_option
-from replicad.cli.output import Output, columns_text
+from replicad.cli.output import Output
+from replicad.cli.tables import columns_text
 from replicad.client.settings import CERTIFICATE_VARIABLE, TOKEN_VARIABLE
 from replicad.config.units import period_text
 from replicad.errors import ExitCode
 
 MIB = 1 << 20
-UNINDEXED_RECORDS = 200_000  # twice the number that a node's index lacks under a steady load
-SHORT_ROOT = 12  # hex digits: enough to see that two roots differ
+UNINDEXED_RECORDS = 200_000  # twice the normal indexing backlog under steady load
+SHORT_ROOT = 12  # hex digits; enough to tell roots apart
 
 
 @click.command(
     "status",
     epilog=epilog(
         """\
-STATE: the master is open if it accepts posts; a worker is following if it is
-  connected to the master.
-EPOCH: increases each time that a node becomes the master.
-SIZE, COMMITTED: number of records on the node, and how many of them a
-  majority has on disk, as far as the node knows.
-LAG: number of records that the node lacks.
-ROOT: hash of the whole log; nodes of equal SIZE must have the same ROOT.
-HEALTH: as the master reports it. A DEGRADED node answers, but does not store
-  new records in time.
-Below the table is the verdict: ok, warning or critical. The last line shows
-  whether another node can take over, and how many more nodes may fail.
-Exit code 0: ok or warning; 12: critical, a post with the default write
-  concern cannot commit, or the log has forked; 7: no node answers.
+STATE: "open" for a master that accepts posts, "following" for a worker that
+  is connected to the master.
+EPOCH: increases whenever a node becomes master.
+SIZE, COMMITTED: the number of records on the node, and how many of them it
+  knows to be on disk on a majority.
+LAG: the number of records that the node is missing.
+ROOT: the hash of the entire log. Nodes with equal SIZE must have equal ROOT.
+HEALTH: as reported by the master. A DEGRADED node is responding but is too
+  slow to store new records.
+The verdict (ok, warning or critical) follows the table. The last line shows
+  whether failover is possible and how many more failures can be tolerated.
+Exit code 0: ok or warning; 12: critical (posts with the default write
+  concern cannot commit, or the log has forked); 7: no node responded.
 JSON fields, one object per node: cluster, node, address, reachable, error,
   role, state, epoch, size, commit_size, lag, root (hex), rss_bytes, health,
   voter, version, uptime_ms, master, commit_quorum, certificate_expires_ms,
@@ -77,7 +74,7 @@ Examples:
   # Show all nodes
   replicad-cli status
 
-  # Ask one node for the state of the cluster
+  # Discover the cluster from a single address
   replicad-cli --address 127.0.0.1:50053 status
 
   # List the workers that are not in sync
@@ -90,9 +87,9 @@ Examples:
 def command(session: Session, timeout_s: float) -> None:
     """Show the state of all nodes.
 
-    The address of one node is enough: it reports the addresses of the others.
+    One address is enough, because the other nodes are discovered from it.
 
-    On the host of a node, root needs no token: the command asks with the node's certificate.
+    When run as root on a node's host, the command can authenticate with the node's certificate, so no token is needed.
     """
     output = Output(session)
     as_node = _as_node(session, timeout_s)
@@ -114,24 +111,27 @@ def command(session: Session, timeout_s: float) -> None:
         raise Failure(verdict.message, exit_code=ExitCode.NO_POSTS, remedy=verdict.remedy, facts=facts)
 
 
-def _as_node(session: Session, timeout_s: float) -> Ask | None:
-    """Return how to ask with the certificate of this host's node, if the caller may read it and has no credential."""
+def _as_node(session: Session, timeout_s: float) -> StatusFetcher | None:
+    """Return a function that fetches status using the local node's certificate.
+
+    Return None if the user has their own credentials or cannot read the node's TLS key.
+    """
     if session.certificate or os.environ.get(CERTIFICATE_VARIABLE) or os.environ.get(TOKEN_VARIABLE):
         return None
     config = use_local_config(session)
     if config is None or config.tls is None or not os.access(config.tls.key_file, os.R_OK):
         return None
-    from replicad.admin.doctor.probe import ask_as_node  # noqa: PLC0415 - slow to import
+    from replicad.admin.doctor.probe import fetch_status_as_node  # noqa: PLC0415 - slow to import
     from replicad.transport import tls  # noqa: PLC0415
 
-    # A caller with a certificate uses the mutual ports, and the nodes report those addresses to it.
+    # Certificate authentication uses the mutual TLS addresses, which are also what nodes report to such callers.
     mutual = {node.address: node.mutual_address for node in config.nodes}
     session.addresses = [mutual.get(address, address) for address in node_addresses(session)]
     identity = tls.load(config, now_s=time.time())
-    return partial(ask_as_node, config=config, identity=identity, timeout_s=timeout_s) if identity else None
+    return partial(fetch_status_as_node, config=config, identity=identity, timeout_s=timeout_s) if identity else None
 
 
-#: The JSON field of each column.
+#: Maps each column title to its JSON field.
 _COLUMNS = {
     "NODE": "node",
     "ADDRESS": "address",
@@ -147,10 +147,10 @@ _COLUMNS = {
     "NOTE": "note",
 }
 
-#: Columns that a narrow terminal omits, in this order.
+#: Columns to omit on a narrow terminal, least important first.
 _OPTIONAL = ("RSS", "ROOT", "ADDRESS", "COMMITTED", "EPOCH", "HEALTH", "ROLE")
 
-#: The color of each state, health and condition.
+#: Colors for state, health and condition values.
 _COLORS = {
     "open": "green",
     "following": "green",
@@ -171,7 +171,7 @@ _COLORS = {
 
 
 def show_json(rows: Sequence[Row], maintenance: Maintenance, output: Output) -> None:
-    """Print an object for each node."""
+    """Print one JSON object per node."""
     verdict = asdict(verdict_of(rows))
     for row in rows:
         judged: dict[str, object] = {
@@ -194,7 +194,7 @@ def show_table(rows: Sequence[Row], output: Output) -> None:
 
 
 def _show_cluster(rows: Sequence[Row], output: Output) -> None:
-    """Print the lines below the table."""
+    """Print the cluster-wide summary below the table."""
     output.write(_index_text(rows))
     output.write(_consumers_text(rows))
     if retention := retention_text(rows):
@@ -204,17 +204,17 @@ def _show_cluster(rows: Sequence[Row], output: Output) -> None:
 
 
 def _index_text(rows: Sequence[Row]) -> str:
-    """Return a line about the search indexes that lack so many records that searches are slow; else ""."""
+    """Return a line listing the search indexes that lag enough to slow down searches, or "" if none do."""
     behind = []
     for status in statuses_of(rows):
         if status.indexed is not None and status.commit_size - status.indexed > UNINDEXED_RECORDS:
             percent = 100 * status.indexed // status.commit_size
             behind.append(f"{escape_text(status.node)} {percent} %")
-    return f"search index: {', '.join(behind)}; searches are complete, but slower\n" if behind else ""
+    return f"search index: {', '.join(behind)}; searches are slower but still complete\n" if behind else ""
 
 
 def _consumers_text(rows: Sequence[Row]) -> str:
-    """Return a line for each consumer. Only the master reports them."""
+    """Format one line per consumer, using the master's status because workers do not report consumers."""
     master = open_master(rows)
     if master is None or master.status is None:
         return ""
@@ -232,14 +232,14 @@ def _consumers_text(rows: Sequence[Row]) -> str:
 
 
 def _verdict_text(verdict: Verdict, output: Output) -> str:
-    """Return the line of the verdict. The remedy of a critical one is in the error that follows."""
+    """Format the verdict line. For a critical verdict, the remedy appears in the error message instead."""
     condition = output.style(verdict.condition, fg=_COLORS[verdict.condition])
     remedy = f"; {verdict.remedy}" if verdict.condition is Condition.WARNING else ""
     return f"{condition}: {escape_text(verdict.message + remedy)}\n"
 
 
 def _terminal_text(rows: Sequence[Row], output: Output, *, width: int) -> str:
-    """Return a summary, a table that fits the terminal, and the notes, which may be longer than its lines."""
+    """Format a summary and a table that fits the terminal. Per-node notes can be long, so they follow the table."""
     titles = _fitting_columns(rows, width)
     text = _headline(rows)
     text += columns_text(_table(rows, titles), lambda cell, padded: output.style(padded, fg=_COLORS.get(cell)))
@@ -257,13 +257,13 @@ def _headline(rows: Sequence[Row]) -> str:
     statuses = statuses_of(rows)
     first = statuses[0]
     master = open_master(rows) if verdict_of(rows).accepts_posts else None
-    leadership = f"master {master.name}" if master else "no master accepts posts"
+    leadership = f"master {master.name}" if master else "no master is accepting posts"
     reachable = f"{len(statuses)} of {count_text(len(rows), 'node')} reachable"
     return f"cluster {first.cluster}: {leadership}, {reachable}, commit quorum {first.commit_quorum}\n"
 
 
 def _fitting_columns(rows: Sequence[Row], width: int) -> list[str]:
-    """Return the titles of the columns that fit into ``width`` characters. The notes go below the table."""
+    """Return the titles of the columns that fit in ``width`` characters, excluding NOTE."""
     titles = [title for title in _COLUMNS if title != "NOTE"]
     for optional in _OPTIONAL:
         header = columns_text(_table(rows, titles)).splitlines()[0]
@@ -274,12 +274,12 @@ def _fitting_columns(rows: Sequence[Row], width: int) -> list[str]:
 
 
 def _table(rows: Sequence[Row], titles: list[str]) -> list[list[str]]:
-    """Return the cells of these columns, line by line, with the titles first."""
+    """Return the header row and one row per node for the given columns."""
     return [titles] + [_cells(row, titles) for row in rows]
 
 
 def _cells(row: Row, titles: Sequence[str]) -> list[str]:
-    """Return a node's cells: its JSON fields, some in a form for people."""
+    """Return a node's table cells, which are its JSON fields in human-readable form."""
     fields = node_fields(row)
     fields["note"] = escape_text(row.note)
     if row.status is None:

@@ -1,28 +1,32 @@
-"""Tables of the names and values of fields. Writers choose these, so none may control a terminal or pose as another."""
+"""Table layout and cell formatting.
+
+Field names and values are untrusted, so they are escaped to keep them from controlling the terminal or being mistaken
+for other values.
+"""
 
 from __future__ import annotations
 
 import unicodedata
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from itertools import zip_longest
 
 from replicad.admin.text import escape_text
 
 NONE_IN_PIPE = "-"
 NONE_ON_TERMINAL = "(none)"
-MAX_COLUMN_WIDTH = 64  # a wider cell shifts only its own row
-SHORT_CHARS = 240  # as in the previews of the status page
+MAX_COLUMN_WIDTH = 64  # wider cells overflow instead of widening the whole column
+SHORT_CHARS = 240  # same as previews in the web UI
 
 
 def value_in_pipe(value: str | None) -> str:
-    """Return a value as a cell between tabs, from which ``printf %b`` restores it. None is a missing field."""
+    """Escape a value for tab-separated output, reversibly with ``printf %b``. None denotes a missing field."""
     if value is None:
         return NONE_IN_PIPE
     return r"\x2d" if value == NONE_IN_PIPE else escape_text(value)
 
 
 def value_on_terminal(value: str | None) -> str:
-    """Return a value for people, in quotes if its ends would be unclear, or if it looks like a missing field."""
+    """Format a value for a terminal, quoting it if its boundaries are ambiguous or it resembles a missing field."""
     if value is None:
         return NONE_ON_TERMINAL
     text = escape_text(value)
@@ -32,32 +36,61 @@ def value_on_terminal(value: str | None) -> str:
 
 
 def shortened(text: str) -> str:
-    """Return the beginning of a long text, and say how much is left out."""
+    """Truncate a long string and append its original length."""
     return text if len(text) <= SHORT_CHARS else f"{text[:SHORT_CHARS]}... ({len(text):,} characters)"
 
 
 def width_of(text: str) -> int:
-    """Return how many columns of a terminal a printable text takes (https://www.unicode.org/reports/tr11/)."""
+    """Return the display width of printable text in terminal columns (https://www.unicode.org/reports/tr11/)."""
     if text.isascii():
         return len(text)
     spacing = [character for character in text if unicodedata.category(character) not in ("Mn", "Me", "Cf")]
     return sum(2 if unicodedata.east_asian_width(character) in ("W", "F") else 1 for character in spacing)
 
 
-class Columns:
-    """Aligns rows that may come in several parts. A column can grow, because later rows are unknown."""
+def _unstyled(_cell: str, padded: str) -> str:
+    return padded
 
-    def __init__(self, *, number_column: int) -> None:
-        self._number_column = number_column  # it is aligned to the right
+
+class Columns:
+    """Aligns table rows, which may arrive in batches. Columns widen as needed but never shrink.
+
+    Args:
+        number_column: Index of the column to right-align, if any.
+        max_width: Cells wider than this overflow instead of widening their column. None disables the limit.
+        measure: Returns the width of a cell.
+        style: Called with each cell and its padded form; returns the text to print.
+    """
+
+    def __init__(
+        self,
+        *,
+        number_column: int | None = None,
+        max_width: int | None = MAX_COLUMN_WIDTH,
+        measure: Callable[[str], int] = width_of,
+        style: Callable[[str, str], str] = _unstyled,
+    ) -> None:
+        self._number_column = number_column
+        self._max_width = max_width
+        self._measure = measure
+        self._style = style
         self._widths: dict[int, int] = {}
 
     def lines(self, rows: Sequence[Sequence[str]]) -> list[str]:
-        """Return a line for each row. A row may lack its last cells."""
+        """Return one aligned line per row. Rows may omit trailing cells."""
         for column, cells in enumerate(zip_longest(*rows, fillvalue="")):
-            widths = [width for width in map(width_of, cells) if width <= MAX_COLUMN_WIDTH]
+            widths = [
+                width for width in map(self._measure, cells) if self._max_width is None or width <= self._max_width
+            ]
             self._widths[column] = max([self._widths.get(column, 0), *widths])
-        return ["  ".join(self._padded(cell, column) for column, cell in enumerate(row)).rstrip() for row in rows]
+        return ["  ".join(self._render(cell, column) for column, cell in enumerate(row)).rstrip() for row in rows]
 
-    def _padded(self, cell: str, column: int) -> str:
-        padding = " " * (self._widths[column] - width_of(cell))
-        return padding + cell if column == self._number_column else cell + padding
+    def _render(self, cell: str, column: int) -> str:
+        padding = " " * (self._widths[column] - self._measure(cell))
+        return self._style(cell, padding + cell if column == self._number_column else cell + padding)
+
+
+def columns_text(rows: Sequence[Sequence[str]], style: Callable[[str, str], str] = _unstyled) -> str:
+    """Format a complete, left-aligned table. Empty cells are shown as dashes so that scripts can count fields."""
+    cells = [[cell or NONE_IN_PIPE for cell in row] for row in rows]
+    return "".join(f"{line}\n" for line in Columns(max_width=None, measure=len, style=style).lines(cells))

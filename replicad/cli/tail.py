@@ -1,4 +1,4 @@
-"""``replicad-cli tail``."""
+"""The ``replicad-cli tail`` command."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ import click
 
 from replicad.cli.connect import DEFAULT_TIMEOUT, find_encryption, make_client, run, stoppable
 from replicad.cli.errors import service_failure
-from replicad.cli.filters import QUERY_HELP, Notes, QueryCommand, filter_options
-from replicad.cli.listing import FIELDS_HELP, FROM_AND_LAST_ERROR, KEY_FILE_HELP, dropped_notes
+from replicad.cli.filters import QUERY_HELP, HintPrinter, QueryCommand, filter_options
+from replicad.cli.listing import FIELDS_HELP, FROM_AND_LAST_ERROR, KEY_FILE_HELP, deletion_reporter
 from replicad.cli.options import (
     FORMATS,
     Session,
@@ -36,7 +36,7 @@ from replicad.errors import ServiceError
 
 
 def _start(text: str) -> int | Literal["end"]:
-    """Return the value of --from."""
+    """Parse the value of --from."""
     if text == "end":
         return "end"
     return offset(text, "an offset or end")
@@ -53,13 +53,13 @@ Examples:
   # Show the last 10 records, then new ones
   replicad-cli tail -n 10
 
-  # Show only new records, and of these only the orders
+  # Show only new orders
   replicad-cli tail --from end --header kind=order
 
-  # Watch who is refused
+  # Watch for denied requests
   replicad-cli tail --from end 'code:(401 OR 403)' --fields @time,user,uri
 
-  # Process the payloads from offset 100 on
+  # Process the payloads starting at offset 100
   replicad-cli tail --from 100 --output json | jq -r .text""",
     ),
 )
@@ -68,7 +68,7 @@ Examples:
     "start",
     type=_start,
     metavar="N|end",
-    help="Offset of the first record; end: only new records.  [default: the oldest one]",
+    help="Offset of the first record, or `end` for new records only.  [default: the oldest one]",
 )
 @click.option("-n", "--last", type=count, metavar="N", help="Start with the last N records.")
 @click.option(
@@ -76,12 +76,12 @@ Examples:
     type=click.Choice(("committed", "local")),
     default="committed",
     show_default=True,
-    help="Which records to read; committed: those that cannot be lost; local: all that the node has.",
+    help="Consistency level. committed returns only records that cannot be lost; local returns everything on the node.",
 )
 @filter_options
 @printing_options
 @key_file_option(KEY_FILE_HELP)
-@timeout_option(DEFAULT_TIMEOUT, "How long to wait for the first answer; after that, tail waits without limit.")
+@timeout_option(DEFAULT_TIMEOUT, "How long to wait for the first response. After that, tail waits indefinitely.")
 @partial(common_options, formats=(*FORMATS, "csv"))
 @click.pass_obj
 def command(
@@ -96,21 +96,21 @@ def command(
     full: bool,
     **read_options: Any,
 ) -> None:
-    """Print records of the log, and wait for new ones.
+    """Print records from the log and wait for new ones.
 
-    If a node fails, tail continues with another one, without a gap or a duplicate. If no node answers, it waits, and
-    reports that on standard error. To stop it, press Ctrl-C; the exit code is then 130.
+    If a node fails, tail switches to another without skipping or repeating records. If no node is reachable, it reports
+    the outage on standard error and keeps waiting. Press Ctrl-C to stop (exit code 130).
     """
-    # --from 0 excludes no record, so it does not contradict --last.
+    # --from 0 does not exclude anything, so it is compatible with --last.
     if last is not None and start:
         raise click.UsageError(FROM_AND_LAST_ERROR)
     if start == "end":
         from_offset = None
-        last = 0  # none of the existing records
+        last = 0  # skip all existing records
     else:
         from_offset = start
     output = Output(session)
-    notes = Notes(output, read_options)
+    hints = HintPrinter(output, read_options)
     printer = RecordPrinter(output, fields=fields, full=full)
     read_options["query"] = printer.query_for(read_options["query"])
     encryption = find_encryption(key_file)
@@ -120,26 +120,26 @@ def command(
             batches = client.tail_batches(
                 from_offset,
                 last=last,
-                waits=outage_notes(output),
-                dropped=dropped_notes(output),
-                explained=notes.show,
+                waits=outage_reporter(output),
+                dropped=deletion_reporter(output),
+                explained=hints.show,
                 **read_options,
             )
             with _stop_on_closed_output():
-                async with contextlib.aclosing(batches):  # ends the read, also if the output is closed
+                async with contextlib.aclosing(batches):  # cancel the read even if the output is closed
                     async for records in batches:
-                        printer.print(records, notes.explanation)
+                        printer.print(records, hints.explanation)
                         output.flush()
 
     run(work())
 
 
-def outage_notes(output: Output) -> OnOutage:
-    """Return a function that reports when no node answers, and when one does again."""
+def outage_reporter(output: Output) -> OnOutage:
+    """Return a callback that reports when the cluster becomes unreachable and when it recovers."""
 
     def report(error: ServiceError | None) -> None:
         if error is None:
-            output.note("connected to the cluster again")
+            output.note("reconnected to the cluster")
         else:
             output.note(f"waiting for the cluster: {service_failure(error).message}")
 
@@ -148,7 +148,7 @@ def outage_notes(output: Output) -> OnOutage:
 
 @contextlib.contextmanager
 def _stop_on_closed_output() -> Iterator[None]:
-    """Raise OutputClosed as soon as the reader closes the pipe. The next write, which would fail, may be hours away."""
+    """Raise OutputClosed as soon as the reader closes the pipe, since the next write may be hours away."""
     loop = asyncio.get_running_loop()
     descriptor = _output_pipe()
     if descriptor is None:
@@ -160,7 +160,7 @@ def _stop_on_closed_output() -> Iterator[None]:
         stop(OutputClosed())
 
     with stoppable() as stop:
-        loop.add_reader(descriptor, on_closed)  # the pipe is never readable; epoll reports that it has no reader
+        loop.add_reader(descriptor, on_closed)  # the write end of a pipe triggers epoll only when its reader is gone
         try:
             yield
         finally:
@@ -168,14 +168,14 @@ def _stop_on_closed_output() -> Iterator[None]:
 
 
 def _output_pipe() -> int | None:
-    """Return the descriptor of standard output if it is a pipe that is open only for writing.
+    """Return the descriptor of standard output if it is a write-only pipe, otherwise None.
 
-    Any other descriptor can become readable while its reader is still there.
+    Other descriptors can become readable while still connected, so readability would not imply that they were closed.
     """
     try:
         descriptor = sys.stdout.fileno()
         access_mode = fcntl.fcntl(descriptor, fcntl.F_GETFL) & os.O_ACCMODE
         is_pipe = stat.S_ISFIFO(os.fstat(descriptor).st_mode)
-    except (OSError, ValueError):  # it is closed, or has no descriptor
+    except (OSError, ValueError):  # standard output is closed or has no descriptor
         return None
     return descriptor if is_pipe and access_mode == os.O_WRONLY else None

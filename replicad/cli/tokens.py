@@ -1,7 +1,4 @@
-"""``replicad-cli tokens``: manage the entries of a tokens file. :mod:`replicad.admin.tokens` does the work.
-
-A *principal* is the name and the roles that a token stands for.
-"""
+"""The ``replicad-cli tokens`` commands for managing a tokens file, a front end to :mod:`replicad.admin.tokens`."""
 
 from __future__ import annotations
 
@@ -26,13 +23,15 @@ from replicad.log.streams import ALL_STREAMS, SYSTEM_STREAM, Streams, streams_te
 from replicad.security import tokens_file
 
 MAX_LIFETIME_S = 100 * YEAR_S  # omit --expires for a token that does not expire
-_SHOWN_HASH_CHARS = len("sha256:") + 8  # enough to tell the tokens of one name apart
+_SHOWN_HASH_CHARS = len("sha256:") + 8  # enough to distinguish tokens with the same name
 _RELOAD = "to apply the change, run on each node that uses this file: systemctl reload replicad"
-_INVENTORY = "add this entry to the inventory's one list replicad_tokens, and run the playbook replicad.cluster.tokens:"
+_INVENTORY = (
+    "add this entry to the inventory's existing replicad_tokens list and run the replicad.cluster.tokens playbook:"
+)
 
 
 def lifetime(text: str) -> int:
-    """Return a duration in whole seconds: see :func:`replicad.config.units.parse_period`."""
+    """Parse a lifetime, rounded up to whole seconds. See :func:`replicad.config.units.parse_period`."""
     try:
         return math.ceil(parse_period(text, max_s=MAX_LIFETIME_S))
     except ValueError as exc:
@@ -40,11 +39,11 @@ def lifetime(text: str) -> int:
 
 
 def _streams(_ctx: click.Context, _parameter: click.Parameter, patterns: tuple[str, ...]) -> Streams | None:
-    """Return the value of --stream; None if it is missing. Raises click.BadParameter."""
+    """Parse the --stream patterns, or return None if there are none. Raises click.BadParameter."""
     if not patterns:
         return None
     if SYSTEM_STREAM in patterns:
-        raise click.BadParameter(f"the records of {SYSTEM_STREAM} concern all streams; remove it")
+        raise click.BadParameter(f"cannot grant the {SYSTEM_STREAM} stream: its records concern all streams; remove it")
     try:
         return Streams.of(patterns)
     except ValueError as exc:
@@ -57,7 +56,7 @@ file_option = click.option(
     type=FilePath(),
     required=True,
     metavar="FILE",
-    help="Tokens file, as in tokens_file of the config.",
+    help="Tokens file (tokens_file in the node config).",
 )
 
 
@@ -66,7 +65,7 @@ file_option = click.option(
 def command() -> None:
     """Create, list and revoke access tokens.
 
-    The tokens file has only hashes of the tokens. A change takes effect when the nodes reload their config.
+    The tokens file stores only token hashes. Changes take effect when the nodes reload their config.
     """
 
 
@@ -78,19 +77,19 @@ JSON fields: name, token, hash, roles, streams, by, source, expires, rate,
   rate_bytes.""",
         """\
 Examples:
-  # Create a token, and print its lines for Ansible's inventory
+  # Create a token and print its Ansible inventory entry
   replicad-cli tokens create shop --role writer
 
   # Create a token for an application that posts messages
   replicad-cli tokens create shop --role writer --file /etc/replicad/tokens.yaml
 
-  # Create a token that reads only the stream billing, and all below tenant
+  # Create a token that can read only the billing and tenant.* streams
   replicad-cli tokens create anna --role reader --stream billing --stream 'tenant.*'
 
   # Create a token for Prometheus
   replicad-cli tokens create prometheus --role monitor --file /etc/replicad/tokens.yaml
 
-  # Create a token for 90 days and save it in a file
+  # Create a token that is valid for 90 days and save it to a file
   replicad-cli tokens create audit --role reader --expires 90d --file tokens.yaml > token""",
     ),
 )
@@ -101,7 +100,7 @@ Examples:
     type=click.Choice([role.value for role in Role]),
     multiple=True,
     required=True,
-    help="Role of the token; can be repeated.",
+    help="Role to grant; can be repeated.",
 )
 @click.option(
     "--stream",
@@ -109,10 +108,10 @@ Examples:
     multiple=True,
     metavar="STREAM",
     callback=_streams,
-    help="Limit a reader or writer to this stream, or with STREAM.* to all below it; can be repeated.  [default: as "
-    "the other tokens of NAME in --file, else no limit]",
+    help="Limit a reader or writer to this stream, or to all streams matching STREAM.*; can be repeated.  [default: "
+    "same as NAME's other tokens in --file, else all streams]",
 )
-@click.option("--all-streams", is_flag=True, help="Set no limit, even if other tokens of NAME have one.")
+@click.option("--all-streams", is_flag=True, help="Allow all streams, even if NAME's other tokens are stream-limited.")
 @click.option(
     "--expires",
     "lifetime_s",
@@ -127,7 +126,7 @@ Examples:
     "path",
     type=FilePath(),
     metavar="FILE",
-    help="Tokens file, as in tokens_file of the config.  [default: print the entry for Ansible's inventory]",
+    help="Tokens file (tokens_file in the node config).  [default: print an Ansible inventory entry]",
 )
 @output_option
 @click.pass_obj
@@ -145,19 +144,20 @@ def create(
 ) -> None:
     """Create a token and print it.
 
-    The token is shown only once. The author of messages posted with it is NAME.
+    The token is shown only once. Messages posted with it are attributed to NAME.
 
-    To replace a token, create a second one with the same NAME, reload the nodes, give the new token to the client, and
-    revoke the old one. With --file, a second token has the streams and rate limits of the first one by default.
-    Without --file, give them again.
+    To rotate a token, create a second one with the same NAME, reload the nodes, switch the client to the new token, and
+    revoke the old one. With --file, the new token inherits the old token's streams and rate limits by default. Without
+    --file, you must specify them again.
     """
     if not is_name(name) or name in RESERVED_NAMES:
         raise click.UsageError(
-            f"{name!r} is not a valid name: use 1 to 64 of a-z 0-9 . _ -; reserved: {', '.join(RESERVED_NAMES)}."
+            f"{name!r} is not a valid name: use 1 to 64 characters from a-z 0-9 . _ -; "
+            f"reserved: {', '.join(RESERVED_NAMES)}"
         )
     if all_streams:
         if streams is not None:
-            raise click.UsageError("--stream sets a limit, and --all-streams none: omit one of them.")
+            raise click.UsageError("--stream and --all-streams are mutually exclusive")
         streams = ALL_STREAMS
     token, principal, other_limits = create_token(
         name, map(Role, roles), streams=streams, lifetime_s=lifetime_s, rate=rate, rate_bytes=rate_bytes, path=path
@@ -166,15 +166,15 @@ def create(
     fields = {**_fields(principal), "token": token, "hash": principal.hash}
     limit = streams_text(principal.streams.patterns)
     for other in other_limits:
-        output.note(f"this token has {limit}, but another one of {name} has {streams_text(other.patterns)}")
+        output.note(f"this token covers {limit}, but another token for {name} covers {streams_text(other.patterns)}")
     if principal.streams.is_limited:
         if streams is None:
-            output.note(f"this token is limited to {limit}, as the others of {name} are")
+            output.note(f"this token is limited to {limit}, like the other tokens for {name}")
         _warn_of_new_limit(output, principal.streams)
     if path is None:
         output.show(token, fields)
-        # The inventory is unknown here. It may have a limited token that this one is meant to replace.
-        advice = f"save the token now: it is not shown again; it has {limit}"
+        # We cannot see the inventory, which may contain a stream-limited token that this one is meant to replace.
+        advice = f"save the token now: it will not be shown again; it covers {limit}"
         output.hint(f"{advice}; {_INVENTORY}\n{_inventory_yaml(fields)}")
         return
     output.show_completed(
@@ -183,14 +183,14 @@ def create(
         completed=f"the new token is lost, but its hash is in {path}: create another token, then remove the lost one: "
         f"replicad-cli tokens revoke {name} --file {path}",
     )
-    output.hint(f"save the token now: it is not shown again; {_RELOAD}")
+    output.hint(f"save the token now: it will not be shown again; {_RELOAD}")
 
 
 def _warn_of_new_limit(output: Output, streams: Streams) -> None:
-    """Print what to check before the nodes get an entry with streams."""
+    """Tell the operator what to check before deploying a stream-limited token."""
     options = " ".join(f"--stream {shlex.quote(pattern)}" for pattern in streams.patterns)
     output.hint(
-        "a stream also has the older records whose ids begin with its name and a colon; to see who has posted them: "
+        "a stream includes any existing records whose IDs start with its name and a colon; to see who posted them: "
         f"replicad-cli count {options} --by @author"
     )
 
@@ -228,10 +228,10 @@ def list_tokens(session: Session, path: Path) -> None:
 JSON fields: name, revoked.""",
         """\
 Examples:
-  # After a replacement: revoke all tokens but the newest
+  # After rotating a token, revoke all but the newest
   replicad-cli tokens revoke shop --file /etc/replicad/tokens.yaml
 
-  # Revoke all access of a client
+  # Revoke all of a client's tokens
   replicad-cli tokens revoke shop --all --file /etc/replicad/tokens.yaml""",
     ),
 )
@@ -241,38 +241,40 @@ Examples:
 @output_option
 @click.pass_obj
 def revoke(session: Session, name: str, every: bool, path: Path) -> None:
-    """Revoke the tokens of a name, except the newest one.
+    """Revoke all but the newest of a principal's tokens.
 
-    When the nodes reload, they also end the calls that were opened with the revoked tokens.
+    When the nodes reload, they also cancel any running requests that use the revoked tokens.
     """
     revoked, lost_roles, changed_streams = revoke_tokens(path, name, keep_newest=not every)
     output = Output(session)
     output.show(f"{name}: {count_text(revoked, 'token')} revoked", {"name": name, "revoked": revoked})
     if lost_roles:
-        output.note(f"{name} has lost the role {', '.join(sorted(lost_roles))}, which its newest token lacks")
+        output.note(f"{name} has lost roles that its newest token does not grant: {', '.join(sorted(lost_roles))}")
     if changed_streams is not None:
-        output.note(f"the remaining token of {name} has {streams_text(changed_streams.patterns)}, unlike a revoked one")
+        output.note(
+            f"stream access has changed: the remaining token for {name} covers {streams_text(changed_streams.patterns)}"
+        )
     output.hint(_RELOAD)
 
 
 def _inventory_yaml(fields: Mapping[str, object]) -> str:
-    """Return the entry of a new token for Ansible's inventory, from its JSON fields."""
+    """Format a new token's JSON fields as an Ansible inventory entry."""
     lines = []
     for key in ("name", "roles", "streams", "hash", "expires", "rate", "rate_bytes"):
         if fields[key]:
-            # JSON strings, because YAML would read a name such as "no", or the time, as another type.
+            # Quote values as JSON, because YAML would not parse a timestamp or a name such as "no" as a string.
             lines.append(f"{key}: {json.dumps(fields[key])}")
     return "replicad_tokens:\n  - " + "\n    ".join(lines)
 
 
 def _cells(principal: Principal, now_s: float) -> tuple[str, ...]:
     """Return a row of ``tokens list``."""
-    roles = Roles("").show(principal.roles)  # as the tokens file writes them
+    roles = Roles("").show(principal.roles)  # same format as the tokens file
     credential = f"certificate {principal.certificate}" if principal.certificate else principal.hash[:_SHOWN_HASH_CHARS]
     expires = time_text(principal.expires_at) if principal.expires_at else "never"
     if principal.expired(now_s):
         expires += " (expired)"
-    streams = ",".join(principal.streams.patterns) or "(all)"  # a stream can have the name all
+    streams = ",".join(principal.streams.patterns) or "(all)"  # parenthesized because "all" is a valid stream name
     rates = (str(principal.rate or ""), str(principal.rate_bytes or ""))
     return (principal.name, roles, streams, credential, expires, *rates)
 

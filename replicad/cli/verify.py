@@ -1,9 +1,6 @@
-"""``replicad-cli verify``. :mod:`replicad.admin.verify` does the work.
+"""The ``replicad-cli verify`` command, a front end to :mod:`replicad.admin.verify`.
 
-A *checkpoint* is the log's name (its *origin*), size and Merkle root, signed by the master and *cosigned* by the nodes.
-A *policy* lists the public keys that a verifier trusts, and how many cosignatures it requires. Records are *proved* if
-a valid checkpoint covers them. The *begin* is the oldest offset that a log still keeps. A *VKEY* is a public key as
-text: NAME+ID+KEY.
+Public keys are specified in VKEY format: NAME+ID+KEY.
 """
 
 from __future__ import annotations
@@ -44,7 +41,7 @@ from replicad.storage.verify import VerificationReport
 _ANOTHER_COPY = "use another copy of this backup, or another backup"
 _REBUILD = "use another copy of the directory; to repair a node's own log: replicad-cli rebuild"
 _OTHER_POLICY = "add the --policy that was current when the checkpoint was signed"
-_POLICY_CHECKS = ("origin", "signature", "quorum", OUTDATED)  # an intact checkpoint fails these with the wrong policy
+_POLICY_CHECKS = ("origin", "signature", "quorum", OUTDATED)  # checks that a wrong policy can cause to fail
 _COMPARE = "do not change the directory; run `replicad-cli verify` on other nodes or a backup, and compare the results"
 
 
@@ -52,26 +49,27 @@ _COMPARE = "do not change the directory; run `replicad-cli verify` on other node
     "verify",
     epilog=epilog(
         """\
-JSON fields: ok (nothing is wrong), proved (checkpoints cover all records),
+JSON fields: ok (no errors found), proved (checkpoints cover all records),
   proved_size, origin, cosigners, data_dir, cluster, node, records, batches,
   epochs, last_epoch, root, commit_size, signers, signatures_checked,
-  bad_offset (null if no record is damaged), reason.
-Exit code 10: the log is damaged or contradicts a checkpoint, or the config
-  lacks a public key; 3: it is neither a data directory nor a backup, belongs
-  to another cluster, or is in use; 11: the disk could not be read;
-  14: retired keys signed a --checkpoint; 15: its records have expired.""",
+  bad_offset (null if no record is corrupt), reason.
+Exit code 10: the log is corrupt or contradicts a checkpoint, or a public key
+  is missing from the config; 3: DATA_DIR is not a data directory or backup,
+  belongs to another cluster, or is in use; 11: disk read error;
+  14: a --checkpoint was signed by retired keys; 15: the records covered by a
+  --checkpoint have expired.""",
         """\
 Examples:
-  # Verify the log of this host's node, which must be stopped
+  # Verify the local node's log (stop the node first)
   replicad-cli verify --config /etc/replicad.yaml
 
   # Verify a backup
   replicad-cli verify prod-node-2-20261125T031500Z.backup --config node.yaml
 
-  # Prove that it is complete, with a checkpoint that was kept elsewhere
+  # Confirm that a backup is complete, using a separately stored checkpoint
   replicad-cli verify log.backup --policy prod.policy --checkpoint log.checkpoint
 
-  # Without a config: give the cluster's name and the public keys
+  # Without a config, specify the cluster name and public keys
   replicad-cli verify ./data --cluster prod --key node-1+5d8a...+AZ... --key node-2+...
 
   # node-1 signed with an old key up to offset 120455
@@ -84,14 +82,14 @@ Examples:
     "config_file",
     type=FilePath(),
     metavar="FILE",
-    help="Config of a node, which has the cluster's name, the public keys and the default of DATA_DIR.",
+    help="Node config from which to read the cluster name, public keys and default DATA_DIR.",
 )
 @click.option(
     "--key",
     "key_lines",
     multiple=True,
     metavar="VKEY[@UNTIL]",
-    help="Public key of a node; repeat it for every key, old ones too, of every node that ever was the master.",
+    help="A node's public key. Repeat for all current and former keys of every node that has been master.",
 )
 @click.option("--cluster", metavar="NAME", help="Name of the cluster; required with --key.")
 @evidence_options
@@ -109,42 +107,43 @@ def command(
 ) -> None:
     """Verify a data directory or a backup offline.
 
-    DATA_DIR is the data directory of a stopped node, a copy of one, or a backup file. The command checks every record,
-    every Merkle root and every signature. It needs only public keys, and changes nothing. If verification fails, it
-    reports the first bad offset.
+    DATA_DIR is a stopped node's data directory, a copy of one, or a backup file. The command checks every record,
+    Merkle root and signature, and reports the first bad offset on failure. It needs only public keys and makes no
+    changes.
 
-    That shows a copy to be undamaged. Only a checkpoint proves that it was not rewritten; a backup has one. Only a
-    checkpoint that you have kept elsewhere proves that no records were removed from its end.
+    These checks show that the copy is intact. Proving that it was not rewritten requires a checkpoint, such as the one
+    included in a backup. Proving that no records were removed from the end requires a checkpoint that you stored
+    separately.
     """
     output = Output(session)
     if config_file is not None and (key_lines or cluster):
-        raise click.UsageError("--config already has the keys and the cluster's name: omit --key and --cluster.")
+        raise click.UsageError("--config already provides the keys and cluster name; omit --key and --cluster")
     config = None if config_file is None else load_for_tool(config_file, as_node=False)
     copy = _chosen_copy(data_dir, config, key_lines, cluster, policy_files)
     evidence = evidence_of(config, policy_files, checkpoint_files)
-    began = time.monotonic()
+    started = time.monotonic()
     with output.busy(f"verifying {copy.path} ..."):
         try:
             result = verify_copy(copy, evidence, config)
         except CorruptionError as exc:
             raise Failure(
-                f"Verification failed: {copy.path} is damaged or incomplete: {exc}",
+                f"verification failed: {copy.path} is corrupt or incomplete: {exc}",
                 exit_code=ExitCode.VERIFY_FAILED,
                 remedy=_ANOTHER_COPY if is_file(copy.path) else _REBUILD,
             ) from exc
-    output.show(_text(result, time.monotonic() - began), _fields(result, copy.path))
+    output.show(_text(result, time.monotonic() - started), _fields(result, copy.path))
     _require_valid(result, copy.path)
 
 
 def _require_valid(result: CopyVerification, path: Path) -> None:
-    """Raise Failure, with the remedy for its cause, if the verification has found a fault."""
+    """Raise Failure with a suitable remedy if verification failed."""
     fault = result.report.fault
     if fault is None:
         return
     if result.missing_keys:
         faults = "; ".join(key.fault for key in result.missing_keys)
         remedy = "; ".join(key.remedy for key in result.missing_keys)
-        raise Failure(f"Verification failed: {path}: {faults}", exit_code=ExitCode.VERIFY_FAILED, remedy=remedy)
+        raise Failure(f"verification failed: {path}: {faults}", exit_code=ExitCode.VERIFY_FAILED, remedy=remedy)
     if fault.check in _POLICY_CHECKS:
         remedy = _OTHER_POLICY
     elif fault.check == TRUNCATED:
@@ -155,7 +154,7 @@ def _require_valid(result: CopyVerification, path: Path) -> None:
         remedy = _COMPARE
     where = "" if fault.offset is None else f"first bad offset {fault.offset}: "
     raise Failure(
-        f"Verification failed: {path}: {where}{fault.reason}",
+        f"verification failed: {path}: {where}{fault.reason}",
         exit_code=INCONCLUSIVE.get(fault.check, ExitCode.VERIFY_FAILED),
         remedy=remedy,
         facts={"offset": fault.offset, "check": fault.check or None},
@@ -169,29 +168,29 @@ def _chosen_copy(
     cluster: str | None,
     policy_files: tuple[Path, ...],
 ) -> CopyToVerify:
-    """Return what to verify, and with which keys. Raises click.UsageError if the options do not say that."""
+    """Determine the path, cluster name and keys to verify with. Raises click.UsageError if any are missing."""
     if config is not None:
         return CopyToVerify(data_dir or Path(config.data_dir), config.cluster, keyring_of(config))
     if data_dir is None:
-        raise click.UsageError("Missing data directory: give DATA_DIR, or --config FILE.")
+        raise click.UsageError("missing data directory; specify DATA_DIR or --config FILE")
     if policy_files:
         if not cluster:
-            origin = read_policy(policy_files[0]).policy.logs[0].name  # the log's name contains the cluster's
+            origin = read_policy(policy_files[0]).policy.logs[0].name  # the origin includes the cluster name
             cluster = cluster_of(origin)
         if cluster and not key_lines:
             return CopyToVerify(data_dir, cluster, NoKeyring())
     if not key_lines or not cluster:
         raise click.UsageError(
-            "Missing public keys: give --config FILE, or --cluster NAME and a --key for each node, or --policy FILE."
+            "missing public keys; specify --config FILE, --policy FILE, or --cluster NAME with a --key for each node"
         )
     return CopyToVerify(data_dir, cluster, _keyring(key_lines))
 
 
 def _keyring(key_lines: tuple[str, ...]) -> Keyring:
-    """Return the keys from the values of --key: VKEY, or VKEY@UNTIL for a key that is valid up to an offset."""
-    keys: dict[str, dict[str, TrustedKey]] = {}  # by the node's name, then by VKEY
+    """Build a keyring from the --key values. Each is VKEY, or VKEY@UNTIL if it is valid only up to an offset."""
+    keys: dict[str, dict[str, TrustedKey]] = {}  # keyed by node name, then VKEY
     for number, key_line in enumerate(key_lines, start=1):
-        vkey, at_sign, until_text = key_line.partition("@")  # neither a node's name nor base64 has one
+        vkey, at_sign, until_text = key_line.partition("@")  # "@" cannot occur in node names or base64
         try:
             verifier = parse_vkey(vkey)
             until = offset(until_text) if at_sign else None
@@ -202,14 +201,14 @@ def _keyring(key_lines: tuple[str, ...]) -> Keyring:
         node_keys = keys.setdefault(verifier.name, {})
         if verifier.line in node_keys and node_keys[verifier.line] != key:
             raise click.UsageError(
-                f"--key number {number}: this key of {verifier.name} was already given with another offset after @"
+                f"--key number {number}: this {verifier.name} key was already specified with a different @UNTIL offset"
             )
         node_keys[verifier.line] = key
     return Keyring({node: list(node_keys.values()) for node, node_keys in keys.items()})
 
 
 def _text(result: CopyVerification, seconds: float) -> str:
-    """Return whether the copy is valid, and how much of it was verified."""
+    """Describe whether the copy is valid and how much of it was checked."""
     report = result.report
     batches = "1 batch" if report.batches == 1 else f"{report.batches} batches"
     verified = (
@@ -217,17 +216,17 @@ def _text(result: CopyVerification, seconds: float) -> str:
     )
     node = f"node {escape_text(report.node)} of cluster {report.cluster}"
     if report.ok:
-        signers = _signers_text(report) if result.signatures_checked else "not checked; give --config or --key"
-        return f"{proof_text(report)}\n{node}: {verified}\nsignatures of batches: {signers}"
-    if report.fault is not None and report.fault.check:  # all records were read; a checkpoint has failed
-        headline = "undamaged, but not verified" if report.fault.check in INCONCLUSIVE else "INVALID"
+        signers = _signers_text(report) if result.signatures_checked else "not checked; pass --config or --key"
+        return f"{proof_text(report)}\n{node}: {verified}\nbatch signatures: {signers}"
+    if report.fault is not None and report.fault.check:  # all records were read, but a checkpoint check failed
+        headline = "intact but not verified" if report.fault.check in INCONCLUSIVE else "INVALID"
         return f"{headline}: {node}: {verified}"
     headline = "not verified, a public key is missing" if result.missing_keys else "INVALID"
-    return f"{headline}: {node}: verified only {verified}"
+    return f"{headline}: {node}: checked only {verified}"
 
 
 def _signers_text(report: VerificationReport) -> str:
-    """Return who has signed which epochs: "node-1 in epochs 1 to 3, node-2 in epoch 4"."""
+    """Describe which node signed each epoch, as in "node-1 in epochs 1 to 3, node-2 in epoch 4"."""
     parts = []
     for signer, entries in groupby(report.signers, lambda entry: entry.signer):
         epochs = [entry.epoch for entry in entries]

@@ -1,9 +1,4 @@
-"""``replicad-cli verify-receipt``. :mod:`replicad.log.receipt` does the work.
-
-A *receipt* proves offline that one record is in the log. A *policy* lists the public keys that a verifier trusts, and
-how many cosignatures it requires. The *origin* is the log's name, and the *cosigners* are the nodes that have signed
-its size and root.
-"""
+"""The ``replicad-cli verify-receipt`` command, a front end to :mod:`replicad.log.receipt`."""
 
 from __future__ import annotations
 
@@ -22,7 +17,7 @@ from replicad.log.limits import MAX_PAYLOAD_BYTES
 from replicad.log.receipt import Verified, verify_receipt
 from replicad.wire.json_text import time_text
 
-_MAX_HEADERS_BYTES = 2 << 20  # enough for the largest headers, with each character escaped
+_MAX_HEADERS_BYTES = 2 << 20  # fits the largest possible headers, even if every character is escaped
 
 
 @click.command(
@@ -31,22 +26,24 @@ _MAX_HEADERS_BYTES = 2 << 20  # enough for the largest headers, with each charac
         """\
 JSON fields: origin, offset, id, author, time, size, cosigners, nodes,
   payload_checked, headers_checked.
-Exit code 10: the receipt was refused. The error names the check that failed.""",
+Exit code 10: the receipt was rejected. The error names the failed check.""",
         """\
 Examples:
-  # Prove that this file is a record of the log
+  # Verify that a file is the payload of a record in the log
   replicad-cli verify-receipt order-7.tlog-proof --policy prod.policy --payload order-7.json
 
-  # Also prove its headers
+  # Also verify the record's headers
   replicad-cli verify-receipt order-7.tlog-proof --policy prod.policy --payload order-7.json --header kind=order""",
     ),
 )
 @click.argument("receipt_file", metavar="FILE", type=FilePath())
-@policy_option("The keys that you trust, from replicad-cli policy.", required=True)
-@click.option("--payload", "payload_file", type=FilePath(), metavar="FILE", help="File with the payload to prove.")
-@header_option("Header to prove; give all headers of the record.")
+@policy_option("Policy listing the trusted keys, as printed by replicad-cli policy.", required=True)
 @click.option(
-    "--headers-file", type=FilePath(), metavar="FILE", help="All headers as a JSON object, as the page saves them."
+    "--payload", "payload_file", type=FilePath(), metavar="FILE", help="File containing the payload to verify."
+)
+@header_option("Header to verify. Repeat for every header of the record.")
+@click.option(
+    "--headers-file", type=FilePath(), metavar="FILE", help="JSON file containing all headers, as saved by the web UI."
 )
 @output_option
 @click.pass_obj
@@ -61,13 +58,13 @@ def command(
 ) -> None:
     """Verify a receipt offline.
 
-    The command needs no cluster, no config and no token. It prints what the receipt proves, and what was not checked.
+    No cluster, config or token is required. The output shows what the receipt proves and what was not checked.
     """
     if headers and headers_file:
-        raise click.UsageError("give either --header or --headers-file")
+        raise click.UsageError("--header and --headers-file are mutually exclusive")
     _, policy = read_policy(policy_file)
     payload = read_file(payload_file, MAX_PAYLOAD_BYTES) if payload_file else None
-    # None for the payload or the headers means that the user has given nothing to compare.
+    # A payload or headers value of None means that the user supplied nothing to compare against.
     all_headers = _headers_in(headers_file) if headers_file else (headers or None)
     verified = verify_receipt(read_file(receipt_file), policy, payload=payload, headers=all_headers)
     fields = verified._asdict() | {
@@ -79,8 +76,8 @@ def command(
 
 
 def _headers_in(file: Path) -> dict[str, str]:
-    """Return the JSON object of texts in a file. Raises click.UsageError, OSError."""
-    invalid = click.UsageError(f'{file} must be JSON in UTF-8 like {{"kind": "order"}}, with each key once')
+    """Read headers from a JSON object with string values. Raises click.UsageError, OSError."""
+    invalid = click.UsageError(f'{file} must be a UTF-8 JSON object with unique keys, such as {{"kind": "order"}}')
     content = read_file(file, _MAX_HEADERS_BYTES)
     try:
         pairs = json.loads(content.decode("utf-8-sig"), object_pairs_hook=tuple)
@@ -89,34 +86,34 @@ def _headers_in(file: Path) -> dict[str, str]:
     if len(content) > _MAX_HEADERS_BYTES or not isinstance(pairs, tuple):
         raise invalid
     headers = {key: value for key, value in pairs if isinstance(value, str)}
-    if len(headers) != len(pairs):  # of a repeated key, whoever opens the file may believe the other value
+    if len(headers) != len(pairs):  # with duplicate keys, a human reader might trust the unverified value
         raise invalid
     return headers
 
 
 def _text(verified: Verified, *, has_headers: bool) -> str:
-    """Return what is proved and what is not. ``has_headers`` is whether the user has given any."""
+    """Describe what was and was not verified. ``has_headers`` is true if the user supplied any headers."""
     cosigners = verified.cosigners
     when = f", by {second_text(max(cosigners.values()))}" if cosigners else ""
     if has_headers:
-        headers = "proved"
+        headers = "verified"
     elif verified.headers_checked:  # the receipt proves that the record has no headers
         headers = "none"
     else:
-        headers = "NOT CHECKED; give each --header"
+        headers = "NOT CHECKED; pass each header with --header"
     unchecked = []
     if not verified.payload_checked:
         unchecked.append("payload")
     if not verified.headers_checked:
         unchecked.append("headers")
-    verdict = f"content NOT CHECKED ({' and '.join(unchecked)})" if unchecked else "proved"
+    verdict = f"content NOT CHECKED ({' and '.join(unchecked)})" if unchecked else "verified"
     place = f"offset {verified.offset} of {escape_text(verified.origin)}"
     lines = (
-        # The writer chooses the id, so it ends its line: it cannot imitate text that would follow it.
-        f"{verdict}: {place} has the record {escape_text(verified.id)}",
-        f"on disk: of {cosigners_text(cosigners, verified.nodes)}{when}",
-        f"payload: {'proved' if verified.payload_checked else 'NOT CHECKED; give --payload FILE'}",
+        # The ID is untrusted, so it goes at the end of the line, where it cannot spoof any following text.
+        f"{verdict}: {place} contains record {escape_text(verified.id)}",
+        f"on disk: {cosigners_text(cosigners, verified.nodes)}{when}",
+        f"payload: {'verified' if verified.payload_checked else 'NOT CHECKED; pass --payload FILE'}",
         f"headers: {headers}",
-        f"the master states: posted by {escape_text(verified.author)} at {time_text(verified.time_ms)}",
+        f"according to the master: posted by {escape_text(verified.author)} at {time_text(verified.time_ms)}",
     )
     return "\n".join(lines)

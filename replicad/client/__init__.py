@@ -1,8 +1,9 @@
-"""The client library of replicad.
+"""The replicad client library.
 
-:class:`Client` is for ordinary programs, and :class:`AsyncClient` has the same methods for asyncio. :class:`Encryption`
-has the keys for end-to-end encryption. The ``applied`` of an error shows whether a posted message is in the log.
-:func:`verify_receipt` needs no client. Only the names that this module exports are the public API.
+Use :class:`Client` in synchronous code and :class:`AsyncClient`, which has the same methods, with asyncio.
+:class:`Encryption` holds the keys for end-to-end encryption, and :func:`verify_receipt` checks receipts without a
+client. When a post fails, the error's ``applied`` attribute indicates whether the message is in the log. Only the names
+exported by this module are public.
 
 Example:
     >>> with Client() as client:  # uses REPLICAD_ADDRESS and AUTH_TOKEN
@@ -11,7 +12,7 @@ Example:
     hello
 """
 
-import replicad.net.os_fork  # noqa: F401 - before anything imports gRPC
+import replicad.net.os_fork  # noqa: F401 - must precede any import of gRPC
 from replicad.client.aio import AsyncClient
 from replicad.client.consumers import AsyncSubscription
 from replicad.client.counting import CountRow, Counts, Field, RecentFields
@@ -59,6 +60,7 @@ from replicad.errors import (
 from replicad.log.checkpoint import Checkpoint
 from replicad.log.receipt import Verified, verify_receipt
 from replicad.wire.consumers import Consumer
+from replicad.wire.hints import Hint
 from replicad.wire.records import Record
 
 __all__ = [
@@ -76,6 +78,7 @@ __all__ = [
     "Explanation",
     "Field",
     "Forbidden",
+    "Hint",
     "IdConflict",
     "InternalError",
     "KeyFileError",

@@ -1,14 +1,9 @@
-"""The asyncio client: the public methods, their documentation, and the checks of their arguments.
+"""The asyncio client's public methods and argument validation.
 
-The work is done elsewhere. :mod:`replicad.client.post.poster` sends posts, :mod:`replicad.client.reading` reads, and
-:mod:`replicad.client.nodes` makes all other calls. A new method also needs a line in :mod:`replicad.client.sync`.
+The methods delegate to :mod:`replicad.client.post.poster` for posts, :mod:`replicad.client.reading` for reads and
+:mod:`replicad.client.nodes` for all other requests. When you add a method, also wrap it in :mod:`replicad.client.sync`.
 
-In the examples, ``client`` is an :class:`AsyncClient`. tests/integration/docs/test_docstring_examples.py runs them.
-
-A principal is a caller with a name and roles. A frame is a group of messages in one request, and its lane key is their
-write concern and timeout. A voter is a node that counts in majorities. A checkpoint states the log's size and Merkle
-root, and voters confirm it with cosignatures. A policy lists the public keys that a verifier trusts. ``never_free`` is
-no leak in this process: it only keeps a forked child from freeing objects that share sockets with its parent.
+tests/integration/docs/test_docstring_examples.py runs the examples with ``client`` bound to an :class:`AsyncClient`.
 """
 
 from __future__ import annotations
@@ -44,7 +39,7 @@ from replicad.client.post.messages import (
     reject_single_message,
 )
 from replicad.client.post.poster import Poster, PostTiming
-from replicad.client.reading import OnDropped, OnExplained, list_or_tail, record_at, record_with_id
+from replicad.client.reading import OnDeleted, OnExplained, list_or_tail, record_at, record_with_id
 from replicad.client.retry import Route
 from replicad.client.settings import (
     checked_address,
@@ -88,25 +83,25 @@ from replicad.wire.consumers import Consumer, Place, Request, checked_name, plac
 from replicad.wire.public import PAGE_RECORDS
 from replicad.wire.v1 import log_pb2 as internal
 
-Results = list[PostResult]  # named here, because inside the class `list` is the method
+Results = list[PostResult]  # defined here because the `list` method shadows the builtin inside the class
 Consumers = list[Consumer]
 
 _TAIL_LEVELS = tuple(level for level in LEVELS if level != "linearizable")
-_cached_lane_key = lru_cache(LaneKey)  # each post needs a key, and most have the same one
+_cached_lane_key = lru_cache(LaneKey)  # every post needs a key, and most share the same one
 
 
 class AsyncClient:
-    """An asynchronous client for one replicad cluster.
+    """An asynchronous client for a replicad cluster.
 
-    The client finds the master, retries failed requests and keeps its connections open. Use one client for the whole
-    program, in one event loop. A forked child process can use it, too, in an event loop of its own.
+    The client locates the master, retries failed requests and keeps its connections open. Share one client across the
+    program, within a single event loop. A forked child process can keep using it in its own event loop.
 
-    Each method lists the errors that are special to it. Every call can also raise :class:`BadRequest` for an invalid
-    argument, :class:`Unauthorized` for wrong credentials, :class:`Forbidden` for a missing role or stream,
-    :class:`Unavailable` or another :class:`ServiceError` if all attempts fail, and :class:`PeerError` if a node's
-    answer is malformed.
+    In addition to the errors that it documents, every method can raise :class:`BadRequest` for an invalid argument,
+    :class:`Unauthorized` for invalid credentials, :class:`Forbidden` for a missing role or stream permission,
+    :class:`Unavailable` or another :class:`ServiceError` if all attempts fail, and :class:`PeerError` for a malformed
+    response.
 
-    The logger ``replicad.client`` gets a warning when the cluster is unavailable, and one when it is available again.
+    The ``replicad.client`` logger emits one warning when the cluster becomes unavailable and another when it recovers.
 
     Example:
         >>> async with AsyncClient(timeout_s=30) as client:  # uses REPLICAD_ADDRESS and AUTH_TOKEN
@@ -129,31 +124,31 @@ class AsyncClient:
         key: str | Path | None = None,
         encryption: Encryption | None = None,
     ) -> None:
-        """Create the client. It connects at the first call.
+        """Create a client, which connects on first use.
 
-        The client reads changed TLS files again, so it can keep running when a certificate is renewed.
+        TLS files are reloaded when they change, so the client keeps working after a certificate renewal.
 
         Args:
-            addresses: HOST:PORT of one or more nodes, as a list or separated by commas. Default: the environment
-                variable REPLICAD_ADDRESS, else 127.0.0.1:50052.
-            token: The token to authenticate with. It is sent to other machines only with TLS. Default: AUTH_TOKEN.
-            stream: The stream of all posts, ids and reads that name none themselves; False for none. Default:
-                REPLICAD_STREAM, else none.
-            timeout_s: The timeout of each call in seconds, including all retries. ``math.inf`` is no timeout.
+            addresses: HOST:PORT of one or more nodes, as a list or a comma-separated string. Default: the
+                REPLICAD_ADDRESS environment variable, or 127.0.0.1:50052.
+            token: The authentication token. It is sent to other machines only over TLS. Default: AUTH_TOKEN.
+            stream: The default stream for posts, ID lookups and reads, or False for none. Default: REPLICAD_STREAM, if
+                set.
+            timeout_s: The timeout for each call in seconds, including retries. ``math.inf`` disables it.
             write_concern: The number of nodes that must have a message on disk before ``post`` returns: a number,
-                "majority" or "all". Default: the setting of the server.
-            ca: A PEM file with the CA certificates of the nodes. Turns on TLS. The certificate of a node must have the
-                host name or IP address that the client connects to. Default: REPLICAD_CA.
-            certificate: A PEM file with the client's certificate, to use instead of a token. ``addresses`` must then be
-                the nodes' ``mutual_address``. Default: REPLICAD_CERTIFICATE.
-            key: A PEM file with the key of that certificate. Default: REPLICAD_KEY.
-            encryption: Keys for end-to-end encryption of payloads; ids and headers are not encrypted. Without them,
-                encrypted records are returned as they are.
+                "majority" or "all". Default: the server's setting.
+            ca: A PEM file containing the nodes' CA certificates. Enables TLS. Each node's certificate must be valid for
+                the host name or IP address that the client connects to. Default: REPLICAD_CA.
+            certificate: A PEM file containing a client certificate to use instead of a token. ``addresses`` must then
+                point to each node's ``mutual_address``. Default: REPLICAD_CERTIFICATE.
+            key: A PEM file containing the certificate's private key. Default: REPLICAD_KEY.
+            encryption: Keys for end-to-end payload encryption; IDs and headers are not encrypted. Without keys,
+                encrypted records are returned as stored.
 
         Raises:
             ValueError: An address, the token, the stream, the timeout or the combination of TLS files is invalid.
             BadRequest: The write concern is invalid.
-            ConfigError: The TLS files cannot be used.
+            ConfigError: The TLS files are unusable.
         """
         settings = make_settings(
             addresses,
@@ -173,14 +168,14 @@ class AsyncClient:
         os_fork.reset_in_child(self, AsyncClient._reset)
 
     def _reset(self) -> None:
-        """Start without connections and waiting posts. In a forked child, the existing ones belong to the parent."""
+        """Initialize the per-process state. A forked child must not use its parent's connections or pending posts."""
         settings = self._settings
         self._rng = Random()  # noqa: S311 - jitter
         self._availability = Availability(settings.addresses)
         self._connections = RelayedConnections(settings.token, self._tls, closed=self._closed)
         self._nodes = self._nodes_at(settings.addresses)
         self._poster: Poster | None = None  # created by the first post, in the running event loop
-        self._encrypted: EncryptedPosts | None = None  # created with it
+        self._encrypted: EncryptedPosts | None = None  # created together with _poster
 
     def _nodes_at(self, addresses: Sequence[str]) -> Nodes:
         return Nodes(addresses, self._connections, timeout_s=self._settings.timeout_s, availability=self._availability)
@@ -192,7 +187,7 @@ class AsyncClient:
         await self.close()
 
     async def close(self) -> None:
-        """Close all connections. Posts that are still waiting fail."""
+        """Close all connections. Pending posts fail."""
         self._closed = True
         if self._poster is not None:
             await self._poster.close()
@@ -211,35 +206,36 @@ class AsyncClient:
         write_concern: str | int | None = None,
         timeout_s: float | None = None,
     ) -> Posted:
-        """Post a message and wait until it meets the write concern. Needs the role writer.
+        """Post a message and wait until the write concern is met. Requires the ``writer`` role.
 
-        The client retries until the timeout, and the message is in the log at most once. Concurrent calls are sent
-        together, so many tasks can post at the same time.
+        The client retries until the timeout expires, and the message is stored at most once. Concurrent calls are
+        batched, so many tasks can post at the same time.
 
-        The ``applied`` of an error shows whether the message is in the log, and its ``id`` is the id of the message. To
-        retry later, post the message again with that id, in the same stream.
+        On failure, the error's ``applied`` attribute indicates whether the message is in the log, and ``id`` holds the
+        message ID. To retry later, post the message with the same ID and stream.
 
         Args:
-            payload: Bytes, a text (stored as UTF-8), or a dict (stored as JSON with sorted keys).
-            id: A unique id of 1 to 128 characters of printable ASCII. Default: a new UUIDv7.
-            stream: ``STREAM:`` is put before the id, unless it begins with that. False for none. Default: the client's.
-            headers: Keys and values, both texts, that are stored with the message.
-            expected_size: Post only if the log has exactly this many records, including replicad's own. Such a post is
-                sent alone. The id is looked up first, so posting an applied message again succeeds.
-            write_concern: A number of nodes, "majority" or "all". Default: the client's.
-            timeout_s: The timeout in seconds, including all retries. Default: the client's.
+            payload: Bytes, a string (stored as UTF-8) or a dict (stored as JSON with sorted keys).
+            id: A unique ID of 1 to 128 printable ASCII characters. Default: a new UUIDv7.
+            stream: The stream to post to, or False for none. The ID is prefixed with ``STREAM:`` unless it already has
+                that prefix. Default: the client's stream.
+            headers: String keys and values to store with the message.
+            expected_size: Post only if the log size, including system records, equals this value. Conditional posts are
+                not batched. Deduplication happens first, so retrying a message that was already stored succeeds.
+            write_concern: A number of nodes, "majority" or "all". Default: the client's write concern.
+            timeout_s: The timeout in seconds, including retries. Default: the client's timeout.
 
         Returns:
-            The id and the offset of the record. If the log had this message already, ``duplicate`` is true.
+            The record's ID and offset. ``duplicate`` is true if the message was already in the log.
 
         Raises:
             WriteConcernTimeout: The message is in the log, but on too few nodes.
-            OutcomeUnknown: No answer came in time. The message may be in the log.
-            IdConflict: The log has another message with this id.
-            SizeMismatch: The log does not have the ``expected_size``.
-            TooLarge: The payload is larger than the cluster's ``limits.payload``.
-            StorageFull: The master has no room on its disk.
-            ServiceError: All attempts failed, the last one with NotMaster, Unavailable, RateLimited or InternalError.
+            OutcomeUnknown: No response arrived in time. The message may be in the log.
+            IdConflict: The log contains a different message with this ID.
+            SizeMismatch: The log size differs from ``expected_size``.
+            TooLarge: The payload exceeds the cluster's ``limits.payload``.
+            StorageFull: The master is out of disk space.
+            ServiceError: All attempts failed, the last with NotMaster, Unavailable, RateLimited or InternalError.
 
         Example:
             >>> first = await client.post({"total": 42}, id="order-17", headers={"kind": "order"})
@@ -250,7 +246,7 @@ class AsyncClient:
         encoded = payload if type(payload) is bytes else payload_bytes(payload)
         encoded_headers = headers_bytes(headers) if headers else b""
         if len(encoded) > MAX_PAYLOAD_BYTES:
-            raise TooLarge(f"payload has {len(encoded)} bytes; no log takes more than {MAX_PAYLOAD_BYTES}")
+            raise TooLarge(f"payload of {len(encoded)} bytes exceeds the hard limit of {MAX_PAYLOAD_BYTES} bytes")
         poster = self._poster or self._start_poster()
         send: Send = poster.add
         if expected_size is not None:
@@ -258,13 +254,13 @@ class AsyncClient:
         if self._encrypted is not None:
             send = partial(self._encrypted.add, send)
         key = self._lane_key(write_concern, timeout_s)
-        message_id = "" if id is None else checked_id(id)  # for "", the sender creates an id
+        message_id = "" if id is None else checked_id(id)  # "" makes the sender generate an ID
         if stream_name := chosen_stream(stream, default=self._stream):
             message_id = id_in_stream(message_id or PROCESS_IDS.one(), stream=stream_name)
         return await send(key, message_id, encoded, encoded_headers)
 
     async def _post_if(self, size: int, key: LaneKey, message_id: str, payload: bytes, headers: bytes) -> Posted:
-        """Post if the log has this size. That takes a call of its own: the frames of the stream have no condition."""
+        """Post only if the log has this size. Uses a separate RPC, because streamed frames cannot be conditional."""
         request = pb.PostRequest(
             id=message_id or PROCESS_IDS.one(),
             payload=payload,
@@ -283,22 +279,22 @@ class AsyncClient:
     async def repost(
         self, record: Record, *, write_concern: str | int | None = None, timeout_s: float | None = None
     ) -> Posted:
-        """Post a record of another log or of a quarantine again, with its id and headers.
+        """Repost a record from another log or from quarantine, preserving its ID and headers.
 
-        The author of the new record is the principal of this client. An encrypted record stays as it is. The record
-        keeps its stream, whichever one the client has.
+        This client's principal becomes the author. Encrypted records are posted unchanged, and the record stays in its
+        original stream regardless of the client's stream.
 
         Args:
-            record: The record, as it is in its log.
-            write_concern: A number of nodes, "majority" or "all". Default: the client's.
-            timeout_s: The timeout in seconds, including all retries. Default: the client's.
+            record: The record as stored in its original log.
+            write_concern: A number of nodes, "majority" or "all". Default: the client's write concern.
+            timeout_s: The timeout in seconds, including retries. Default: the client's timeout.
 
         Returns:
-            As :meth:`post`. A record with the same id, headers and payload is a ``duplicate``, whoever its author is.
+            See :meth:`post`. A record with the same ID, headers and payload is a ``duplicate`` regardless of author.
 
         Raises:
-            BadRequest: The record was decrypted, or is one of replicad's own.
-            ServiceError: As for :meth:`post`.
+            BadRequest: The record has been decrypted or is a system record.
+            ServiceError: See :meth:`post`.
 
         Example:
             >>> posted = await client.post("hello")
@@ -307,14 +303,14 @@ class AsyncClient:
             True
         """
         if record.decrypted:
-            raise BadRequest(f"record {record.id!r} was decrypted; read it with a client without encryption")
+            raise BadRequest(f"record {record.id!r} was decrypted; read it using a client without encryption keys")
         poster = self._poster or self._start_poster()
         key = self._lane_key(write_concern, timeout_s)
         payload = payload_bytes(record.payload)
         headers = record_headers_bytes(record.headers)
         try:
             return await poster.add(key, checked_id(record.id), payload, headers)
-        except IdConflict as conflict:  # also if only the author differs
+        except IdConflict as conflict:  # raised even if only the author differs
             stored = await record_at(self._nodes, conflict.offset)
             content = (record.id, record.headers, record.payload)
             if stored is None or (stored.id, stored.headers, stored.payload) != content:
@@ -329,27 +325,26 @@ class AsyncClient:
         write_concern: str | int | None = None,
         timeout_s: float | None = None,
     ) -> AsyncGenerator[Results, None]:
-        """Post many messages fast. You must **check each result**.
+        """Post messages in bulk. You must **check each result**.
 
-        The messages are posted while you read the results; dropping them unread posts nothing, and gives a
-        RuntimeWarning. Offsets can be out of order if the client had to send messages again. After an error that the
-        message itself causes (BadRequest, TooLarge, IdConflict, or Forbidden for its stream), the following messages
-        are still posted.
+        Messages are posted as you iterate over the results. Discarding the iterator unread posts nothing and emits a
+        RuntimeWarning. Offsets can be out of order if messages had to be resent. An error specific to one message
+        (BadRequest, TooLarge, IdConflict, or Forbidden for its stream) does not stop later messages from being posted.
 
         Args:
-            messages: Payloads, or :class:`NewMessage` for messages with an id or headers. The client reads only a few
-                frames of up to 4,096 messages ahead of the results.
-            stream: As for :meth:`post`.
-            write_concern: A number of nodes, "majority" or "all". Default: the client's.
-            timeout_s: The timeout in seconds for each frame, not for the whole call. Default: the client's.
+            messages: Payloads, or :class:`NewMessage` objects to set an ID or headers. The client reads ahead of the
+                results by only a few frames of up to 4,096 messages each.
+            stream: See :meth:`post`.
+            write_concern: A number of nodes, "majority" or "all". Default: the client's write concern.
+            timeout_s: The timeout in seconds for each frame, not for the whole call. Default: the client's timeout.
 
         Yields:
-            Lists that together have one result for each message, in the order of the messages. A result is
-            :class:`Posted`, or the error that :meth:`post` would raise.
+            Lists of results, with one result per message, in input order. Each result is either :class:`Posted` or the
+            error that :meth:`post` would raise.
 
         Raises:
-            ServiceError: The list just yielded has an error that its message did not cause. Later messages may be in
-                the log.
+            ServiceError: The list just yielded contains an error that is not specific to one message. Later messages
+                may be in the log.
 
         Example:
             >>> async for results in client.post_many(["one", NewMessage("two", id=""), "three"]):
@@ -366,29 +361,29 @@ class AsyncClient:
         return post_async_iterable(messages, submit, UnreadWarning())
 
     async def delay_reason(self) -> ServiceError | None:
-        """Return why the oldest waiting post is delayed. Use it to report problems while posts wait for a long time.
+        """Return why the oldest pending post is delayed, so that you can report problems during a long wait.
 
         Returns:
-            The error of its latest attempt, or None if no post waits or no attempt has failed.
+            The error from the post's latest attempt, or None if no post is pending or no attempt has failed.
         """
         return None if self._poster is None else self._poster.delay_reason()
 
     def _submitter(self, stream: StreamChoice, write_concern: str | int | None, timeout_s: float | None) -> Submit:
-        """Return the function that posts the frames of one ``post_many``. Raises ValueError, BadRequest."""
+        """Return a function that posts frames for one ``post_many`` call. Raises ValueError, BadRequest."""
         key = self._lane_key(write_concern, timeout_s)
         return partial(self._submit, key, chosen_stream(stream, default=self._stream))
 
     def _lane_key(self, write_concern: str | int | None, timeout_s: float | None) -> LaneKey:
-        """Return the write concern and timeout of a post. Raises ValueError, BadRequest."""
+        """Resolve a post's write concern and timeout. Raises ValueError, BadRequest."""
         concern = self._settings.write_concern if write_concern is None else checked_concern(write_concern)
         return _cached_lane_key(concern, self._timeout(timeout_s))
 
     def _submit(self, key: LaneKey, stream: str, part: Part) -> asyncio.Future[Results]:
-        """Start to post a frame of ``post_many``. The error of an invalid message becomes its result at once."""
+        """Submit a ``post_many`` frame. For an invalid message, the future resolves immediately to its error."""
         if isinstance(part, BadRequest):
-            refused: asyncio.Future[Results] = asyncio.get_running_loop().create_future()
-            refused.set_result([part])
-            return refused
+            rejected: asyncio.Future[Results] = asyncio.get_running_loop().create_future()
+            rejected.set_result([part])
+            return rejected
         if stream:
             part = part._replace(ids=[id_in_stream(message_id, stream=stream) for message_id in part.ids])
         poster = self._poster or self._start_poster()
@@ -408,18 +403,18 @@ class AsyncClient:
     # --- read -------------------------------------------------------------------------------------------------------
 
     async def get(self, id: str, *, stream: StreamChoice = None) -> Record:
-        """Return the committed record with exactly this id. Needs the role reader.
+        """Return the committed record with this exact ID. Requires the ``reader`` role.
 
         Args:
-            id: The id of the record.
-            stream: As for :meth:`post`.
+            id: The record ID.
+            stream: See :meth:`post`.
 
         Returns:
-            The record, decrypted as by :meth:`list`.
+            The record, decrypted as described for :meth:`list`.
 
         Raises:
-            NotFound: The master confirms that there is no such record. If a source has sent an event with this id,
-                the error names its records, and ``list(id=id)`` returns them.
+            NotFound: The master confirmed that the record does not exist. If the ID belongs to an event from a source,
+                the error lists the corresponding records, which ``list(id=id)`` returns.
 
         Example:
             >>> posted = await client.post({"total": 42}, id="order-18")
@@ -445,50 +440,51 @@ class AsyncClient:
         explained: OnExplained | None = None,
         **filters: Unpack[Filters],
     ) -> AsyncGenerator[Record, None]:
-        """Read records in order, up to the end of the log. Needs the role reader.
+        """Read records in order, up to the end of the log. Requires the ``reader`` role.
 
-        If a node fails, the client continues with another one and skips nothing.
+        If a node fails, the read resumes on another node without skipping records.
 
         Args:
-            from_offset: The offset to start at. Default: the oldest record that the node keeps.
-            last: Read this many matching records from the end, instead of starting at ``from_offset``.
-            limit: The maximum number of matching records.
-            level: "committed" reads the records that cannot be lost any more, and "local" all that the node has.
-                "linearizable" is as "committed", and includes everything that was committed before the call.
-            min_offset: Wait until the node has the record at this offset. Use the offset of your own post to read it
-                from any node.
-            before_offset: Only records below this offset.
-            newest_first: Begin at the end, or below ``before_offset``, and go down to ``from_offset``.
-            scan: Read all records instead of using the node's search index. Much slower.
-            explained: Called with the :class:`Explanation` of a search before its first record, and again when it gets
-                further notes. These cost a few short searches.
+            from_offset: The offset to start at. Default: the oldest record that the node retains.
+            last: Read the last N matching records instead of starting at ``from_offset``.
+            limit: The maximum number of records to return.
+            level: "committed" reads only records that can no longer be lost, and "local" reads everything on the node.
+                "linearizable" is like "committed", but is guaranteed to include everything committed before the call.
+            min_offset: Wait until the node has the record at this offset. Pass the offset of your last post to read
+                your own writes from any node.
+            before_offset: Read only records below this offset.
+            newest_first: Read backwards from the end of the log, or from ``before_offset``, down to ``from_offset``.
+            scan: Examine every record instead of using the node's search index. Much slower.
+            explained: Called with the search's :class:`Explanation` before the first record, and again when hints are
+                added. Computing the hints takes a few short extra searches.
             **filters: Conditions that each record must meet.
 
-                * ``query``: Such as ``verb:(delete OR patch) NOT user.name:system:*`` (docs/use/search.md). Pass
-                  values that you do not trust in the other filters, in which no character is an operator.
-                * ``stream``: A name, ``NAME.*`` for all below a name, or a list of these. A single name is put before
-                  ``id``. False reads all that the token may read. Default: the client's stream, else False.
-                * ``id``: Only the record with this id. If there is none, the records ``ID~...`` of a source's event.
-                * ``author``: Only records of this author.
-                * ``headers``: Only records that have all the headers of this dict, with exactly these values.
-                * ``text``: Only records whose payload contains this text as whole words, in any case; or each
-                  text of a list. An encrypted payload has no words.
-                * ``since``, ``until``: Only records from this time on, and before this time. Give a datetime with a
-                  time zone, or a text as on the command line, such as "1h" (ago) or "2027-01-31".
-                * ``clock``: The time that these two mean: that of the "arrival" (the default), or of the "event".
-                * ``include_system``: Also return replicad's own records; without them, offsets have gaps. A filter on
-                  a "replicad:" id or header, or on a "node:" author, always includes them.
+                * ``query``: For example, ``verb:(delete OR patch) NOT user.name:system:*`` (docs/use/search.md). Pass
+                  untrusted values through the other filters, which treat every character literally.
+                * ``stream``: A name, ``NAME.*`` for all streams under a name, or a list of these. A single name is also
+                  prefixed to ``id``. False reads everything the token can access. Default: the client's stream, if any.
+                * ``id``: Matches the record with this ID or, if there is none, a source event's ``ID~...`` records.
+                * ``author``: Matches records posted by this principal.
+                * ``headers``: Matches records that contain every header in this dict, with exactly these values.
+                * ``text``: Matches payloads that contain this string as whole words, ignoring case. If you pass a
+                  list, every string must match. Encrypted payloads never match.
+                * ``since``, ``until``: The inclusive start and exclusive end of a time range. Pass a timezone-aware
+                  datetime or a string in command-line syntax, such as "1h" (ago) or "2027-01-31".
+                * ``clock``: Whether ``since`` and ``until`` refer to "arrival" time (the default) or "event" time.
+                * ``include_system``: Include replicad's system records; without them, offsets have gaps. Filtering on
+                  a "replicad:" ID or header, or on a "node:" author, always includes them.
 
         Yields:
-            Each record. With encryption, it is decrypted and has ``decrypted`` set. If no key fits or the record was
-            changed, it is returned as it is in the log.
+            Each matching record. A client with encryption keys decrypts it and sets ``decrypted``. If no key matches or
+            the record has been tampered with, it is returned as stored.
 
         Raises:
-            BadRequest: The query is invalid. The error's ``offset`` is the number of characters before the fault.
-            OffsetExpired: Retention has dropped the next record. The error's ``offset`` is where you can continue.
-            Unavailable: No node answers within the client's timeout. Or the next record is damaged on all nodes; then
-                the error's ``offset`` is where you can continue. Or the token's streams have changed meanwhile.
-            PeerError: A node has skipped or repeated a record.
+            BadRequest: The query is invalid. The error's ``offset`` is the zero-based character position of the
+                problem.
+            OffsetExpired: Retention has deleted the next record. You can resume at the error's ``offset``.
+            Unavailable: No node responded within the client's timeout, the token's streams changed during the read, or
+                the next record is corrupt on all nodes. In the last case, you can resume at the error's ``offset``.
+            PeerError: A node skipped or repeated a record.
 
         Example:
             >>> posted = await client.post("anna logged in", headers={"app": "portal"})
@@ -523,32 +519,32 @@ class AsyncClient:
         newest_first: bool = False,
         scan: bool = False,
         progress: OnProgress = lambda _: None,
-        dropped: OnDropped = lambda _: None,
+        dropped: OnDeleted = lambda _: None,
         explained: OnExplained | None = None,
         **filters: Unpack[Filters],
     ) -> RecordBatches:
-        """Read records as :meth:`list` does, but yield lists of them, which is faster.
+        """Like :meth:`list`, but yield lists of records, which is faster.
 
         Args:
-            from_offset: The offset to start at. Default: the oldest record that the node keeps.
-            last: Read this many matching records from the end, instead of starting at ``from_offset``.
-            limit: The maximum number of matching records, in all lists together.
+            from_offset: The offset to start at. Default: the oldest record that the node retains.
+            last: Read the last N matching records instead of starting at ``from_offset``.
+            limit: The maximum total number of records to return.
             level: "committed", "local" or "linearizable".
             min_offset: Wait until the node has the record at this offset.
-            before_offset: Only records below this offset.
-            newest_first: Begin at the end, and go down.
-            scan: Read all records instead of using the node's search index.
-            progress: Called during a search with the part that is done, from 0 to 1.
-            dropped: Called with the node's error if there is no ``from_offset``, and retention has dropped records that
+            before_offset: Read only records below this offset.
+            newest_first: Read backwards from the end.
+            scan: Examine every record instead of using the node's search index. Much slower.
+            progress: Called during a search with the fraction completed, from 0 to 1.
+            dropped: Called with the node's error if ``from_offset`` is omitted and retention has deleted records that
                 might have matched.
-            explained: As for :meth:`list`.
-            **filters: Conditions that each record must meet, as for :meth:`list`.
+            explained: See :meth:`list`.
+            **filters: See :meth:`list`.
 
         Yields:
-            Lists of at least one record.
+            Non-empty lists of records.
 
         Raises:
-            ReplicadError: As for :meth:`list`.
+            ReplicadError: See :meth:`list`.
 
         Example:
             >>> posted = await client.post("hello")
@@ -569,7 +565,7 @@ class AsyncClient:
         )
         last = checked_last(last, from_offset)
         batches = list_or_tail(
-            self._nodes, read_range, last=last, on_progress=progress, on_dropped=dropped, on_explained=explained
+            self._nodes, read_range, last=last, on_progress=progress, on_deleted=dropped, on_explained=explained
         )
         return self._decrypt(batches)
 
@@ -582,24 +578,24 @@ class AsyncClient:
         explained: OnExplained | None = None,
         **filters: Unpack[Filters],
     ) -> AsyncGenerator[Record, None]:
-        """Read records in order, then wait for new ones. It never ends by itself. Needs the role reader.
+        """Read records in order, then follow the log indefinitely. Requires the ``reader`` role.
 
-        If a node fails, the client continues with another one. It never skips or repeats a record.
+        If a node fails, the read resumes on another node without skipping or repeating records.
 
         Args:
-            from_offset: The offset to start at. Default: the oldest record that the node keeps.
-            last: Start this many records before the end of the log, instead of ``from_offset``. 0 reads only new ones.
-            level: "committed" or "local", as for :meth:`list`.
-            explained: As for :meth:`list`.
-            **filters: Conditions that each record must meet, as for :meth:`list`.
+            from_offset: The offset to start at. Default: the oldest record that the node retains.
+            last: Start with the last N records instead of at ``from_offset``. Pass 0 to read only new records.
+            level: "committed" or "local"; see :meth:`list`.
+            explained: See :meth:`list`.
+            **filters: See :meth:`list`.
 
         Yields:
-            Each record, decrypted as by :meth:`list`.
+            Each matching record, decrypted as described for :meth:`list`.
 
         Raises:
-            Unavailable: No node can be reached at first, the next record is damaged on all nodes, or the token's
-                streams have changed. The client waits for the end of any later outage.
-            ReplicadError: The other errors of :meth:`list`.
+            Unavailable: No node is reachable initially, the next record is corrupt on all nodes, or the token's streams
+                have changed. Once the tail has started, the client waits out any outage.
+            ReplicadError: See :meth:`list` for other errors.
 
         Example:
             >>> posted = await client.post("hello")
@@ -617,27 +613,27 @@ class AsyncClient:
         last: int | None = None,
         level: str = "committed",
         waits: OnOutage = lambda _: None,
-        dropped: OnDropped = lambda _: None,
+        dropped: OnDeleted = lambda _: None,
         explained: OnExplained | None = None,
         **filters: Unpack[Filters],
     ) -> RecordBatches:
-        """Read records as :meth:`tail` does, but yield lists of them, which is faster.
+        """Like :meth:`tail`, but yield lists of records, which is faster.
 
         Args:
-            from_offset: The offset to start at. Default: the oldest record that the node keeps.
-            last: Start this many records before the end of the log, instead of ``from_offset``.
+            from_offset: The offset to start at. Default: the oldest record that the node retains.
+            last: Start with the last N records instead of at ``from_offset``.
             level: "committed" or "local".
-            waits: Called with an error if no node has answered for the client's timeout, and with None when one
-                answers again.
-            dropped: As for :meth:`list_batches`.
-            explained: As for :meth:`list`.
-            **filters: Conditions that each record must meet, as for :meth:`list`.
+            waits: Called with an error when an outage outlasts the client's timeout, and with None when a node responds
+                again.
+            dropped: See :meth:`list_batches`.
+            explained: See :meth:`list`.
+            **filters: See :meth:`list`.
 
         Yields:
-            Lists of at least one record.
+            Non-empty lists of records.
 
         Raises:
-            ReplicadError: As for :meth:`tail`.
+            ReplicadError: See :meth:`tail`.
         """
         offset = checked_number("from_offset", from_offset) or 0
         from_begin = from_offset is None or last is not None
@@ -646,7 +642,7 @@ class AsyncClient:
         match = filter_of(filters, default_stream=self._stream)
         read_range = Range(offset, level, match, follow=True, from_begin=from_begin)
         batches = list_or_tail(
-            self._nodes, read_range, last=last, on_outage=waits, on_dropped=dropped, on_explained=explained
+            self._nodes, read_range, last=last, on_outage=waits, on_deleted=dropped, on_explained=explained
         )
         return self._decrypt(batches)
 
@@ -670,27 +666,27 @@ class AsyncClient:
         progress: OnProgress = lambda _: None,
         **filters: Unpack[FilterOptions],
     ) -> Counts:
-        """Count the records that match. The result is exact, also if a node fails meanwhile. Needs the role reader.
+        """Count matching records. The result is exact even if a node fails. Requires the ``reader`` role.
 
         Args:
-            query: As for :meth:`list`. Default: all records.
-            by: A field, or a list of two. A record counts once for each of its different values.
-            every: The width of buckets of time, such as "1h". Weeks start on Monday, years on 1 January, and
-                other buckets at multiples of their width since 1970, all in UTC.
-            top: Return only this many values of ``by``: the most frequent ones in all buckets together.
-            rarest: The same for the least frequent ones. Not with ``top``.
-            level: "committed" or "linearizable", as for :meth:`list`.
-            from_offset: The offset to start at. Default: the oldest record that the node keeps.
-            before_offset: Only records below this offset.
+            query: See :meth:`list`. Default: all records.
+            by: The field to group by, or a list of two fields. A record is counted once per distinct value.
+            every: The time bucket width, such as "1h". Weeks start on Monday, years on January 1, and other buckets at
+                multiples of their width since 1970, all in UTC.
+            top: Return only the N most frequent values of ``by``, ranked across all buckets.
+            rarest: Return only the N least frequent values. Cannot be combined with ``top``.
+            level: "committed" or "linearizable"; see :meth:`list`.
+            from_offset: The offset to start at. Default: the oldest record that the node retains.
+            before_offset: Count only records below this offset.
             min_offset: Wait until the node has the record at this offset.
-            scan: Read all records instead of using the node's search index. Much slower.
-            all_notes: Make a few short searches for further notes, such as on encrypted records in the range.
-            progress: Called with the part that is done, from 0 to 1.
-            **filters: As for :meth:`list`. ``clock`` also applies to ``every``.
+            scan: Examine every record instead of using the node's search index. Much slower.
+            all_notes: Run a few short searches for additional hints, for example about encrypted records in the range.
+            progress: Called with the fraction completed, from 0 to 1.
+            **filters: See :meth:`list`. ``clock`` also applies to ``every``.
 
         Raises:
             BadRequest: The query is invalid, or there are more than 100,000 rows before ``top`` or ``rarest`` applies.
-            ReplicadError: The other errors of :meth:`list`.
+            ReplicadError: See :meth:`list` for other errors.
 
         Example:
             >>> for user in ("anna", "li", "anna"):
@@ -713,8 +709,8 @@ class AsyncClient:
         nodes = self._nodes
         call = partial(nodes.search, rpcs.COUNT)
         counts = await counting.count_all(request, call, top=top, rarest=rarest, on_progress=progress)
-        counts = await counting.with_dropped_note(counts, request, nodes.page)
-        return await counting.with_further_notes(counts, match, nodes.page) if all_notes else counts
+        counts = await counting.with_deleted_hint(counts, request, nodes.page)
+        return await counting.with_further_hints(counts, match, nodes.page) if all_notes else counts
 
     async def fields(
         self,
@@ -725,14 +721,14 @@ class AsyncClient:
         all_notes: bool = False,
         **filters: Unpack[FilterOptions],
     ) -> RecentFields:
-        """Return the fields of the newest records that match, with an example of each. Needs the role reader.
+        """Return the fields in the newest matching records, with example values. Requires the ``reader`` role.
 
         Args:
-            query: As for :meth:`list`. Default: all records.
-            limit: The most records to examine. Fewer are examined if they have 10,000 different fields.
+            query: See :meth:`list`. Default: all records.
+            limit: The maximum number of records to examine. The search stops early at 10,000 distinct fields.
             min_offset: Wait until the node has the record at this offset.
-            all_notes: As for :meth:`count`.
-            **filters: As for :meth:`list`.
+            all_notes: See :meth:`count`.
+            **filters: See :meth:`list`.
 
         Example:
             >>> posted = await client.post({"verb": "stamp", "user": {"name": "anna"}})
@@ -743,22 +739,22 @@ class AsyncClient:
         match = filter_of({"query": query, **filters}, default_stream=self._stream)
         request = counting.fields_request(match, limit=limit, min_offset=min_offset)
         recent = await counting.recent_fields(request, partial(self._nodes.search, rpcs.FIELDS))
-        return await counting.with_further_notes(recent, match, self._nodes.page) if all_notes else recent
+        return await counting.with_further_hints(recent, match, self._nodes.page) if all_notes else recent
 
     async def outcome(self, id: str, *, stream: StreamChoice = None) -> Outcome:
-        """Find out whether a message is in the log. Use it after OutcomeUnknown. Needs the role reader.
+        """Check whether a message is in the log, typically after OutcomeUnknown. Requires the ``reader`` role.
 
         Args:
-            id: The id of the message.
-            stream: That of the post, as for :meth:`post`.
+            id: The message ID.
+            stream: The stream that the message was posted to; see :meth:`post`.
 
         Returns:
-            The offset of its record, and whether that is committed.
+            The record's offset and whether it is committed.
 
         Raises:
             NotFound: The message is not in the log.
-            Unavailable: No master answers within the client's timeout, and no other node has the message. It may still
-                be in the log.
+            Unavailable: No master responded within the client's timeout, and no other node has the message. It may
+                still be in the log.
 
         Example:
             >>> posted = await client.post("hello")
@@ -774,12 +770,12 @@ class AsyncClient:
         deadline = loop.time() + self._settings.timeout_s
         addresses = self._settings.addresses
         status = await self.status()
-        if status.master_address:  # ask the master first: only it knows how many nodes have the record
+        if status.master_address:  # prefer the master, which alone tracks how many nodes have the record
             addresses = tuple(dict.fromkeys([status.master_address, *addresses]))
         try:
             response = await self._nodes_at(addresses).call(rpcs.OUTCOME, request, timeout_s=deadline - loop.time())
         except (NotMaster, Unavailable) as error:
-            raise Unavailable(f"no master answers, and no other node has the id ({error.message})") from error
+            raise Unavailable(f"no master responded, and no other node has this ID ({error.message})") from error
         time_ms = response.time.ToMilliseconds()
         return Outcome(request.id, response.offset, response.epoch, time_ms, response.committed, response.nodes)
 
@@ -795,28 +791,28 @@ class AsyncClient:
         explained: OnExplained | None = None,
         **filters: Unpack[Filters],
     ) -> AsyncSubscription:
-        """Read committed records from a consumer's position on. Each record arrives **at least once**.
+        """Read committed records, starting at a consumer's position. Each record is delivered **at least once**.
 
-        A consumer is a name whose position the cluster keeps; see :meth:`add_consumer`.
+        Create the consumer first with :meth:`add_consumer`.
 
         Args:
-            name: A consumer that this client's principal owns.
-            follow: False ends at the current end of the log, instead of waiting for new records.
-            max_records: The most records in a list.
-            waits: As for :meth:`tail_batches`.
-            explained: As for :meth:`list`.
-            **filters: As for :meth:`list`, but ``include_system`` is true by default. The position also moves past the
-                records that do not match. The records that store positions never match.
+            name: A consumer owned by this client's principal.
+            follow: If False, stop at the current end of the log instead of waiting for new records.
+            max_records: The maximum number of records per list.
+            waits: See :meth:`tail_batches`.
+            explained: See :meth:`list`.
+            **filters: See :meth:`list`, except that ``include_system`` defaults to true. The position also advances
+                past non-matching records. Position records never match.
 
         Returns:
-            A subscription, which yields lists of records. It raises the following errors while you use it.
+            A subscription that yields lists of records. The errors below are raised when you use it.
 
         Raises:
-            NotFound: There is no such consumer.
-            Forbidden: This client's principal does not own it.
-            BadRequest: It is ``plain``, the client has a stream, and this call has no ``stream``.
+            NotFound: The consumer does not exist.
+            Forbidden: This client's principal does not own the consumer.
+            BadRequest: The consumer is ``plain``, the client has a default stream, and ``stream`` was not specified.
             IdConflict: Another instance has committed, or an admin has reset the consumer.
-            ReplicadError: As for :meth:`tail`.
+            ReplicadError: See :meth:`tail`.
 
         Example:
             >>> posted = await client.post("invoice 7", headers={"kind": "invoice"})
@@ -827,7 +823,7 @@ class AsyncClient:
             ['invoice 7']
         """
         if not checked_number("max_records", max_records):
-            raise BadRequest("max_records is 0; give at least 1")
+            raise BadRequest("max_records must be at least 1")
         name = checked_name(name)
         match = filter_of(filters, default_stream=self._stream, include_system=True)
         return AsyncSubscription(
@@ -843,41 +839,43 @@ class AsyncClient:
         )
 
     async def list_consumers(self) -> Consumers:
-        """Return all consumers with their positions and lags, sorted by name.
+        """Return every consumer with its position and lag, sorted by name.
 
         Example:
             >>> late = [consumer.name for consumer in await client.list_consumers() if consumer.is_late]
         """
-        return await consumers.ask(self._nodes, pb.ListConsumersRequest())
+        return await consumers.send_request(self._nodes, pb.ListConsumersRequest())
 
     async def consumer(self, name: str) -> Consumer:
-        """Return one consumer with its position and lag.
+        """Return a consumer with its position and lag.
 
         Args:
-            name: The name of the consumer.
+            name: The consumer name.
 
         Raises:
-            NotFound: There is no such consumer.
+            NotFound: The consumer does not exist.
         """
-        return await self._ask_for_consumer(pb.ListConsumersRequest(name=checked_name(name)))
+        return await self._request_consumer(pb.ListConsumersRequest(name=checked_name(name)))
 
     async def add_consumer(
         self, name: str, place: Place, *, owner: str = "", warn_after_s: float | None = None, plain: bool = False
     ) -> Consumer:
-        """Create a consumer. Needs the role admin.
+        """Create a consumer. Requires the ``admin`` role.
 
         Args:
-            name: 1 to 64 of a-z 0-9 . _ -, with a letter or digit first.
-            place: Its first position: "start", "end", an offset, or a datetime with a time zone.
-            owner: The principal that may move it forward; it needs the role reader. Default: only admins.
-            warn_after_s: The status is a warning while a record has waited for more seconds. Default: three hours.
-            plain: It is no archive: in ``retention.wait_for``, its position alone lets the nodes drop records.
+            name: 1 to 64 characters from ``a-z 0-9 . _ -``, starting with a letter or digit.
+            place: The initial position: "start", "end", an offset or a timezone-aware datetime.
+            owner: The principal allowed to advance the position, which needs the ``reader`` role. Default: admins only.
+            warn_after_s: Report a warning in the status while a record has been waiting longer than this many seconds.
+                Default: three hours.
+            plain: Declare that the consumer is not an archiver. If it is listed in ``retention.wait_for``, its position
+                alone then allows records to be deleted.
 
         Returns:
             The new consumer.
 
         Raises:
-            IdConflict: The name exists.
+            IdConflict: A consumer with this name already exists.
 
         Example:
             >>> consumer = await client.add_consumer("shipping", "end", warn_after_s=60)
@@ -892,7 +890,7 @@ class AsyncClient:
             warn_after_ms=consumers.checked_ms(warn_after_s),
             plain=plain,
         )
-        return await self._ask_for_consumer(request)
+        return await self._request_consumer(request)
 
     async def reset_consumer(
         self,
@@ -904,21 +902,21 @@ class AsyncClient:
         plain: bool | None = None,
         give_up_below: int | None = None,
     ) -> Consumer:
-        """Change a consumer. An argument that is None keeps its value. Needs the role admin.
+        """Update a consumer. Settings passed as None are left unchanged. Requires the ``admin`` role.
 
         Args:
-            name: The name of the consumer.
-            place: Its new position: "start", "end", an offset, or a datetime with a time zone.
-            owner: The principal that may move it forward; "" for only admins.
-            warn_after_s: The status is a warning while a record has waited for more seconds.
-            plain: As for :meth:`add_consumer`.
-            give_up_below: Let retention drop the records below this offset, even if they are not archived.
+            name: The consumer name.
+            place: The new position: "start", "end", an offset or a timezone-aware datetime.
+            owner: The principal allowed to advance the position, or "" for admins only.
+            warn_after_s: See :meth:`add_consumer`.
+            plain: See :meth:`add_consumer`.
+            give_up_below: Allow retention to delete records below this offset even if they are not archived.
 
         Returns:
-            The changed consumer.
+            The updated consumer.
 
         Raises:
-            NotFound: There is no such consumer.
+            NotFound: The consumer does not exist.
 
         Example:
             >>> consumer = await client.reset_consumer("invoicing", "start")
@@ -934,37 +932,37 @@ class AsyncClient:
         )
         if plain is not None:
             request.plain = plain
-        return await self._ask_for_consumer(request)
+        return await self._request_consumer(request)
 
     async def remove_consumer(self, name: str) -> Consumer:
-        """Remove a consumer. Needs the role admin.
+        """Remove a consumer. Requires the ``admin`` role.
 
         Args:
-            name: The name of the consumer.
+            name: The consumer name.
 
         Returns:
-            Its last state.
+            The consumer's final state.
 
         Raises:
-            NotFound: There is no such consumer.
+            NotFound: The consumer does not exist.
         """
-        return await self._ask_for_consumer(pb.RemoveConsumerRequest(name=checked_name(name)))
+        return await self._request_consumer(pb.RemoveConsumerRequest(name=checked_name(name)))
 
     async def commit_consumer(self, name: str, position: int, *, version: str, note: str = "") -> Consumer:
-        """Move a consumer forward, for programs that read without :meth:`consume`.
+        """Advance a consumer's position. Intended for programs that read without :meth:`consume`.
 
         Args:
-            name: A consumer that this client's principal owns.
+            name: A consumer owned by this client's principal.
             position: The offset of the next record to process.
-            version: The ``version`` that the consumer had when you read its position.
-            note: A text to keep with the position: at most 512 characters of printable ASCII.
+            version: The consumer's ``version`` at the time you read its position.
+            note: A printable ASCII string of at most 512 characters to store with the position.
 
         Returns:
-            The changed consumer, with the ``version`` for the next commit.
+            The updated consumer, including the ``version`` for the next commit.
 
         Raises:
             IdConflict: The consumer has changed since that version.
-            NotFound: There is no such consumer.
+            NotFound: The consumer does not exist.
 
         Example:
             >>> posted = await client.post("invoice 8")
@@ -974,12 +972,12 @@ class AsyncClient:
             True
         """
         position = checked_number("position", position)
-        return await self._ask_for_consumer(
+        return await self._request_consumer(
             pb.CommitConsumerRequest(name=checked_name(name), position=position, version=version, note=note)
         )
 
-    async def _ask_for_consumer(self, request: Request) -> Consumer:
-        [consumer] = await consumers.ask(self._nodes, request)
+    async def _request_consumer(self, request: Request) -> Consumer:
+        [consumer] = await consumers.send_request(self._nodes, request)
         return consumer
 
     # --- prove ------------------------------------------------------------------------------------------------------
@@ -995,26 +993,26 @@ class AsyncClient:
         bare: bool = False,
         policy: str | bytes | None = None,
     ) -> Receipt:
-        """Return a record and the proof that it is in the log, which :func:`verify_receipt` checks offline.
+        """Return a record with proof that it is in the log. :func:`verify_receipt` can check the proof offline.
 
-        Waits until the record is committed. Needs the role reader, or writer for this client's own records.
+        Waits until the record is committed. Requires the ``reader`` role, or ``writer`` for the client's own records.
 
         Args:
-            id: The exact id of the record, as for :meth:`get`. After a post, use this.
-            offset: The offset of the record, instead of its id.
-            stream: As for :meth:`post`. The record at ``offset`` must be in it.
-            cosigners: How many nodes must cosign. Default: as many as ``policy`` requires, else a majority.
-            all_voters: Also wait for the other voters, for up to 2 s. Use it for a receipt that you store.
-            bare: Leave out the salt. The receipt then proves neither payload nor headers.
-            policy: The text of a policy to verify the signatures with. Without it, the node that answers is trusted.
+            id: The exact record ID; see :meth:`get`. Prefer this to ``offset`` after a post.
+            offset: The record's offset, as an alternative to ``id``.
+            stream: See :meth:`post`. The record at ``offset`` must belong to this stream.
+            cosigners: The number of nodes that must cosign. Default: as required by ``policy``, or a majority.
+            all_voters: Wait up to 2 s for the remaining voters to cosign. Recommended for receipts that you store.
+            bare: Omit the salt, so that the receipt proves neither the payload nor the headers.
+            policy: The policy text to verify signatures against. If omitted, the responding node is trusted.
 
         Returns:
-            The proof as ``text``, and the ``record``.
+            A receipt containing the proof (``text``) and the ``record``.
 
         Raises:
-            NotFound: There is no such record.
-            Unavailable: There is no master, or too few nodes cosign.
-            VerificationError: The receipt in the answer failed verification.
+            NotFound: The record does not exist.
+            Unavailable: There is no master, or too few nodes cosigned.
+            VerificationError: The receipt failed verification.
             KeyFileError: The policy is invalid.
 
         Example:
@@ -1025,7 +1023,7 @@ class AsyncClient:
             'contract signed'
         """
         if (id is None) == (offset is None):
-            raise BadRequest("give either id or offset")
+            raise BadRequest("specify either id or offset")
         trusted = None if policy is None else parse_policy(policy)
         request = pb.ReceiptRequest(
             offset=checked_number("offset", offset),
@@ -1047,20 +1045,20 @@ class AsyncClient:
         cosigners: int | None = None,
         all_voters: bool = False,
     ) -> Checkpoint:
-        """Return a signed statement of the log's size and root, which covers all committed records.
+        """Return a signed statement of the log's size and root, covering all committed records.
 
         Args:
-            policy: The text of a policy to verify the signatures with.
-            since: The ``note`` of an earlier checkpoint. Verify that the log still begins with those records.
-            cosigners: How many nodes must cosign. Default: as many as ``policy`` requires, else a majority.
-            all_voters: Also wait for the other voters, for up to 2 s.
+            policy: The policy text to verify signatures against.
+            since: The ``note`` of an earlier checkpoint. If set, verify that the current log extends that checkpoint.
+            cosigners: The number of nodes that must cosign. Default: as required by ``policy``, or a majority.
+            all_voters: Wait up to 2 s for the remaining voters to cosign.
 
         Returns:
-            The checkpoint. Keep its ``note`` outside the cluster.
+            The checkpoint. Store its ``note`` outside the cluster.
 
         Raises:
-            VerificationError: A check has failed. Its ``check`` is "consistency" if the log was rewritten.
-            Unavailable: Too few nodes cosign or, with a policy, the cosignatures are older than ten minutes.
+            VerificationError: Verification failed. The error's ``check`` is "consistency" if the log was rewritten.
+            Unavailable: Too few nodes cosigned or, with a policy, the cosignatures are older than ten minutes.
             KeyFileError: The policy is invalid.
 
         Example:
@@ -1078,23 +1076,23 @@ class AsyncClient:
         )
 
     async def policy(self, *, cosigners: int | None = None) -> str:
-        """Return the current public keys of the cluster, as a policy for :meth:`receipt` and :meth:`checkpoint`.
+        """Return the cluster's current public keys as a policy for :meth:`receipt` and :meth:`checkpoint`.
 
         Args:
-            cosigners: How many cosignatures the policy requires. Default: a majority of the voters.
+            cosigners: The number of cosignatures that the policy requires. Default: a majority of the voters.
 
         Returns:
-            The text of the policy. Get it while you trust the cluster, and keep it outside the cluster.
+            The policy text. Fetch it while you trust the cluster, and store it elsewhere.
 
         Raises:
-            VerificationError: The node has sent an invalid policy, or one that requires too few cosignatures.
+            VerificationError: The returned policy is invalid or requires too few cosignatures.
         """
         return await proofs.policy(self._nodes, proofs.checked_cosigners(cosigners))
 
     # --- operate ----------------------------------------------------------------------------------------------------
 
     async def principal(self) -> Principal:
-        """Return the name, the roles and the streams of this client's token or certificate.
+        """Return the name, roles and streams associated with this client's token or certificate.
 
         Example:
             >>> "writer" in (await client.principal()).roles
@@ -1103,10 +1101,10 @@ class AsyncClient:
         return await self._nodes.principal.current()
 
     async def status(self, address: str | None = None) -> Status:
-        """Return the status of a node, and what it knows of the others. Needs the role reader, admin or monitor.
+        """Return a node's status and its view of its peers. Requires the ``reader``, ``admin`` or ``monitor`` role.
 
         Args:
-            address: HOST:PORT of the node, which is asked only once. Default: the first node that answers.
+            address: HOST:PORT of a node to query, without retries. Default: the first node that responds.
 
         Raises:
             ValueError: The address is not HOST:PORT.
@@ -1127,22 +1125,23 @@ class AsyncClient:
     async def promote(
         self, address: str, *, accept_data_loss: bool = False, timeout_s: float | None = None
     ) -> NewMaster:
-        """Make a node the master of a cluster without one. Needs the role admin.
+        """Promote a node in a cluster that has no master. Requires the ``admin`` role.
 
-        The node needs the promises of a quorum of voters (docs/understand/semantics.md). If promote is already running
-        on the node, this call waits for its result.
+        The node must collect promises from a quorum of voters (docs/understand/semantics.md). If a promotion is already
+        in progress on the node, this call waits for its result.
 
         Args:
             address: HOST:PORT of the node.
-            accept_data_loss: Ignore the quorums of voters that only the log names. All voters in the node's config must
-                answer. Records that only other nodes have are lost.
-            timeout_s: How many seconds the node may take. Default: the client's timeout.
+            accept_data_loss: Do not require quorums of voter sets that appear only in the log. All voters in the node's
+                config must respond. Records that exist only on other nodes are lost.
+            timeout_s: The time limit for the promotion, in seconds. Default: the client's timeout.
 
         Returns:
             The new master, once it accepts posts.
 
         Raises:
-            Unavailable: The node stays a worker, or does not accept posts in time. It may still succeed.
+            Unavailable: The node remained a worker or did not start accepting posts in time. The promotion may still
+                succeed.
             BadRequest: The node is not a voter.
         """
         return await control.promote(
@@ -1152,19 +1151,21 @@ class AsyncClient:
     async def switchover(
         self, to: str = "", *, address: str | None = None, timeout_s: float | None = None
     ) -> NewMaster:
-        """Replace the master by another node without data loss. Posts wait meanwhile. Needs the role admin.
+        """Hand the master role over to another node without data loss. Requires the ``admin`` role.
+
+        Posts are delayed until the switchover completes.
 
         Args:
-            to: The name of the new master. Default: the master chooses a worker, by priority and records.
-            address: HOST:PORT of the current master. Default: the client finds it.
-            timeout_s: How many seconds the switchover may take. Default: the client's timeout.
+            to: The name of the new master. By default, the master picks a worker by priority and replication progress.
+            address: HOST:PORT of the current master. Default: discovered automatically.
+            timeout_s: The time limit for the switchover, in seconds. Default: the client's timeout.
 
         Returns:
             The new master, once it accepts posts.
 
         Raises:
-            Unavailable: There is no master, or the old master continues.
-            BadRequest: ``to`` is not a worker with a vote.
+            Unavailable: There is no master, or the old master kept its role.
+            BadRequest: ``to`` is not a voting worker.
 
         Example:
             >>> master = await client.switchover("node-2")
@@ -1175,7 +1176,7 @@ class AsyncClient:
         address = checked_address(address) if address else (await self.status()).master_address
         if not address:
             raise Unavailable("there is no master to replace; use promote")
-        return await control.switchover(self._connections, address, to, timeout_s, ask_status=self.status)
+        return await control.switchover(self._connections, address, to, timeout_s, fetch_status=self.status)
 
     def _timeout(self, timeout_s: float | None) -> float:
         return self._settings.timeout_s if timeout_s is None else checked_timeout(timeout_s)

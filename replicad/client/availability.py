@@ -1,4 +1,4 @@
-"""Log once when the cluster becomes unavailable, and once when it is available again."""
+"""Log one warning when the cluster becomes unavailable and another when it recovers."""
 
 from __future__ import annotations
 
@@ -11,25 +11,25 @@ from replicad.errors import NotMaster, ServiceError, Unavailable
 LOGGER_NAME = "replicad.client"
 
 _logger = logging.getLogger(LOGGER_NAME)
-_logger.addHandler(logging.NullHandler())  # a program that has not set up logging prints nothing
+_logger.addHandler(logging.NullHandler())  # stay silent unless the application configures logging
 
 
 class Availability:
-    """Whether a client reaches its cluster.
+    """Tracks whether a client can reach its cluster.
 
-    If posts have failed, only a post shows that the cluster is back: nodes without a master still answer reads.
+    Once posts have failed, only a successful post ends the outage, because nodes still serve reads without a master.
     """
 
     def __init__(self, addresses: Sequence[str]) -> None:
         self._addresses = ",".join(addresses)
-        self._outage_at: float | None = None  # when the current outage was noticed, by the monotonic clock
-        self._posts_fail = False  # in the current outage
+        self._outage_at: float | None = None  # monotonic time at which the current outage was detected
+        self._posts_fail = False  # whether a post has failed during the current outage
 
     def failed(self, error: ServiceError | None, *, post: bool = False) -> None:
-        """Note that a call has timed out or waits long. Errors that are not about reaching a node are ignored."""
+        """Record a request that timed out or is badly delayed. Errors unrelated to availability are ignored."""
         if not isinstance(error, NotMaster | Unavailable):
             return
-        if error.offset is not None:  # a node has answered that a record is damaged
+        if error.offset is not None:  # the node is reachable and reported a corrupt record
             return
         if post:
             self._posts_fail = True
@@ -37,11 +37,11 @@ class Availability:
             self._outage_at = time.monotonic()
             _logger.warning("the cluster at %s is unavailable: %s", self._addresses, error)
 
-    def answered(self, *, post: bool = False) -> None:
-        """Note that a node has answered a call."""
+    def succeeded(self, *, post: bool = False) -> None:
+        """Record a successful response from a node."""
         if self._outage_at is not None and (post or not self._posts_fail):
             outage_s = time.monotonic() - self._outage_at
             self._outage_at = None
             self._posts_fail = False
-            # A warning, too: a log that shows the outage must also show its end.
+            # Use the same level as above, so that any log that shows the outage also shows the recovery.
             _logger.warning("the cluster at %s is available again after %.1f s", self._addresses, outage_s)

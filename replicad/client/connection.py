@@ -1,8 +1,9 @@
-"""gRPC connections to the nodes. gRPC errors become :class:`replicad.errors.ServiceError`.
+"""gRPC connections to nodes, with gRPC errors translated to :class:`replicad.errors.ServiceError`.
 
-A :class:`Connection` makes single attempts at one node; :mod:`replicad.client.nodes` chooses nodes and retries. gRPC
-gets only paths and bytes. So a forked program, which cannot use gRPC, can pass the same calls to a helper process
-(:mod:`replicad.client.fork.relay`). ``never_free`` keeps such a child from freeing the gRPC objects of its parent.
+A :class:`Connection` makes individual attempts against one node; node selection and retries are in
+:mod:`replicad.client.nodes`. Only method paths and raw bytes are passed to gRPC, so a forked process, which cannot use
+gRPC, can relay the same RPCs through a helper process (:mod:`replicad.client.fork.relay`). ``never_free`` prevents a
+forked child from freeing its parent's gRPC objects.
 """
 
 from __future__ import annotations
@@ -40,52 +41,52 @@ from replicad.wire.rpcs import RequestT, ResponseT, Rpc
 
 T = TypeVar("T")
 
-Options = Sequence[tuple[str, int]]  # of a gRPC channel
+Options = Sequence[tuple[str, int]]  # gRPC channel options
 
-WRONG_PORT_S = 10.0  # between attempts at a port with another protocol: gRPC prints an error for each
+WRONG_PORT_S = 10.0  # retry interval for a port that speaks another protocol, because gRPC logs every attempt
 
 _OPTIONS: Options = [
-    ("grpc.enable_retries", 0),  # the client retries itself, with the same ids
-    # The connect timeout. TCP waits longer and longer before it repeats a lost packet, so a new attempt is faster.
+    ("grpc.enable_retries", 0),  # the client does its own retries, with the same IDs
+    # This is effectively the connect timeout. TCP retransmissions back off, so starting a new attempt is faster.
     ("grpc.min_reconnect_backoff_ms", 2000),
 ]
 
 
 def _as_is(data: bytes) -> bytes:
-    """Serialize nothing: requests and responses are bytes."""
+    """Identity serializer: requests and responses are already bytes."""
     return data
 
 
 class ResponseStream(StreamingCall, Protocol):
-    """A grpc.aio call that streams responses."""
+    """A server-streaming grpc.aio call."""
 
     def cancel(self) -> bool: ...
 
 
 class DuplexStream(ResponseStream, Protocol):
-    """A grpc.aio call that streams both ways."""
+    """A bidirectional streaming grpc.aio call."""
 
     def write(self, request: bytes) -> Awaitable[None]: ...
     def done_writing(self) -> Awaitable[None]: ...
 
 
 class Connection:
-    """The connection to a node. It belongs to the event loop in which it is created.
+    """A connection to one node, bound to the event loop that created it.
 
-    1. :meth:`ready` connects, and connects again if the connection is lost. It resolves the host name each time.
-    2. :meth:`close` ends all calls. Some releases of gRPC do not do so themselves.
+    1. :meth:`ready` connects or reconnects, resolving the host name each time.
+    2. :meth:`close` cancels all RPCs explicitly, because some gRPC releases do not.
     """
 
     def __init__(self, address: str, token: str, tls: ClientTls | None = None, options: Options = ()) -> None:
         self.address = address
         self._options = [*_OPTIONS, *options]
         self._dial: Dial | None = None  # the latest connection attempt
-        self._last_obstacle = ""  # the error of the latest attempt that has ended
-        self._next_attempt_at = 0.0  # by the loop's clock
+        self._last_obstacle = ""  # the error from the last completed attempt
+        self._next_attempt_at = 0.0  # event loop time
         self._channel: grpc.aio.Channel | None = None  # None until an attempt has succeeded
-        self._connecting: asyncio.Task[str] | None = None  # the latest _connect(), which all callers share
+        self._connecting: asyncio.Task[str] | None = None  # the latest _connect(), shared by all callers
         self._token = token
-        # The settings allow a token without TLS only on this machine, but a node can name another address.
+        # The settings reject a token without TLS for remote addresses, but a node can still redirect us to one.
         self._is_private = tls is not None or is_local(address)
         self._tls = tls
         self._calls: WeakSet[ResponseStream | grpc.aio.UnaryUnaryCall[bytes, bytes]] = WeakSet()
@@ -95,18 +96,18 @@ class Connection:
         return self._channel is not None and self._channel.get_state() is grpc.ChannelConnectivity.READY
 
     async def prepare(self) -> None:
-        """Wait until the client can connect at all; a forked one needs its helper. Raises Unavailable."""
+        """Wait for any prerequisite for connecting, such as a forked client's helper. Raises Unavailable."""
 
     async def ready(self) -> Self:
-        """Wait for the connection and return it. Raises Unavailable.
+        """Wait until connected and return self. Raises Unavailable.
 
-        An attempt continues if the caller stops waiting. Otherwise no caller would ever connect over a slow line.
+        The attempt continues even if the caller stops waiting; otherwise it might never complete on a slow link.
         """
         if not self.is_ready:
             if self._connecting is None or self._connecting.done():
                 self._connecting = asyncio.create_task(self._connect())
             connecting = self._connecting
-            await asyncio.wait([connecting])  # unlike a plain await, this does not pass a cancellation on
+            await asyncio.wait([connecting])  # unlike a plain await, this does not propagate cancellation
             if connecting.cancelled():
                 raise closed_error(self.address)
             if obstacle := connecting.result():
@@ -114,7 +115,7 @@ class Connection:
         return self
 
     async def _connect(self) -> str:
-        """Connect. Return why there is no connection, or "" if there is one."""
+        """Connect and return "" on success, or else the reason for the failure."""
         loop = asyncio.get_running_loop()
         if loop.time() < self._next_attempt_at:
             return self._last_obstacle
@@ -127,8 +128,8 @@ class Connection:
             options=self._options,
         )
         self._dial = dial
-        with suppress(ConnectionError):  # dial.obstacle has the reason
-            self._channel = await dial.connect()  # calls on the old channel continue
+        with suppress(ConnectionError):  # the reason is in dial.obstacle
+            self._channel = await dial.connect()  # RPCs on the old channel keep running
         self._last_obstacle = dial.obstacle
         if dial.is_wrong_port:
             self._next_attempt_at = loop.time() + WRONG_PORT_S
@@ -136,7 +137,7 @@ class Connection:
 
     @property
     def obstacle(self) -> str:
-        """Why there is no connection, or "" if no reason is known."""
+        """The reason why the connection is down, or "" if unknown."""
         return self._last_obstacle or (self._dial.obstacle if self._dial else "")
 
     async def call(
@@ -146,34 +147,34 @@ class Connection:
 
         Args:
             rpc: The method, from :mod:`replicad.wire.rpcs`.
-            request: Its request.
-            timeout_s: For the connection and the call together.
-            token: The token to send instead of the client's own.
+            request: The request message.
+            timeout_s: The total timeout, including the time to connect.
+            token: Overrides the client's token.
 
         Raises:
-            ServiceError: The node has refused the request, or has not answered.
+            ServiceError: The node rejected the request or did not respond.
             PeerError: The response is malformed.
         """
         data = await self.unary(rpc.path, request.SerializeToString(), timeout_s=timeout_s, token=token)
         return parse_peer(rpc.response, data)
 
     async def unary(self, path: str, request: bytes, *, timeout_s: float, token: str | None = None) -> bytes:
-        """As :meth:`call`, but with the path of the method, and with encoded messages."""
+        """Like :meth:`call`, but with a method path and encoded messages."""
         deadline = asyncio.get_running_loop().time() + timeout_s
         await first_ready([self], timeout_s)
         return await self._unary(path, request, deadline - asyncio.get_running_loop().time(), token)
 
     async def _unary(self, path: str, request: bytes, timeout_s: float, token: str | None) -> bytes:
-        """Make the call on a connection that is ready."""
+        """Perform the RPC. The connection must be ready."""
         call = self._open_channel.unary_unary(path, _as_is, _as_is)(
             request, timeout=timeout_s, metadata=self._auth(token)
         )
         self._calls.add(never_free(call))
-        return await _answer(call, self.address)
+        return await _await_response(call, self.address)
 
     @contextmanager
     def stream(self, path: str, request: bytes, *, token: str | None = None) -> Iterator[ResponseStream]:
-        """Start a call that streams responses. It ends with the context."""
+        """Start a server-streaming RPC and cancel it when the context exits."""
         stream = self.start(path, request, token)
         try:
             yield stream
@@ -181,11 +182,11 @@ class Connection:
             stream.cancel()
 
     def duplex(self, path: str) -> DuplexStream:
-        """Start a call that streams both ways."""
+        """Start a bidirectional streaming RPC."""
         return cast(DuplexStream, self.start(path, None))
 
     def start(self, path: str, request: bytes | None, token: str | None = None) -> ResponseStream:
-        """Start a call that streams responses, and also requests if ``request`` is None. The caller must cancel it."""
+        """Start a server-streaming RPC, or a bidirectional one if ``request`` is None. The caller must cancel it."""
         call: object
         if request is None:
             call = self._open_channel.stream_stream(path)(metadata=self._auth(token))
@@ -196,9 +197,9 @@ class Connection:
         return stream
 
     def _auth(self, token: str | None) -> tuple[tuple[str, str], ...]:
-        """Return the metadata of a call with this token; None is the client's own.
+        """Return the authorization metadata for ``token``, which defaults to the client's token.
 
-        The token is left out if it would travel to another machine unencrypted.
+        The token is omitted if it would be sent to another machine unencrypted.
         """
         token = self._token if token is None else token
         if token and self._is_private:
@@ -208,7 +209,7 @@ class Connection:
     @property
     def _open_channel(self) -> grpc.aio.Channel:
         if self._channel is None:
-            raise InvariantError(f"a call to {self.address} before ready()")
+            raise InvariantError(f"RPC to {self.address} started before ready()")
         return self._channel
 
     async def close(self) -> None:
@@ -220,8 +221,8 @@ class Connection:
             await self._channel.close()
 
 
-async def _answer(call: Awaitable[T], address: str) -> T:
-    """Wait for the answer of a call. Raises ServiceError if the call fails."""
+async def _await_response(call: Awaitable[T], address: str) -> T:
+    """Await an RPC result, translating failures to ServiceError."""
     try:
         return await call
     except grpc.aio.AioRpcError as exc:
@@ -229,31 +230,31 @@ async def _answer(call: Awaitable[T], address: str) -> T:
     except asyncio.CancelledError:
         if is_cancelled():
             raise
-        raise closed_error(address) from None  # close() has cancelled the call, but not the caller's task
+        raise closed_error(address) from None  # close() canceled the RPC, not the caller's task
 
 
 async def read_response(stream: ResponseStream, address: str) -> bytes | None:
-    """Return the next response of a call to ``address``, or None at the end of the stream. Raises ServiceError."""
-    response = await _answer(next_message(stream), address)
+    """Return the next response from ``address``, or None at the end of the stream. Raises ServiceError."""
+    response = await _await_response(next_message(stream), address)
     return None if response is grpc.aio.EOF else cast(bytes, response)
 
 
 def closed_error(address: str) -> Unavailable:
-    """Return the error for a call that ended because its connection was closed."""
+    """Return the error for an RPC whose connection was closed."""
     return Unavailable(f"{address}: the connection was closed")
 
 
 async def first_ready(connections: Sequence[Connection], timeout_s: float | None = None) -> Connection:
-    """Return the first connection if it is ready, otherwise the one that is ready first.
+    """Return ``connections[0]`` if it is ready, otherwise whichever connection becomes ready first.
 
-    Raises Unavailable with the reason of the first one.
+    If none does, raises Unavailable with the failure reason for ``connections[0]``.
     """
     if connections[0].is_ready:
         return connections[0]
     try:
         async with asyncio.timeout(timeout_s):
-            # A forked client first starts its helper process. If that were part of the race below, the preferred node
-            # would lose its head start.
+            # Start a forked client's helper process before the race below, so that the preferred node keeps its head
+            # start.
             await connections[0].prepare()
             return await first_success([connection.ready for connection in connections])
     except TimeoutError:
@@ -261,9 +262,9 @@ async def first_ready(connections: Sequence[Connection], timeout_s: float | None
 
 
 class Connections:
-    """The client's connections, by address.
+    """The client's connection pool, keyed by address.
 
-    After a change of the TLS files, new calls use new connections. Older calls continue until the next change.
+    When the TLS files change, new RPCs use new connections. Existing RPCs can continue until the next change.
     """
 
     def __init__(
@@ -273,8 +274,8 @@ class Connections:
         self._tls = tls
         self._options = options
         self._by_address: dict[str, Connection] = {}
-        self._retired: list[Connection] = []  # replaced by newer ones, but their calls continue
-        self._closing: set[asyncio.Task[None]] = set()  # asyncio itself keeps only weak references to tasks
+        self._retired: list[Connection] = []  # replaced, but still serving their RPCs
+        self._closing: set[asyncio.Task[None]] = set()  # asyncio holds only weak references to tasks
         self._closed = closed
         self._loop: asyncio.AbstractEventLoop | None = None  # the loop that owns the connections
 
@@ -298,26 +299,26 @@ class Connections:
         return connection
 
     def _refresh_settings(self) -> bool:
-        """Read the TLS files again if they have changed. Return whether new calls need new connections."""
+        """Reload the TLS files if they have changed. Return whether the connections must be replaced."""
         return self._tls is not None and self._tls.reload_if_changed()
 
     def _new(self, address: str) -> Connection:
         return Connection(address, self._token, self._tls, self._options)
 
     def obstacle(self, address: str) -> str:
-        """Return why there is no connection to the address, or "" if no reason is known."""
+        """Return the reason why the connection to the address is down, or "" if unknown."""
         connection = self._by_address.get(address)
         return "" if connection is None else connection.obstacle
 
     async def drop(self, address: str) -> None:
-        """End all calls to the address. The next call connects again."""
+        """Cancel all RPCs to the address. The next RPC reconnects."""
         connections = [*self._by_address.values(), *self._retired]
         dropped = [connection for connection in connections if connection.address == address]
         self._by_address.pop(address, None)
         await asyncio.gather(*(connection.close() for connection in dropped))
 
     def _retire(self) -> None:
-        """Replace the connections. The current ones may finish their calls; those retired before are closed now."""
+        """Retire the current connections, letting their RPCs finish, and close any that were retired earlier."""
         for connection in self._retired:
             closing = asyncio.get_running_loop().create_task(connection.close())
             self._closing.add(closing)
@@ -326,7 +327,7 @@ class Connections:
         self._by_address = {}
 
     async def close(self) -> None:
-        """End all calls, and refuse new ones."""
+        """Cancel all RPCs and reject new ones."""
         self._closed = True
         connections = [*self._by_address.values(), *self._retired]
         self._by_address = {}
@@ -334,7 +335,7 @@ class Connections:
         await asyncio.gather(*(connection.close() for connection in connections))
 
 
-#: For a status without details of replicad: it comes from gRPC itself or from another server.
+#: Fallback for statuses without replicad error details, which come from gRPC itself or from another server.
 _BY_STATUS: dict[grpc.StatusCode, type[ServiceError]] = {
     grpc.StatusCode.UNAVAILABLE: Unavailable,
     grpc.StatusCode.DEADLINE_EXCEEDED: Unavailable,
@@ -346,28 +347,28 @@ _BY_STATUS: dict[grpc.StatusCode, type[ServiceError]] = {
 }
 
 
-#: How gRPC reports a call that a proxy has ended, with a status that would mean a bug in the node.
+#: gRPC's messages for an RPC terminated by a proxy. The status code alone would suggest a bug in the node.
 _FROM_PROXY = re.compile("Internal error from Core|RST_STREAM|Stream removed|header with status: (413|500)", re.I)
 _CONNECTION_LOST = re.compile("Stream removed|Socket closed|recvmsg|sendmsg|Cancelling all calls|ping timeout", re.I)
 
 
 def service_error(exc: grpc.aio.AioRpcError, address: str) -> ServiceError:
-    """Return the service error in the trailer of a failed call, or one that matches the gRPC status.
+    """Return the service error from a failed RPC's trailer, or derive one from the gRPC status.
 
-    Only an error from the trailer shows whether a message of the call was applied.
+    Only an error from the trailer reliably indicates whether a posted message was applied.
     """
     if error := error_of_call(exc):
         return error
     status = exc.code()
     text = f"{address}: {plain(exc.details() or exc.code().name)}"
-    # gRPC has no status of its own for a message above its size limit.
+    # gRPC has no dedicated status code for oversized messages.
     if status is grpc.StatusCode.RESOURCE_EXHAUSTED and "larger than max" in text:
         return TooLarge(text)
     if status is grpc.StatusCode.UNIMPLEMENTED:
-        text += "; it runs an older release of replicad, or is another program"
+        text += "; the server runs an older release of replicad or is not a replicad node"
         return BadRequest(text, variant=ErrorVariant.OLD_RELEASE)
     if status not in _BY_STATUS and _FROM_PROXY.search(text):
-        return Unavailable(f"{text}; if a proxy has ended the call, see its log")
+        return Unavailable(f"{text}; if a proxy terminated the request, check its log")
     if status is grpc.StatusCode.DEADLINE_EXCEEDED:
         text = f"{address} did not respond in time; it may be overloaded or unreachable"
     elif _BY_STATUS.get(status) is Unavailable and _CONNECTION_LOST.match(exc.details() or ""):

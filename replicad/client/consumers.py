@@ -1,11 +1,10 @@
-"""Read the log as a named consumer, and move its position.
+"""Read the log as a named consumer and advance its position.
 
-A consumer's position is the offset of the next record that it must process. The cluster keeps it in the log itself, as
-a position record, so the client writes it only every few seconds. Each write names the consumer's last version, and
-fails if somebody else has changed the consumer since.
+A consumer's position is the offset of the next record to process. Because it is stored in the log itself, as a position
+record, the client writes it only every few seconds. Each write includes the consumer's last known version and fails if
+someone else has changed the consumer since.
 
-To "commit" here is to declare records as processed. Only ``commit_size`` has the other meaning: the number of records
-that a majority of the nodes has stored.
+In this module, to "commit" means to mark records as processed. Only ``commit_size`` refers to replication.
 """
 
 from __future__ import annotations
@@ -29,18 +28,18 @@ from replicad.wire import rpcs
 from replicad.wire.consumers import Consumer, Request, consumer_of
 from replicad.wire.filters import Filter
 
-COMMIT_S = 5.0  # the least time between two writes of the position
-CHECK_S = 60.0  # an idle consumer is checked this often: after a restore, its read can be beyond the end of the log
-MAX_RECORDS = 1000  # in each list that a subscription returns, by default
+COMMIT_S = 5.0  # minimum interval between position writes
+CHECK_S = 60.0  # check interval for an idle consumer, which may be reading past the end of the log after a restore
+MAX_RECORDS = 1000  # default maximum length of the lists that a subscription yields
 
-#: The method for each class of request that changes a consumer.
+#: Maps each request type that modifies a consumer to its RPC.
 _CHANGES: dict[type, rpcs.Rpc[Any, Any]] = {
     rpc.request: rpc for rpc in (rpcs.ADD_CONSUMER, rpcs.RESET_CONSUMER, rpcs.REMOVE_CONSUMER, rpcs.COMMIT_CONSUMER)
 }
 
 
-async def ask(nodes: Nodes, request: Request, *, token: str | None = None) -> list[Consumer]:
-    """Return the consumers in the answer: one if the request has a name. Raises ServiceError, PeerError."""
+async def send_request(nodes: Nodes, request: Request, *, token: str | None = None) -> list[Consumer]:
+    """Send a request and return the consumers, exactly one if it specifies a name. Raises ServiceError, PeerError."""
     if isinstance(request, pb.ListConsumersRequest):
         listing = await nodes.call(rpcs.LIST_CONSUMERS, request, token=token)
         consumers = list(map(consumer_of, listing.consumers))
@@ -52,41 +51,41 @@ async def ask(nodes: Nodes, request: Request, *, token: str | None = None) -> li
 
 def _only_one(consumers: list[Consumer], name: str) -> Consumer:
     if len(consumers) != 1:
-        raise malformed(f"{len(consumers)} consumers have the name {name}")
+        raise malformed(f"expected one consumer named {name}, got {len(consumers)}")
     return consumers[0]
 
 
 def checked_ms(warn_after_s: float | None) -> int:
-    """Return the milliseconds for a request; 0 for None. Raises BadRequest."""
+    """Validate ``warn_after_s`` and convert it to milliseconds; None becomes 0. Raises BadRequest."""
     if warn_after_s is None:
         return 0
     if not (isinstance(warn_after_s, int | float) and 0.001 <= warn_after_s < MAX_INT64 / 1000):
-        raise BadRequest(f"warn_after_s is {warn_after_s!r}; give a positive number of seconds")
+        raise BadRequest(f"warn_after_s must be a positive number of seconds, not {warn_after_s!r}")
     return round(warn_after_s * 1000)
 
 
 class _Position:
-    """Writes the position of a consumer to the cluster."""
+    """Writes a consumer's position to the cluster."""
 
     def __init__(self, nodes: Nodes, name: str, *, commit_s: float = COMMIT_S) -> None:
         self._nodes = nodes
         self._name = name
         self._commit_s = commit_s
-        self.token_streams: tuple[str, ...] = ()  # on the master, at fetch()
-        self.processed = 0  # the offset after the records that the program has processed
+        self.token_streams: tuple[str, ...] = ()  # as reported by the master in fetch()
+        self.processed = 0  # the offset after the last record that the application has processed
         self._written = 0  # the position that the cluster has confirmed; at most ``processed``
-        self._version = ""  # of the consumer, for the next write; "" before fetch()
-        # A request whose outcome is unknown. It is repeated before any other, which would conflict with it.
+        self._version = ""  # the consumer version for the next write; "" before fetch()
+        # A request with an unknown outcome. It must be retried first, because a newer request would conflict with it.
         self._unconfirmed: pb.CommitConsumerRequest | None = None
-        self._write_at = -math.inf  # the earliest time to write a new position, by the loop's clock
-        self._check_at = -math.inf  # when to send even an unchanged position
+        self._write_at = -math.inf  # earliest event loop time for writing a new position
+        self._check_at = -math.inf  # when to send the position even if it is unchanged
 
     @property
     def is_written(self) -> bool:
         return self._written == self.processed
 
     async def fetch(self) -> Consumer:
-        """Start from the position that the cluster has, and return the consumer."""
+        """Load the stored position from the cluster and return the consumer."""
         listing = await self._nodes.call(rpcs.LIST_CONSUMERS, pb.ListConsumersRequest(name=self._name))
         consumer = _only_one(list(map(consumer_of, listing.consumers)), self._name)
         self.token_streams = tuple(listing.streams)
@@ -96,16 +95,16 @@ class _Position:
         return consumer
 
     async def write(self) -> None:
-        """Send the position. An unchanged one adds no record, but the cluster checks it. Raises ServiceError."""
+        """Send the position. If it is unchanged, the cluster validates it but adds no record. Raises ServiceError."""
         self._check_at = asyncio.get_running_loop().time() + CHECK_S
-        # Before fetch() there is no version, and nothing to write. A second round is needed if the first one only
-        # repeats an unconfirmed request, and the program has processed more since.
+        # There is nothing to write until fetch() has set the version. A second iteration is needed if the first only
+        # retried an unconfirmed request and the application has since processed more records.
         while self._version:
             if self._unconfirmed is None:
                 self._unconfirmed = pb.CommitConsumerRequest(
                     name=self._name, position=self.processed, version=self._version
                 )
-            [consumer] = await ask(self._nodes, self._unconfirmed)
+            [consumer] = await send_request(self._nodes, self._unconfirmed)
             self._version = consumer.version
             self._written = self._unconfirmed.position
             self._unconfirmed = None
@@ -113,7 +112,7 @@ class _Position:
                 return
 
     async def write_if_due(self) -> None:
-        """Send the position if it is time. After a temporary error, leave it for the next time."""
+        """Send the position if a write is due. A transient error defers the write to a later call."""
         loop = asyncio.get_running_loop()
         due_at = self._check_at if self.is_written else self._write_at
         if loop.time() < due_at:
@@ -129,7 +128,7 @@ class _Position:
 
 
 class AsyncSubscription:
-    """The records of a consumer, as lists. Use it in one task. :meth:`AsyncClient.consume` has an example."""
+    """Yields a consumer's records in lists. Use it from a single task; see :meth:`AsyncClient.consume`."""
 
     def __init__(
         self,
@@ -144,17 +143,17 @@ class AsyncSubscription:
         on_explained: OnExplained | None,
         decrypt: Callable[[RecordBatches], RecordBatches],
     ) -> None:
-        """Do not call this; use :meth:`AsyncClient.consume`."""
+        """Internal. Use :meth:`AsyncClient.consume` instead."""
         self._nodes = nodes
         self._match = match
-        self._has_default_stream = has_default_stream  # the filter's stream is the client's, not that of the call
+        self._has_default_stream = has_default_stream  # the stream filter came from the client's default
         self._follow = follow
         self._max_records = max_records
-        self._on_outage = on_outage  # gets an error when no node answers any more, and None when one does again
+        self._on_outage = on_outage  # called with an error when an outage starts, and with None when it ends
         self._on_explained = on_explained
-        self._decrypt = decrypt  # passes the records on unchanged if the client has no encryption keys
+        self._decrypt = decrypt  # a no-op if the client has no encryption keys
         self._position = _Position(nodes, name)
-        self._returned = 0  # the offset after the records that the program has got; it cannot commit more
+        self._returned = 0  # the offset after the last delivered record; commits cannot go beyond it
         self._lists = self._read()
 
     async def __aenter__(self) -> Self:
@@ -164,7 +163,7 @@ class AsyncSubscription:
         try:
             await self.close()
         except ServiceError:
-            if kind is None:  # otherwise it would hide the error that has ended the block
+            if kind is None:  # don't mask an exception raised inside the block
                 raise
 
     def __aiter__(self) -> Self:
@@ -174,12 +173,12 @@ class AsyncSubscription:
         return await anext(self._lists)
 
     async def commit(self, record: Record | None = None) -> None:
-        """Declare records as processed.
+        """Mark records as processed.
 
-        The position is written at most every five seconds, and later if the cluster is unavailable.
+        The position is written at most every five seconds. If the cluster is unavailable, the write is deferred.
 
         Args:
-            record: The last record that is processed. Default: the end of the last list that was returned.
+            record: The last record processed. Default: the last record in the most recently returned list.
 
         Raises:
             IdConflict: Another instance has committed, or an admin has reset the consumer.
@@ -189,7 +188,7 @@ class AsyncSubscription:
         await self._position.write_if_due()
 
     async def flush(self) -> None:
-        """Write the committed position now, and check that the consumer has not changed.
+        """Write the committed position immediately and check that the consumer has not been modified.
 
         Raises:
             IdConflict: Another instance has committed, or an admin has reset the consumer.
@@ -198,38 +197,39 @@ class AsyncSubscription:
         await self._position.write()
 
     async def close(self) -> None:
-        """Stop reading, and write the committed position. The end of a ``with`` block calls this.
+        """Stop reading and write the committed position. Called automatically on leaving a ``with`` block.
 
         Raises:
-            ServiceError: As for :meth:`flush`.
+            ServiceError: See :meth:`flush`.
         """
         await self._lists.aclose()
         if not self._position.is_written:
             await self.flush()
 
     async def _read(self) -> RecordBatches:
-        """Yield the matching records from the consumer's position on."""
+        """Yield matching records, starting at the consumer's position."""
         position = self._position
         consumer = await position.fetch()
-        if consumer.plain and self._has_default_stream:  # a forgotten variable must not cost records
+        if consumer.plain and self._has_default_stream:  # a stray environment variable must not lose records
             raise BadRequest(
-                f"the consumer {consumer.name} is plain, so retention may drop what it skips: all records outside of"
-                f" the default stream {self._match.streams}; give the stream explicitly, or unset {STREAM_VARIABLE}"
+                f"consumer {consumer.name} is plain, so retention may delete the records that it skips, namely all"
+                f" records outside the default stream {self._match.streams}; specify the stream explicitly or unset"
+                f" {STREAM_VARIABLE}"
             )
         self._returned = consumer.position
-        # Write the unchanged position as a test. A caller without the right to commit must fail now; otherwise it would
-        # process the same records again at each start.
+        # Write the unchanged position to check permissions. A caller that cannot commit must fail now, or it would
+        # reprocess the same records on every start.
         await self.flush()
 
         if self._follow:
             cursor = Search(Range(consumer.position, filter=self._match, follow=True))
         else:
-            # Stop where the master's log ended at fetch(). The node that serves the read may lag behind the master, and
-            # would end too early. min_offset makes it wait until it has the last of these records.
+            # Stop at the master's commit size as of fetch(). The node serving the read may lag behind the master, so
+            # min_offset makes it catch up instead of finishing early.
             size = consumer.commit_size
             cursor = Search(Range(consumer.position, filter=self._match, end=size, min_offset=size - 1))
         if not self._match.streams.is_limited:
-            # A node with another tokens file could leave out streams, and the position would pass their records.
+            # A node with a different tokens file might omit streams, and the position would then skip their records.
             cursor.streams = position.token_streams
         explainer = Explainer(self._nodes.page, cursor, self._on_explained)
         pages = self._decrypt(self._nodes.read(cursor, on_outage=self._on_outage))
@@ -242,10 +242,10 @@ class AsyncSubscription:
                     self._returned = part[-1].offset + 1
                     yield part
                 if position.processed == self._returned:
-                    # The program has processed all that it got. The other records up to the cursor do not match.
-                    # This also passes our own position record, so the position is sent once more. That does not go on
-                    # for ever: the master appends nothing if only position records were passed (see _is_progress in
-                    # replicad.services.consumers.changes).
+                    # Everything delivered has been processed, so advance past the non-matching records up to the
+                    # cursor. These include our own position record, which triggers one more write. That cannot loop
+                    # forever, because the master appends nothing if only position records were skipped (see
+                    # _is_progress in replicad.services.consumers.changes).
                     self._returned = cursor.next_offset
                     position.processed = cursor.next_offset
                 await position.write_if_due()

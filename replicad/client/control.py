@@ -1,8 +1,4 @@
-"""The calls ``promote`` and ``switchover``, which change the master.
-
-The master is the node that accepts posts, and its epoch is the number of its term. ``promote`` is for a cluster whose
-master has failed. In a ``switchover``, a running master hands over to another node.
-"""
+"""Change the master: ``promote`` replaces a failed master, and ``switchover`` hands over from a running one."""
 
 from __future__ import annotations
 
@@ -16,11 +12,11 @@ from replicad.log.limits import MAX_UINT32
 from replicad.wire import rpcs
 from replicad.wire.v1 import control_pb2 as pb
 
-GRACE_S = 2.0  # extra time for the answer, after the node's own timeout
-POLL_INTERVAL_S = 0.02  # a new master accepts posts after about this time
+GRACE_S = 2.0  # extra time for the response to arrive after the node's own timeout
+POLL_INTERVAL_S = 0.02  # roughly how long a new master takes to start accepting posts
 
 
-AskStatus = Callable[[str], Awaitable[Status]]
+FetchStatus = Callable[[str], Awaitable[Status]]
 
 
 async def promote(
@@ -33,7 +29,7 @@ async def promote(
 
 
 async def switchover(
-    connections: Connections, address: str, to: str, timeout_s: float, *, ask_status: AskStatus
+    connections: Connections, address: str, to: str, timeout_s: float, *, fetch_status: FetchStatus
 ) -> NewMaster:
     """Replace the master at ``address`` and return the new one once it accepts posts."""
     loop = asyncio.get_running_loop()
@@ -41,20 +37,20 @@ async def switchover(
     request = pb.SwitchoverRequest(to=to, timeout_ms=_ms(timeout_s))
     try:
         response = await connections.to(address).call(rpcs.SWITCHOVER, request, timeout_s=timeout_s + GRACE_S)
-    except NotMaster as exc:  # the caller has chosen this master: do not switch another one over
-        raise Unavailable(f"another node has become the master meanwhile: {exc.message}") from exc
+    except NotMaster as exc:  # the caller chose this master, so don't follow the redirect
+        raise Unavailable(f"another node has already become the master: {exc.message}") from exc
     master = response.master
-    old_status = await ask_status(address)
+    old_status = await fetch_status(address)
     addresses = {node.name: node.address for node in old_status.nodes}
     new_address = addresses[master]
 
-    # The new master accepts posts only when it is "open": it has committed the first record of its epoch.
-    why = f"{master} is the new master, but does not accept posts yet"
+    # The new master accepts posts only once it is active ("open"), after committing the first record of its epoch.
+    why = f"{master} is the new master, but is not accepting posts yet"
     while loop.time() < deadline + GRACE_S:
         try:
-            status = await ask_status(new_address)
+            status = await fetch_status(new_address)
         except ServiceError as exc:
-            why = f"{master} is the new master, but does not answer: {exc.message}"
+            why = f"{master} is the new master, but is not responding: {exc.message}"
         else:
             if (status.role, status.state) == ("master", "open"):
                 return NewMaster(master, new_address, status.epoch, status.size)
@@ -64,5 +60,5 @@ async def switchover(
 
 
 def _ms(timeout_s: float) -> int:
-    """Return the timeout for a field of 32 bits."""
+    """Convert a timeout to milliseconds, clamped to fit a 32-bit field."""
     return int(min(timeout_s * 1000, MAX_UINT32))

@@ -1,11 +1,12 @@
-"""Add up the responses of Count and of Fields, for the library and the gateway.
+"""Aggregate Count and Fields responses for the client library and the gateway.
 
-One call covers a range of offsets, and the next one may go to another node. A count is exact because:
+Each request covers a range of offsets, and successive requests may go to different nodes. Counts are nevertheless
+exact:
 
-1. The first response fixes the end. Later calls make their node wait until it has all records up to there.
-2. Each call names its first offset. If retention has dropped that, the call fails instead of skipping records.
-3. The top is cut from the sums. The most frequent value of all need not lead in any single call.
-4. An error returns no part of the count.
+1. The first response pins the end offset. Later requests make the node wait until it has caught up to that offset.
+2. Each request specifies its first offset, so it fails instead of skipping records that retention has deleted.
+3. ``top`` is applied to the totals, because the most frequent value overall need not lead in any single response.
+4. Partial counts are never returned after an error.
 """
 
 from __future__ import annotations
@@ -24,13 +25,14 @@ from replicad.client.hints import (
     Explanation,
     ReadPage,
     check_explained,
+    deleted_hint,
     explanation_json,
     explanation_of,
-    further_notes,
-    may_miss_dropped,
+    further_hints,
+    may_miss_deleted,
     retention_hint,
-    with_notes,
-    with_stale_note,
+    with_hints,
+    with_stale_hint,
 )
 from replicad.client.settings import checked_level, checked_number
 from replicad.client.types import OnProgress
@@ -43,12 +45,12 @@ from replicad.wire.json_text import time_text
 from replicad.wire.periods import WEEK_MS, YEAR_MS, Periods, period_start_ms
 from replicad.wire.public import LEVEL_NUMBERS, PAGE_RECORDS
 
-# Writers choose the values and the names, and all must be in memory until the end.
+# Writers control field names and values, and all of them stay in memory until the result is complete.
 MAX_ROWS = 100_000
-MAX_VALUE_CHARS = 32_000_000  # of all rows together
+MAX_VALUE_CHARS = 32_000_000  # total for all rows
 ENOUGH_FIELDS = 10_000
 
-RESTARTS = 2  # of a count that retention has overtaken
+RESTARTS = 2  # how many times a count restarts after retention deletes part of its range
 COUNT_LEVELS = ("committed", "linearizable")
 
 Values = tuple[str | None, ...]
@@ -58,11 +60,11 @@ _Request = TypeVar("_Request", pb.CountRequest, pb.FieldsRequest)
 
 @dataclass(frozen=True, slots=True)
 class CountRow:
-    """The number of records with the same values in one bucket of time.
+    """The record count for one combination of values in one time bucket.
 
     Attributes:
-        time_ms: The start of the bucket, in ms since 1970 UTC. None without ``every``.
-        values: A value for each field of ``by``. None stands for the records without that field.
+        time_ms: The start of the bucket as Unix time in milliseconds, or None without ``every``.
+        values: One value per ``by`` field. None means that the field is missing.
         count: The number of records, at least 1.
     """
 
@@ -76,16 +78,16 @@ class Counts:
     """The exact result of :meth:`AsyncClient.count`.
 
     Attributes:
-        total: The number of records that match. One with several values of a field is in several rows.
-        rows: The oldest bucket first. Then the values that are most frequent in all buckets together come first, and
-            equally frequent ones are sorted, with None last. ``rarest`` reverses the order of the values.
-        distinct: The number of different ``values``, also those that ``top`` or ``rarest`` has cut.
-        by: The fields of the ``values``.
-        every_ms: The width of the buckets; 0 without ``every``. A calendar year is given as 366 days.
+        total: The number of matching records. A record with a multi-valued field contributes to several rows.
+        rows: Sorted by bucket, oldest first, then by descending frequency across all buckets. Ties are sorted by value,
+            with None last. ``rarest`` reverses the order within each bucket.
+        distinct: The number of distinct ``values``, including those excluded by ``top`` or ``rarest``.
+        by: The field names that correspond to ``values``.
+        every_ms: The bucket width, or 0 without ``every``. A calendar year is represented as 366 days.
         offsets: The offsets that were searched.
-        stale: The node was not in sync with a master, so the log may have had more records.
-        explanation: How the node has understood the question.
-        missing: The number of records without a value for any field of ``by``, also if their rows were cut.
+        stale: Whether the node was out of sync with the master, in which case recent records may be missing.
+        explanation: How the node interpreted the request.
+        missing: The number of records that contain none of the ``by`` fields, even if their rows were excluded.
     """
 
     total: int
@@ -101,12 +103,12 @@ class Counts:
 
 @dataclass(frozen=True, slots=True)
 class Field:
-    """A field of payloads or headers.
+    """A payload field or header.
 
     Attributes:
-        name: Its name.
-        count: The number of examined records that have it.
-        example: The first 64 characters of its value in the newest of them.
+        name: The field name.
+        count: The number of examined records that contain the field.
+        example: The first 64 characters of its most recent value.
     """
 
     name: str
@@ -119,10 +121,10 @@ class RecentFields:
     """The result of :meth:`AsyncClient.fields`.
 
     Attributes:
-        total: The number of records that were examined.
-        fields: Their fields, sorted by name.
+        total: The number of records examined.
+        fields: The fields found, sorted by name.
         offsets: The offsets that were searched.
-        explanation: How the node has understood the question.
+        explanation: How the node interpreted the request.
     """
 
     total: int
@@ -131,7 +133,7 @@ class RecentFields:
     explanation: Explanation
 
 
-_Answer = TypeVar("_Answer", Counts, RecentFields)
+_Result = TypeVar("_Result", Counts, RecentFields)
 
 
 def count_request(
@@ -145,7 +147,7 @@ def count_request(
     before_offset: int | None = None,
     min_offset: int | None = None,
 ) -> pb.CountRequest:
-    """Return the request for the arguments of :meth:`AsyncClient.count`. Raises BadRequest."""
+    """Build a request from the arguments to :meth:`AsyncClient.count`. Raises BadRequest."""
     request = pb.CountRequest(
         filter=match.encode(),
         every_ms=0 if every is None else _bucket_ms(every),
@@ -158,7 +160,7 @@ def count_request(
     try:
         request.by.extend([by] if isinstance(by, str) else by or ())
     except (TypeError, ValueError) as exc:
-        raise BadRequest(f"by is {by!r}; give the name of a field, or a list of two") from exc
+        raise BadRequest(f"by must be a field name or a list of two field names, not {by!r}") from exc
     return request
 
 
@@ -167,18 +169,18 @@ def _bucket_ms(every: timedelta | str) -> int:
     try:
         every_ms = round(parse_period(text) * 1000)
     except ValueError as exc:
-        raise BadRequest(f"every is {every!r}; {exc}") from exc
+        raise BadRequest(f"invalid value {every!r} for every: {exc}") from exc
     if (text.endswith("w") and every_ms % WEEK_MS) or (text.endswith("y") and every_ms % YEAR_MS):
-        raise BadRequest(f"every is {every!r}, which is not a calendar period; give whole weeks or years, or use days")
+        raise BadRequest(f"every={every!r} is not a calendar period; specify whole weeks or years, or use days")
     if text.endswith("w") and not every_ms % YEAR_MS:
-        raise BadRequest(f"every is {every!r}, which cannot be told from calendar years; use years or fewer weeks")
+        raise BadRequest(f"every={every!r} is indistinguishable from calendar years; use years or fewer weeks")
     return every_ms
 
 
 def fields_request(match: Filter, *, limit: int = PAGE_RECORDS, min_offset: int | None = None) -> pb.FieldsRequest:
-    """Return the request for the arguments of :meth:`AsyncClient.fields`. Raises BadRequest."""
+    """Build a request from the arguments to :meth:`AsyncClient.fields`. Raises BadRequest."""
     if not checked_number("limit", limit):
-        raise BadRequest(f"limit is {limit}; give at least 1")
+        raise BadRequest(f"limit must be at least 1, not {limit}")
     min_offset = checked_number("min_offset", min_offset)
     return pb.FieldsRequest(filter=match.encode(), limit=min(limit, MAX_UINT32), min_offset=min_offset)
 
@@ -192,32 +194,32 @@ async def count_all(
     on_progress: OnProgress = lambda _: None,
     max_value_chars: int = MAX_VALUE_CHARS,
 ) -> Counts:
-    """Return the complete count, with only the ``top`` most frequent values, or the ``rarest`` ones.
+    """Count the whole range, optionally keeping only the ``top`` or ``rarest`` values.
 
     Raises:
         BadRequest: ``top`` or ``rarest`` is invalid, or there are too many rows.
-        PeerError: A node has left out offsets.
-        ServiceError: An error of ``call``.
+        PeerError: A node skipped offsets.
+        ServiceError: ``call`` failed.
     """
     kept = _kept_ranks(top=top, rarest=rarest, has_field=bool(request.by))
     if not request.HasField("from_offset"):
         for _ in range(RESTARTS):
-            with suppress(OffsetExpired):  # the next attempt counts the records that are kept now
+            with suppress(OffsetExpired):  # retry from the new start offset
                 return await _count_once(request, call, kept, on_progress, max_value_chars)
     return await _count_once(request, call, kept, on_progress, max_value_chars)
 
 
 def _kept_ranks(*, top: int | None, rarest: int | None, has_field: bool) -> slice:
-    """Return the part of the ranking, which begins with the most frequent value, to keep. Raises BadRequest."""
+    """Return the slice to keep from a ranking in descending order of frequency. Raises BadRequest."""
     for name, number in (("top", top), ("rarest", rarest)):
         if checked_number(name, number) == 0:
-            raise BadRequest(f"{name} is 0; give at least 1")
+            raise BadRequest(f"{name} must be at least 1")
         if number and not has_field:
-            raise BadRequest(f"{name} needs a field whose values it ranks; also give by")
+            raise BadRequest(f"{name} requires a field to rank; specify it with `by`")
     if top and rarest:
-        raise BadRequest("top and rarest cannot be combined; give one of them")
+        raise BadRequest("top and rarest cannot be combined; specify only one")
     if rarest:
-        return slice(-1, -1 - rarest, -1)  # from the end backwards
+        return slice(-1, -1 - rarest, -1)  # least frequent first
     return slice(top)
 
 
@@ -231,7 +233,7 @@ async def _count_once(
         request.every_ms = Periods(every_ms).bucket_ms
     first = await call(request)
     offsets = _offsets_of(request, first)
-    explanation = with_stale_note(explanation_of(first.explanation), first)
+    explanation = with_stale_hint(explanation_of(first.explanation), first)
     counted_to = offsets.start
     response = first
     while True:
@@ -247,48 +249,48 @@ async def _count_once(
         following.from_offset = counted_to
         response = await call(following)
     ranking = sums.ranking()
-    await asyncio.sleep(0)  # lets other tasks run: with many rows, both steps take long
+    await asyncio.sleep(0)  # yield to other tasks, because both steps are slow with many rows
     rows = sums.rows(ranking[kept])
     by = tuple(request.by)
     return Counts(sums.total, rows, len(ranking), by, every_ms, offsets, first.stale, explanation, sums.missing())
 
 
 def _offsets_of(request: _Request, first: pb.CountResponse | pb.FieldsResponse) -> range:
-    """Return the offsets of the whole question, as its first response has fixed them."""
+    """Return the full offset range to search, as pinned by the first response."""
     start = request.from_offset if request.HasField("from_offset") else first.begin
     stop = min(first.size, request.before_offset) if request.HasField("before_offset") else first.size
     return range(start, max(start, stop))
 
 
 def _check_advance(response: pb.CountResponse, left: range) -> None:
-    """Raise PeerError unless the response covers the first of the offsets that are left, and the last one all."""
+    """Raise PeerError unless the response advances within ``left`` or, if it is the final one, reaches the end."""
     is_valid = response.next_offset in left[1:] if response.has_more else response.next_offset == left.stop
     if not is_valid:
-        raise PeerError("gap", f"the node ended a count from {left.start} to {left.stop} at {response.next_offset}")
+        raise PeerError("gap", f"the count of offsets {left.start} to {left.stop} stopped at {response.next_offset}")
 
 
 def _following(request: _Request, *, size: int, before_offset: int) -> _Request:
-    """Return a request that sees the same log of this size on any node, as :meth:`Range.within` does for a list."""
+    """Return a follow-up request that sees the same ``size`` records on any node. See also :meth:`Range.within`."""
     following = copy(request)
     following.before_offset = before_offset
     following.min_offset = size - 1
-    if following.level == pb.LEVEL_LINEARIZABLE:  # only the size needed the master
+    if following.level == pb.LEVEL_LINEARIZABLE:  # the master was needed only to determine the size
         following.level = pb.LEVEL_COMMITTED
     return following
 
 
 class _Sums:
-    """The counts of all responses so far."""
+    """Running totals across responses."""
 
     def __init__(self, request: pb.CountRequest, max_value_chars: int) -> None:
         self.total = 0
         self._request = request
         self._max_value_chars = max_value_chars
-        self._counts = Counter[tuple[int, Values]]()  # by the start of the bucket, and the values
+        self._counts = Counter[tuple[int, Values]]()  # keyed by bucket start time and values
         self._value_chars = 0
 
     def add(self, response: pb.CountResponse) -> None:
-        """Raises BadRequest if there are too many rows."""
+        """Add a response to the totals. Raises BadRequest if the result grows too large."""
         self.total += response.total
         field_count = len(self._request.by)
         for row in response.rows:
@@ -304,26 +306,26 @@ class _Sums:
             raise self._too_large(f"{self._max_value_chars:,} characters of values")
 
     def _too_large(self, limit: str) -> BadRequest:
-        remedies = ["narrow the query or the time"]
+        remedies = ["narrow the query or time range"]
         if self._request.by:
-            remedies.append("count by a field with fewer values (top and rarest apply only at the end)")
+            remedies.append("count by a field with fewer values (top and rarest are applied only after counting)")
         if self._request.every_ms:
-            remedies.append("give a longer period for every")
-        return BadRequest(f"the count has more than {limit}; {', or '.join(remedies)}")
+            remedies.append("specify a longer period for `every`")
+        return BadRequest(f"the result has more than {limit}; {', or '.join(remedies)}")
 
     def missing(self) -> int:
-        """Return the number of records that have no value for any field of ``by``; 0 without ``by``."""
+        """Return the number of records that contain none of the ``by`` fields, or 0 without ``by``."""
         if not self._request.by:
             return 0
         no_values = (None,) * len(self._request.by)
         return sum(count for (_, values), count in self._counts.items() if values == no_values)
 
     def ranking(self) -> list[Values]:
-        """Return all values, the most frequent first. The order does not depend on how calls have split the log."""
+        """Return all values, most frequent first. The order is independent of how the range was split into requests."""
         totals = Counter[Values]()
         for (_, values), count in self._counts.items():
             totals[values] += count
-        # Sorts are stable, and those by a plain text or number are much faster than one by tuples.
+        # Several stable sorts on plain strings or numbers are much faster than one sort on tuples.
         ranking = list(totals)
         for index in reversed(range(len(self._request.by))):
             with_value = [values for values in ranking if values[index] is not None]
@@ -332,7 +334,7 @@ class _Sums:
         return sorted(ranking, key=totals.__getitem__, reverse=True)
 
     def rows(self, ranking: Sequence[Values]) -> tuple[CountRow, ...]:
-        """Return the rows with these values, by their time and then in this order."""
+        """Return the rows for the values in ``ranking``, sorted by time and then by rank."""
         ranks = {values: rank for rank, values in enumerate(ranking)}
         rows = [
             CountRow(time_ms if self._request.every_ms else None, values, count)
@@ -345,11 +347,11 @@ class _Sums:
 async def recent_fields(
     request: pb.FieldsRequest, call: Callable[[pb.FieldsRequest], Awaitable[pb.FieldsResponse]]
 ) -> RecentFields:
-    """Return the fields of the newest matches. Raises PeerError, and the errors of ``call``."""
+    """Return the fields in the most recent matches. Raises PeerError or any error from ``call``."""
     limit = request.limit or PAGE_RECORDS
     first = await call(request)
     end = _offsets_of(request, first).stop
-    explanation = with_stale_note(explanation_of(first.explanation), first)
+    explanation = with_stale_hint(explanation_of(first.explanation), first)
     counts = Counter[str]()
     examples: dict[str, str] = {}
     total = 0
@@ -358,7 +360,7 @@ async def recent_fields(
     while True:
         check_explained(request.filter, response)
         if response.has_more and response.next_offset >= searched_from:
-            raise PeerError("gap", f"the node has searched no record below offset {searched_from}")
+            raise PeerError("gap", f"the node's search made no progress below offset {searched_from}")
         searched_from = response.next_offset
         total += response.total
         for field in response.fields:
@@ -374,23 +376,23 @@ async def recent_fields(
     return RecentFields(total, fields, range(searched_from, end), explanation)
 
 
-async def with_dropped_note(counts: Counts, request: pb.CountRequest, read_page: ReadPage) -> Counts:
-    """Return the counts, with a note if retention has dropped records that might have matched."""
+async def with_deleted_hint(counts: Counts, request: pb.CountRequest, read_page: ReadPage) -> Counts:
+    """Add a hint to the counts if retention has deleted records that might have matched."""
     begin = counts.offsets.start
-    if request.HasField("from_offset") or not await may_miss_dropped(Filter.decode(request.filter), begin, read_page):
+    if request.HasField("from_offset") or not await may_miss_deleted(Filter.decode(request.filter), begin, read_page):
         return counts
-    note = f"older records were dropped, and are not counted: {await retention_hint(begin, read_page)}"
-    return replace(counts, explanation=with_notes(counts.explanation, [note]))
+    hint = deleted_hint(begin, await retention_hint(begin, read_page))
+    return replace(counts, explanation=with_hints(counts.explanation, [hint]))
 
 
-async def with_further_notes(answer: _Answer, match: Filter, read_page: ReadPage) -> _Answer:
-    """Return the answer with the notes of :func:`further_notes` in its explanation."""
-    notes = await further_notes(match, answer.explanation, read_page, is_empty=not answer.total, offsets=answer.offsets)
-    return replace(answer, explanation=with_notes(answer.explanation, notes))
+async def with_further_hints(result: _Result, match: Filter, read_page: ReadPage) -> _Result:
+    """Return the result with additional hints, found by probe searches, in its explanation."""
+    hints = await further_hints(match, result.explanation, read_page, is_empty=not result.total, offsets=result.offsets)
+    return replace(result, explanation=with_hints(result.explanation, hints))
 
 
 def counts_json(counts: Counts) -> dict[str, object]:
-    """Return the members of the JSON object, for the command line and the gateway."""
+    """Return the JSON representation used by the CLI and the gateway."""
     return {
         "total": counts.total,
         "by": list(counts.by),
@@ -411,7 +413,7 @@ def _row_json(row: CountRow) -> dict[str, object]:
 
 
 def fields_json(recent: RecentFields) -> dict[str, object]:
-    """Return the members of the JSON object, for the command line and the gateway."""
+    """Return the JSON representation used by the CLI and the gateway."""
     return {
         "total": recent.total,
         "fields": [{"name": field.name, "count": field.count, "example": field.example} for field in recent.fields],

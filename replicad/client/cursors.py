@@ -1,15 +1,11 @@
-"""The position of a list or tail: what to ask a node next, and which records of its answer to return.
+"""Cursors for ``list`` and ``tail``, which decide what to request next and which records to return.
 
-A read can take many calls, and continues on another node if one fails. A cursor holds all that must survive from one
-call to the next, so that no record is skipped or repeated. It does no I/O: ``Nodes.read`` sends its ``request()``, and
-gives each response to ``take()``.
+A read can span many RPCs and fail over to another node. The cursor holds the state that carries over between RPCs, so
+that no record is skipped or repeated. It performs no I/O: ``Nodes.read`` sends the result of ``request()`` and passes
+each response to ``take()``.
 
-There are two ways to read. A :class:`Scan` downloads all records, and can only leave out system records and other times
-of arrival. A :class:`Search` has the node filter them. A token that is limited to streams can only search.
-
-A list stops at the end of the log; a tail waits for new records. Retention drops old records, and the "begin" is the
-oldest offset that a node still keeps. The "commit size" is the number of records that a majority has stored; only the
-level "local" reads beyond it. An ``end`` of MAX_INT64 means no limit.
+A :class:`BulkRead` downloads stored blocks and can filter only by arrival time and ``include_system``. A
+:class:`Search` lets the node do the filtering. :mod:`replicad.client.reading` explains how one is chosen.
 """
 
 from __future__ import annotations
@@ -24,7 +20,7 @@ from replicad.client.hints import (
     check_explained,
     check_same_streams,
     explanation_of,
-    with_stale_note,
+    with_stale_hint,
 )
 from replicad.client.types import Record
 from replicad.errors import OffsetExpired, PeerError, ServiceError, Unavailable
@@ -38,34 +34,34 @@ from replicad.wire.public import LEVEL_NUMBERS, PAGE_RECORDS, Page, record_of
 from replicad.wire.records import decode_list_response
 from replicad.wire.v1 import log_pb2
 
-EMPTY_BYTES = 64  # a response of a scan without records is smaller
+EMPTY_BYTES = 64  # an empty bulk read response is smaller than this
 
 
 @dataclass(frozen=True, slots=True)
 class Range:
-    """The records that a read returns."""
+    """Specifies which records to read."""
 
     from_offset: int
     level: str = "committed"
     filter: Filter = ALL_RECORDS
     limit: int | None = None
-    min_offset: int | None = None  # the node first waits until it has this offset
-    end: int = MAX_INT64  # the offset after the last one
+    min_offset: int | None = None  # the node waits for this offset before reading
+    end: int = MAX_INT64  # exclusive; MAX_INT64 means unbounded
     follow: bool = False  # wait for new records
     newest_first: bool = False  # from ``end`` down to ``from_offset``
-    scan: bool = False  # without the search index
-    from_begin: bool = False  # the caller gave no offset: begin later if ``from_offset`` was dropped
-    knows_log_size: bool = False  # within() has fixed its end
+    scan: bool = False  # bypass the search index (unrelated to bulk reads)
+    from_begin: bool = False  # no explicit offset: skip ahead if ``from_offset`` has been deleted
+    knows_log_size: bool = False  # within() has pinned ``end``
 
     def within(self, log_size: int) -> Range:
-        """Return the part of the range that a log of this size has.
+        """Return the range clipped to ``log_size``. A range that is already clipped is returned unchanged.
 
-        A read of that part ends even if posts are faster than it. If it continues on a node that is behind, that node
-        waits for the records, instead of ending the read early. It waits for the whole log, not only for the range: a
-        later record with an exact id decides whether earlier ones match that id. The first size counts.
+        Clipping guarantees that the read terminates even if posts outpace it. If the read fails over to a lagging node,
+        that node waits to catch up instead of finishing early. It must wait for all ``log_size`` records, not just
+        those in the range, because a later record can determine whether earlier ones match an ID filter.
 
-        For example, a search for the id ``a`` returns ``a~1`` at offset 5 only if no record has the id ``a``. A node
-        that still lacks ``a`` at offset 90 would wrongly return it.
+        For example, a search for ID ``a`` returns ``a~1`` at offset 5 only if no record has the exact ID ``a``. A node
+        that has not yet received ``a`` at offset 90 would wrongly return ``a~1``.
         """
         if self.knows_log_size:
             return self
@@ -74,36 +70,36 @@ class Range:
 
 
 class Cursor(ABC):
-    """Returns the records of a range in its order, each once."""
+    """Returns each record in a range exactly once, in order."""
 
-    rpc: rpcs.Rpc[Any, Any]  # the method that takes its requests
+    rpc: rpcs.Rpc[Any, Any]  # the method to send requests to
 
     def __init__(self, read_range: Range) -> None:
         self.range = read_range
-        self.next_offset = read_range.from_offset  # all records before it are processed
-        self.left = read_range.limit  # how many more records to return; None without a limit
-        self.waits_forever = False  # true for a tail after its first answer
-        self.damage: ServiceError | None = None  # from the first node whose copy of the next record is damaged
-        self.damaged_at = 0.0  # when that error came, by the loop's clock
-        self.skipped: OffsetExpired | None = None  # why the read does not include ``from_offset``
-        self.explanation: Explanation | None = None  # of all responses so far; a scan has none
-        self.streams: tuple[str, ...] | None = None  # that the responses cover; None before the first one
+        self.next_offset = read_range.from_offset  # all earlier records have been processed
+        self.left = read_range.limit  # records still to return; None if unlimited
+        self.waits_forever = False  # true once a tail has received its first response
+        self.corruption: ServiceError | None = None  # the first error reporting that the next record is corrupt
+        self.corruption_at = 0.0  # event loop time of that error
+        self.skipped: OffsetExpired | None = None  # set if deleted records were skipped
+        self.explanation: Explanation | None = None  # merged from all responses; None for a bulk read
+        self.streams: tuple[str, ...] | None = None  # streams covered; None until the first response
         self._has_more = True
 
     @abstractmethod
     def request(self) -> bytes:
-        """Return the request with which a call of ``rpc`` continues the read."""
+        """Return the encoded request that continues the read."""
 
     @abstractmethod
     def _advance(self, data: bytes) -> list[list[Record]]:
-        """Move ``next_offset`` past a response, and return those of its records that match."""
+        """Advance ``next_offset`` past a response and return its matching records."""
 
     @abstractmethod
     def is_empty(self, data: bytes) -> bool:
-        """Return whether a response has no records."""
+        """Return whether a response contains no records."""
 
     def _parse(self, data: bytes) -> Any:
-        """Return the message of a response. Raises PeerError."""
+        """Decode a response. Raises PeerError."""
         return parse_peer(self.rpc.response, data)
 
     @property
@@ -113,18 +109,21 @@ class Cursor(ABC):
         return self.left == 0 or not self._has_more or self.next_offset >= self.range.end
 
     def stale_size(self, data: bytes) -> int | None:
-        """Return the node's commit size if other nodes may have more of the wanted records. Raises PeerError."""
+        """Return the node's commit size if other nodes may be ahead of it, otherwise None. Raises PeerError."""
         if self.range.level == "local":
             return None
         response = self._parse(data)
         return self._size_in(response) if response.stale else None
 
     def _size_in(self, response: Any) -> int:
-        """Return how many committed records the node of a response has."""
+        """Return the responding node's commit size."""
         return int(response.commit_size)
 
     def take(self, data: bytes) -> list[list[Record]]:
-        """Return the wanted records of a response. Raises PeerError if it is malformed, or skips or repeats one."""
+        """Consume a response and return the selected records.
+
+        Raises PeerError if the response is malformed, or if it skips or repeats a record.
+        """
         read_range = self.range
         offset_before = self.next_offset
         taken = []
@@ -138,25 +137,25 @@ class Cursor(ABC):
             if records:
                 taken.append(records)
         if self.next_offset != offset_before:  # this node has an intact copy
-            self.damage = None
+            self.corruption = None
         self.waits_forever = read_range.follow
         return taken
 
     def call_ended(self, address: str) -> None:
-        """Note that the node has ended the call without an error. Raises Unavailable for a tail."""
+        """Handle normal completion of the RPC. Raises Unavailable for a tail, which should never complete."""
         if self.range.follow:
-            raise Unavailable(f"{address} ended the tail")
+            raise Unavailable(f"{address} closed the tail stream")
 
-    def try_skip_dropped(self, error: OffsetExpired) -> bool:
-        """Move past the records that retention has dropped, and return True; or return False if the read must fail.
+    def try_skip_deleted(self, error: OffsetExpired) -> bool:
+        """Try to skip records that retention has deleted. Return False if the read must fail instead.
 
-        They may be left out only if the caller has not asked for a certain offset, and if that leaves no gap after
-        records that it has already got.
+        Skipping is allowed only if the caller did not specify an offset and it leaves no gap after records already
+        returned.
         """
         read_range = self.range
         begin = error.offset or 0
-        has_begun = not read_range.newest_first and self.next_offset != read_range.from_offset
-        if has_begun or not read_range.from_begin or begin <= read_range.from_offset:
+        has_started = not read_range.newest_first and self.next_offset != read_range.from_offset
+        if has_started or not read_range.from_begin or begin <= read_range.from_offset:
             return False
         self.range = replace(read_range, from_offset=begin)
         self.skipped = error
@@ -165,26 +164,29 @@ class Cursor(ABC):
         return True
 
     def failed(self, error: ServiceError, now: float) -> None:
-        """Remember the error if it reports that the next record is damaged."""
-        if self.damage is None and isinstance(error, Unavailable) and error.offset is not None:
-            self.damage = error
-            self.damaged_at = now
+        """Save the error if it reports that the next record is corrupt."""
+        if self.corruption is None and isinstance(error, Unavailable) and error.offset is not None:
+            self.corruption = error
+            self.corruption_at = now
 
     def _check_next(self, offset: int, *, may_skip: bool) -> None:
-        """Raise PeerError if the node has gone back, or has left out records although it must send all."""
+        """Raise PeerError if the offset moves backwards, or skips ahead without ``may_skip``."""
         if offset < self.next_offset or (offset > self.next_offset and not may_skip):
-            raise PeerError("gap", f"the next record is {self.next_offset}, but the node sent {offset}")
+            raise PeerError("gap", f"expected offset {self.next_offset}, but the node sent {offset}")
 
 
-class Scan(Cursor):
-    """Reads the records as they are stored, which costs a node far less than a search. Only a list can skip by time."""
+class BulkRead(Cursor):
+    """Downloads blocks as stored, which is far cheaper for the node than a search.
+
+    A list can skip ahead by arrival time; a tail cannot.
+    """
 
     def __init__(self, read_range: Range) -> None:
         super().__init__(read_range)
         self.rpc = rpcs.TAIL_STORED if read_range.follow else rpcs.LIST_STORED
-        self.commit_size = 0  # the largest that a node has reported
-        self._received = 0  # records, in all calls
-        self._requested = MAX_INT64  # at this value of _received, the node ends the call because of its limit
+        self.commit_size = 0  # the largest reported by any node
+        self._received = 0  # total records across all RPCs
+        self._requested = MAX_INT64  # the value of _received at which the current RPC reaches its limit
 
     def request(self) -> bytes:
         read_range = self.range
@@ -197,8 +199,8 @@ class Scan(Cursor):
         if read_range.end < MAX_INT64:
             request.limit = read_range.end - offset
         elif read_range.limit and self.left:
-            # The node also counts its own records, which the filter may omit. Asking for as many more as were omitted
-            # gets past a long run of them in few calls.
+            # The node's limit includes system records, which the filter may discard. Raising the limit by the number
+            # discarded so far gets through a long run of them in a few RPCs.
             omitted = self._received - (read_range.limit - self.left)
             request.limit = min(self.left + omitted, MAX_INT64)
             self._requested = self._received + request.limit
@@ -206,8 +208,8 @@ class Scan(Cursor):
             request.since_ms = read_range.filter.since_ms
             request.until_ms = read_range.filter.until_ms
         if self.commit_size > offset and read_range.level == "committed":
-            # A list that continues on a node that is behind must not end earlier. So that node must wait for the
-            # requested records that an earlier node had. With times, the limit does not say where they end.
+            # Failing over to a lagging node must not cut the list short, so make it wait for any requested records that
+            # a previous node had. With a time filter, their end offset cannot be derived from the limit.
             needed_size = self.commit_size
             if request.limit and not read_range.filter.has_times:
                 needed_size = min(needed_size, offset + request.limit)
@@ -216,7 +218,7 @@ class Scan(Cursor):
 
     def _advance(self, data: bytes) -> list[list[Record]]:
         commit_size, runs = decode_list_response(data)
-        self.streams = ()  # a node refuses the scans of a limited token
+        self.streams = ()  # nodes deny bulk reads to stream-limited tokens
         self.commit_size = max(self.commit_size, commit_size)
         for records in runs:
             self._check_next(records[0].offset, may_skip=self.range.filter.has_times)
@@ -226,7 +228,7 @@ class Scan(Cursor):
 
     def _matches(self, records: list[Record]) -> list[Record]:
         match = self.range.filter
-        if match.has_times:  # the node may also send records of other times
+        if match.has_times:  # the response may include records outside the time range
             records = [record for record in records if match.since_ms <= record.time_ms < match.until_ms]
         if not match.include_system:
             records = [record for record in records if not record.id.startswith(RESERVED_ID_PREFIX)]
@@ -237,12 +239,12 @@ class Scan(Cursor):
 
     def call_ended(self, address: str) -> None:
         super().call_ended(address)
-        # If the node has sent fewer records than were requested, it has reached the end of its log.
+        # Fewer records than requested means that the node reached the end of its log.
         self._has_more = self._received >= self._requested
 
 
 class Search(Cursor):
-    """Reads pages of the public API, in which the node sends only the records that match."""
+    """Reads pages of matching records through the public API."""
 
     def __init__(self, read_range: Range) -> None:
         super().__init__(read_range)
@@ -269,20 +271,20 @@ class Search(Cursor):
         ).SerializeToString()
 
     def _size_in(self, response: Page) -> int:
-        """The response of a tail has no size, so all stale nodes are equally good for it."""
+        """Return the node's size. Tail responses carry none, so for a tail all stale nodes rank equally."""
         return response.size if isinstance(response, public.ListResponse) else 0
 
     def _parse(self, data: bytes) -> Page:
-        """Raises Unavailable if the node has ignored the query, before anything of its response is used."""
+        """Decode a page. Raises Unavailable if the node ignored the query, so that its results are never used."""
         page: Page = super()._parse(data)
         check_explained(self._filter, page)
         return page
 
     def is_empty(self, data: bytes) -> bool:
-        return not self._parse(data).records  # its size says nothing: it has the query
+        return not self._parse(data).records  # the response echoes the query, so its size is no guide
 
     def _accept(self, data: bytes) -> Page:
-        """Return the page of a response, and keep what it says about the whole read."""
+        """Decode a page and update the cursor's streams, range and explanation."""
         page = self._parse(data)
         if self.streams is None:
             self.streams = tuple(page.explanation.streams)
@@ -291,8 +293,8 @@ class Search(Cursor):
             self.range = self.range.within(page.size)
             self._has_more = page.has_more
         self.explanation = explanation_of(page.explanation, self.explanation)
-        if not self.range.follow:  # a tail gets the missing records later
-            self.explanation = with_stale_note(self.explanation, page)
+        if not self.range.follow:  # a tail will receive the missing records later
+            self.explanation = with_stale_hint(self.explanation, page)
         return page
 
     def _advance(self, data: bytes) -> list[list[Record]]:
@@ -306,7 +308,7 @@ class Search(Cursor):
 
 
 class SearchBackwards(Search):
-    """Reads pages newest first. ``next_offset`` is the lowest offset that is processed."""
+    """Reads pages newest first. ``next_offset`` is the lowest offset processed so far."""
 
     def __init__(self, read_range: Range) -> None:
         super().__init__(read_range)
@@ -324,6 +326,6 @@ class SearchBackwards(Search):
         offsets = [self.next_offset, *(record.offset for record in page.records)]
         is_descending = all(higher > lower for higher, lower in pairwise(offsets))
         if not is_descending or page.next_offset > offsets[-1]:
-            raise PeerError("gap", f"the node sent records that are not in order below offset {self.next_offset}")
+            raise PeerError("gap", f"the node sent records out of order below offset {self.next_offset}")
         self.next_offset = page.next_offset
         return [list(map(record_of, page.records))]

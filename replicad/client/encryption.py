@@ -1,10 +1,10 @@
-"""End-to-end encryption of payloads with Fernet keys.
+"""End-to-end payload encryption with Fernet keys.
 
-Fernet protects only the payload. So the client adds a header with a content tag: an HMAC over the id, the other headers
-and the plaintext. Without it, a node could move a ciphertext to another record unnoticed.
+Fernet protects only the payload, so a node could move a ciphertext to another record undetected. To prevent this, the
+client adds a header containing a content tag: an HMAC over the ID, the other headers and the plaintext.
 
-docs/understand/formats.md describes ciphertexts and content tags, docs/understand/adr/0022 the reasons. No error and
-no repr contains a key.
+See docs/understand/formats.md for the formats and docs/understand/adr/0022 for the rationale. Keys never appear in
+errors or reprs.
 """
 
 from __future__ import annotations
@@ -26,31 +26,31 @@ from replicad.log.record import ENCRYPTION_HEADER, MAX_HEADERS, decode_headers, 
 from replicad.security import fernet_keys
 from replicad.wire.records import Record
 
-TAG_CONTEXT = b"replicad content tag v1"  # the HKDF info, which separates this use of a key from others
+TAG_CONTEXT = b"replicad content tag v1"  # HKDF info string for domain separation
 
 _SCHEME = b"fernet:"
 _HEADER_KEY = ENCRYPTION_HEADER.encode()
 _TAG_CHARS = 43  # 32 bytes in base64url, without padding
 _VALUE_BYTES = len(_SCHEME) + _TAG_CHARS
-#: The encoded encryption header up to its value: the key's length, the key, and the value's length.
+#: The fixed prefix of the encoded encryption header: key length, key and value length.
 _HEADER_HEAD = bytes((len(_HEADER_KEY),)) + _HEADER_KEY + _VALUE_BYTES.to_bytes(2, "big")
-_LENGTHS = struct.Struct(">BI")  # of id and headers, so that no two messages give the HMAC the same input
+_LENGTHS = struct.Struct(">BI")  # ID and header lengths, which make the HMAC input unambiguous
 
 
 class Sealed(NamedTuple):
     """An encrypted message."""
 
     payload: bytes  # a Fernet token: base64url text
-    headers: bytes  # in their canonical encoding, with the encryption header
+    headers: bytes  # canonically encoded, including the encryption header
 
 
 class Encryption:
-    """The Fernet keys of a client, newest first. The first key encrypts, and all keys decrypt.
+    """A client's Fernet keys, newest first. The first key is used for encryption, and all are tried for decryption.
 
-    A content tag binds the id and headers of a message to its payload. If one of them was changed, the record is not
+    A content tag binds a message's ID and headers to its payload. If any of them has been modified, the record is not
     decrypted.
 
-    Create it with :meth:`from_keys`, :meth:`from_file` or :meth:`from_environment`.
+    Create an instance with :meth:`from_keys`, :meth:`from_file` or :meth:`from_environment`.
 
     Example:
         >>> from cryptography.fernet import Fernet
@@ -70,47 +70,47 @@ class Encryption:
         texts = [key.decode("latin-1") if isinstance(key, bytes) else key for key in keys]
         valid_keys = fernet_keys.checked((f"key {number}", key) for number, key in enumerate(texts, start=1))
         if not valid_keys:
-            raise KeyFileError(f"encryption needs a Fernet key; create one: {fernet_keys.MAKE}")
+            raise KeyFileError(f"encryption requires a Fernet key; create one with: {fernet_keys.MAKE}")
         self._keys = tuple(map(_Key, valid_keys))
 
     @classmethod
     def from_keys(cls, keys: str | bytes | Iterable[str | bytes]) -> Self:
-        """Use keys that the program has.
+        """Create an instance from keys in memory.
 
         Args:
-            keys: One Fernet key (44 characters of base64url), or several, newest first.
+            keys: One or more Fernet keys (44 base64url characters each), newest first.
 
         Raises:
-            KeyFileError: A key is malformed, or there is none.
+            KeyFileError: A key is malformed, or ``keys`` is empty.
         """
         return cls(keys)
 
     @classmethod
     def from_file(cls, path: str | Path) -> Self:
-        """Read the keys from a file.
+        """Load the keys from a file.
 
         Args:
-            path: A file of mode 0600 with one key on each line, newest first.
+            path: A file with mode 0600 that contains one key per line, newest first.
 
         Raises:
-            KeyFileError: The file cannot be read, is open to other users, or has a malformed key or none.
+            KeyFileError: The file is unreadable, is accessible to other users, or contains a malformed key or no keys.
         """
         return cls(fernet_keys.from_file(path))
 
     @classmethod
     def from_environment(cls, env: Mapping[str, str] = os.environ) -> Self:
-        """Use the keys in FERNET_KEY, separated by commas, newest first, or in the file REPLICAD_FERNET_KEY_FILE.
+        """Load the keys from FERNET_KEY (comma-separated, newest first) or from REPLICAD_FERNET_KEY_FILE.
 
         Args:
             env: The environment variables.
 
         Raises:
-            KeyFileError: Neither variable is set, or the keys cannot be used.
+            KeyFileError: Neither variable is set, or the keys are unusable.
         """
         keys = fernet_keys.from_environment(env)
         if not keys:
             raise KeyFileError(
-                f"there is no encryption key; set {fernet_keys.KEY_VARIABLE} or {fernet_keys.FILE_VARIABLE}"
+                f"no encryption key is configured; set {fernet_keys.KEY_VARIABLE} or {fernet_keys.FILE_VARIABLE}"
                 f" (create a key: {fernet_keys.MAKE})"
             )
         return cls(keys)
@@ -122,18 +122,18 @@ class Encryption:
         raise TypeError("encryption keys can't be pickled")
 
     def seal(self, message_id: str, payload: bytes, headers: bytes = b"") -> Sealed:
-        """Encrypt a message with the newest key. The client does this for each post.
+        """Encrypt a message with the newest key. The client calls this for every post.
 
         Args:
-            message_id: The id that the message will have in the log.
+            message_id: The ID under which the message will be stored.
             payload: The plaintext.
-            headers: The headers in their canonical encoding (docs/understand/formats.md).
+            headers: The canonically encoded headers (docs/understand/formats.md).
 
         Returns:
-            The ciphertext, and the encoded headers with the encryption header added.
+            The ciphertext and the encoded headers, including the encryption header.
 
         Raises:
-            BadRequest: There are too many headers to add one.
+            BadRequest: Adding the encryption header would exceed the header limit.
         """
         key = self._keys[0]
         before, after = _split_headers(headers)
@@ -141,14 +141,14 @@ class Encryption:
         return Sealed(key.fernet.encrypt(payload), b"".join((before, _HEADER_HEAD, _SCHEME, tag, after)))
 
     def open(self, record: Record) -> Record:
-        """Decrypt a record. The client does this for each one that it reads.
+        """Decrypt a record. The client calls this for every record that it reads.
 
         Args:
-            record: A record as it is in the log, such as that of a receipt.
+            record: A record as stored in the log, for example from a receipt.
 
         Returns:
-            The record as it was posted, with ``decrypted`` set. It is returned unchanged if it is not encrypted, if no
-            key fits, or if its id, headers or payload were changed.
+            The record as originally posted, with ``decrypted`` set. The input is returned unchanged if it is not
+            encrypted, if no key matches, or if its ID, headers or payload have been modified.
         """
         if not record.encrypted or record.decrypted:
             return record
@@ -158,7 +158,7 @@ class Encryption:
         for key in self._keys:
             try:
                 payload = key.fernet.decrypt(record.payload)
-            except key.refusal:
+            except key.decrypt_error:
                 continue
             if compare_digest(_SCHEME + key.tag(record.id, encoded, payload), value):
                 return record._replace(headers=MappingProxyType(headers), payload=payload, decrypted=True)
@@ -166,9 +166,9 @@ class Encryption:
 
 
 class _Key:
-    """A Fernet key and the key of its content tags."""
+    """A Fernet key and the content tag key derived from it."""
 
-    __slots__ = ("_hmac", "fernet", "refusal")
+    __slots__ = ("_hmac", "decrypt_error", "fernet")
 
     def __init__(self, key: str) -> None:
         from cryptography.fernet import Fernet, InvalidToken  # noqa: PLC0415 - slow, and most clients have no key
@@ -176,9 +176,9 @@ class _Key:
         from cryptography.hazmat.primitives.kdf.hkdf import HKDF  # noqa: PLC0415
 
         self.fernet = Fernet(key)
-        self.refusal = InvalidToken  # the error of decrypt(), kept here because it is imported only here
+        self.decrypt_error = InvalidToken  # raised by decrypt(); stored here because of the lazy import
         tag_key = HKDF(SHA256(), length=32, salt=None, info=TAG_CONTEXT).derive(urlsafe_b64decode(key))
-        self._hmac = new_hmac(tag_key, digestmod="sha256")  # a copy for each message is faster than a new one
+        self._hmac = new_hmac(tag_key, digestmod="sha256")  # copied per message, which beats creating one
 
     def tag(self, message_id: str, headers: bytes, payload: bytes) -> bytes:
         """Return the content tag, in base64url without padding."""
@@ -190,7 +190,7 @@ class _Key:
 
 
 def ciphertext_bytes(payload_bytes: int) -> int:
-    """Return the length of a ciphertext: version, time, IV, padded blocks and MAC, in base64."""
+    """Return the ciphertext length: version, timestamp, IV, padded blocks and MAC, encoded as base64."""
     padded_bytes = 16 * (payload_bytes // 16 + 1)
     token_bytes = 1 + 8 + 16 + padded_bytes + 32
     return 4 * math.ceil(token_bytes / 3)
@@ -203,7 +203,7 @@ def _split_headers(headers: bytes) -> tuple[bytes, bytes]:
         return b"", b""
     decoded = decode_headers(headers)
     if len(decoded) >= MAX_HEADERS:
-        raise BadRequest(f"{len(decoded)} headers, at most {MAX_HEADERS - 1} are allowed with encryption")
+        raise BadRequest(f"too many headers ({len(decoded)}); at most {MAX_HEADERS - 1} are allowed with encryption")
     before = {key: value for key, value in decoded.items() if key.encode() < _HEADER_KEY}
     after = {key: value for key, value in decoded.items() if key not in before}
     return encode_headers(before), encode_headers(after)

@@ -1,7 +1,8 @@
-"""What an answer says about itself: how the node has understood the question, and what the answer may not show.
+"""Explain a search result: how the node interpreted the query, and what the result may be missing.
 
-In an audit, "nothing found" for a misspelled field or by the wrong clock is worse than an error. Each response of a
-node has an explanation, which becomes notes for people. Other notes need a *probe*: a short search for one record.
+In an audit, an empty result caused by a misspelled field or the wrong clock is worse than an error. This module merges
+the explanations from a node's responses and derives hints from them. Some hints require a *probe*, a short additional
+search for a single record.
 """
 
 from __future__ import annotations
@@ -15,44 +16,56 @@ from replicad.log.limits import MAX_INT64
 from replicad.log.streams import ID_HAS_STREAM, stream_of
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import CLOCKS, Filter
+from replicad.wire.hints import Hint, HintCode, hint_json, hints_in
 
-PROBE_CALLS = 4  # each does a bounded amount of work, so the notes cannot delay an answer for long
+PROBE_CALLS = 4  # each request does a bounded amount of work, so a probe cannot delay the result for long
 
 Response = pb.ListResponse | pb.TailResponse | pb.CountResponse | pb.FieldsResponse
 ReadPage = Callable[[pb.ListRequest], Awaitable[pb.ListResponse]]
 
-_STALE = "the node that has answered is not in sync with a master, so the newest records may be missing"
-_UNDATED = "some records have no time of their own, so their arrival was used; the query @undated:true finds them"
-_EXACT_VALUES = (
-    "a value must match as a whole and with its case, and a space ends it; try field:*part*,"
-    ' field:"two words", or the word without a field'
+_STALE = HintCode.STALE.hint("the responding node is not in sync with a master, so the newest records may be missing")
+_UNDATED = HintCode.UNDATED.hint(
+    "some records have no event time, so their arrival time was used; to find them, search for @undated:true"
 )
-_WHOLE_WORDS = "a word must match as a whole, and punctuation around a text counts; omit it, or try part* or *part*"
-_NO_TIME = "since and until leave no time between them: until is not included, and a date means the start of its day"
-_ARRIVAL = "@time is when a record arrived; for when its event happened, use @event_time"
-_BY_OTHER_CLOCK = {
-    "event": "there are matches whose events happened in this time, but arrived at another; use the clock 'event'",
-    "arrival": "there are matches that arrived in this time, but happened at another; use the clock 'arrival'",
+_EXACT_VALUES = HintCode.EXACT_VALUES.hint(
+    "field values are case-sensitive, must match in full and end at the first unquoted space; try field:*part*,"
+    ' field:"two words", or the word without a field name'
+)
+_WHOLE_WORDS = HintCode.WHOLE_WORDS.hint(
+    "only whole words match, and leading or trailing punctuation is significant; remove the punctuation, or try part*"
+    " or *part*"
+)
+_EMPTY_TIME_RANGE = HintCode.EMPTY_TIME_RANGE.hint(
+    "the time range between since and until is empty: until is exclusive, and a date refers to the start of that day"
+)
+_ARRIVAL_TIME = HintCode.ARRIVAL_TIME.hint(
+    "@time is the record's arrival time; to search by when the event occurred, use @event_time"
+)
+_OTHER_CLOCK_TEXTS = {
+    "event": "some matching events occurred in this time range but arrived outside it; use the 'event' clock",
+    "arrival": "some matching events arrived in this time range but occurred outside it; use the 'arrival' clock",
 }
 
 
 @dataclass(frozen=True, slots=True)
 class Explanation:
-    """How a node has understood the filters of a read or a count.
+    """How a node interpreted the filters of a read or count.
 
     Attributes:
-        query: All filters as one query, with all parentheses.
+        query: All filters combined into one fully parenthesized query.
         clock: "arrival" or "event".
-        notes: Sentences for people on what the answer may not show. Their wording can change.
-        fields: The fields of payloads and headers that the question names.
-        unknown_fields: Those of them that no recent record has. They may be misspelled.
-        has_undated: The answer depends on the time of events, and the arrival stood in for it in some records.
-        has_words: The question has a condition on the text of the payload.
-        event_time_fields: The node's setting ``search.event_time``.
-        has_exact_values: The query compares a field with a text or a pattern.
-        has_arrival_range: The query has a condition on ``@time``.
-        node_notes: Those of the notes that the node has worded.
-        streams: The answer covers only these: those of the filter, or else those of the token. Empty for all records.
+        notes: The text of each entry in ``hints``. The wording may change between releases.
+        fields: The payload and header fields that the request refers to.
+        unknown_fields: The subset of ``fields`` not found in any recent record. These may be misspelled.
+        has_undated: Whether the result depends on event times and the arrival time was substituted for some records.
+        has_words: Whether the request includes a full-text condition.
+        event_time_fields: The node's ``search.event_time`` setting.
+        has_exact_values: Whether the query compares a field with a string or pattern.
+        has_arrival_range: Whether the query includes a condition on ``@time``.
+        node_notes: The subset of ``notes`` that came from the node rather than from this library.
+        streams: The streams that the result is limited to, taken from the filter or otherwise from the token. Empty if
+            the result covers all records.
+        hints: Advice on what the result may be missing, with machine-readable codes and values.
     """
 
     query: str
@@ -67,18 +80,34 @@ class Explanation:
     has_arrival_range: bool = False
     node_notes: tuple[str, ...] = ()
     streams: tuple[str, ...] = ()
+    hints: tuple[Hint, ...] = ()
 
 
 def explanation_of(message: pb.Explanation, earlier: Explanation | None = None) -> Explanation:
-    """Return the explanation in a response. ``earlier`` is that of the earlier responses to the same question.
+    """Decode a response's explanation and merge it with the one from ``earlier`` responses to the same search.
 
-    Raises Unavailable if the response must not be joined with those.
+    Raises Unavailable if the responses cannot be combined.
     """
-    explanation = earlier or Explanation(
+    explanation = earlier or _decode(message)
+    check_same_streams(message.streams, earlier=explanation.streams)
+    if message.uses_event_time and tuple(message.event_time_fields) != explanation.event_time_fields:
+        raise Unavailable(
+            f"the search started with search.event_time set to {list(explanation.event_time_fields)}, but this node"
+            f" uses {list(message.event_time_fields)}; retry once all nodes use the same setting",
+            variant=ErrorVariant.EVENT_TIME_DIFFERS,
+        )
+    explanation = _without_refuted(explanation, message)
+    if message.has_undated and not explanation.has_undated:  # the flag covers only this response's offsets
+        return with_hints(replace(explanation, has_undated=True), [_UNDATED])
+    return explanation
+
+
+def _decode(message: pb.Explanation) -> Explanation:
+    node_hints = hints_in(message)
+    explanation = Explanation(
         message.query,
         CLOCKS.get(message.clock, "arrival"),
-        notes=(*map(_unknown_field_note, message.unknown_fields), *message.notes),
-        node_notes=tuple(message.notes),
+        node_notes=tuple(hint.text for hint in node_hints),
         fields=tuple(message.fields),
         unknown_fields=tuple(field.name for field in message.unknown_fields),
         has_words=message.has_words,
@@ -87,78 +116,92 @@ def explanation_of(message: pb.Explanation, earlier: Explanation | None = None) 
         has_arrival_range=message.has_arrival_range,
         streams=tuple(message.streams),
     )
-    check_same_streams(message.streams, earlier=explanation.streams)
-    if message.uses_event_time and tuple(message.event_time_fields) != explanation.event_time_fields:
-        raise Unavailable(
-            f"the answer began with search.event_time {list(explanation.event_time_fields)}, but this node has"
-            f" {list(message.event_time_fields)}; ask again when all nodes have the same list",
-            variant=ErrorVariant.EVENT_TIME_DIFFERS,
-        )
-    explanation = _without_refuted(explanation, message)
-    if message.has_undated and not explanation.has_undated:  # each response speaks only of its own offsets
-        return with_notes(replace(explanation, has_undated=True), [_UNDATED])
-    return explanation
+    return with_hints(explanation, [*map(_unknown_field_hint, message.unknown_fields), *node_hints])
 
 
 def check_same_streams(streams: Sequence[str], *, earlier: Sequence[str]) -> None:
-    """Raise Unavailable if two parts of an answer cover different streams. Joined, they would be right for neither."""
+    """Raise Unavailable if two responses cover different streams, because their combined result would be wrong."""
     if tuple(streams) != tuple(earlier):
         raise streams_changed_error()
 
 
 def streams_changed_error() -> Unavailable:
-    """Return the error for an answer that cannot continue as it has begun."""
     return Unavailable(
-        "the streams of the token have changed during the answer, or differ between nodes; ask again when all nodes"
-        " have the same tokens file",
+        "the token's streams have changed since the read started, or differ between nodes; retry once all nodes use"
+        " the same tokens file",
         variant=ErrorVariant.STREAMS_DIFFER,
     )
 
 
 def _without_refuted(explanation: Explanation, message: pb.Explanation) -> Explanation:
-    """Drop the doubts that a later response no longer has. Its node has found such a value in another record."""
-    found = set(explanation.unknown_fields) - {field.name for field in message.unknown_fields}
-    refuted_starts = (*map(_start_of_note, found), *set(explanation.node_notes).difference(message.notes))
+    """Remove the hints that a later response omits because the node has since found a suitable record."""
+    still_unknown = {field.name for field in message.unknown_fields}
+    later_hints = hints_in(message)
+
+    def still_applies(hint: Hint) -> bool:
+        if hint.text in explanation.node_notes:
+            return any(_may_be_same(hint, later) for later in later_hints)
+        return hint.code != HintCode.UNKNOWN_FIELD or hint.values["field"] in still_unknown
+
+    remaining = replace_hints(explanation, filter(still_applies, explanation.hints))
     return replace(
-        explanation,
-        notes=tuple(note for note in explanation.notes if not note.startswith(refuted_starts)),
-        unknown_fields=tuple(name for name in explanation.unknown_fields if name not in found),
-        node_notes=tuple(note for note in explanation.node_notes if note in message.notes),
+        remaining,
+        unknown_fields=tuple(name for name in explanation.unknown_fields if name in still_unknown),
+        node_notes=tuple(note for note in explanation.node_notes if note in remaining.notes),
     )
 
 
-def _start_of_note(unknown_field: str) -> str:
-    return f"the field {unknown_field!r} has no value"  # the page knows these words (static/explanation.js)
+def _may_be_same(first: Hint, second: Hint) -> bool:
+    if first.code and second.code:
+        return (first.code, first.values) == (second.code, second.values)
+    if first.code or second.code:
+        return True  # one is from a 0.5 node, so they cannot be compared; err on the side of keeping the hint
+    return first == second
 
 
-def _unknown_field_note(field: pb.UnknownField) -> str:
-    note = f"{_start_of_note(field.name)} in the newest {field.searched_records:,} records"
-    # Writers choose the similar names. repr() escapes what could control a terminal.
+def _unknown_field_hint(field: pb.UnknownField) -> Hint:
+    text = f"field {field.name!r} has no value in the newest {field.searched_records:,} records"
+    # The similar names come from untrusted payloads, so use repr() to escape terminal control characters.
     similar = ", ".join(map(repr, field.similar))
     if field.is_object:
         examples = f", such as {similar}" if similar else ""
-        return f"{note}: it is an object; name a field inside it{examples}"
-    if similar:
-        return f"{note}; similar: {similar}"
-    return f"{note}; check its name, or put a text with a colon in double quotes"
+        text += f" because it is an object; specify a nested field{examples}"
+    elif similar:
+        text += f"; similar fields: {similar}"
+    else:
+        text += "; check the spelling, or use double quotes to search for text that contains a colon"
+    return HintCode.UNKNOWN_FIELD.hint(text, field=field.name, searched_records=field.searched_records)
 
 
-def with_notes(explanation: Explanation, notes: Iterable[str]) -> Explanation:
-    """Return the explanation with these notes added, each once."""
-    return replace(explanation, notes=tuple(dict.fromkeys([*explanation.notes, *notes])))
+def replace_hints(explanation: Explanation, hints: Iterable[Hint]) -> Explanation:
+    """Return a copy with exactly these hints, deduplicated, and the corresponding ``notes``."""
+    unique = tuple(dict.fromkeys(hints))
+    return replace(explanation, hints=unique, notes=tuple(hint.text for hint in unique))
 
 
-def with_stale_note(explanation: Explanation, response: Response) -> Explanation:
-    """Return the explanation, with a note if the node of this response may lack the newest records."""
-    return with_notes(explanation, [_STALE]) if response.stale else explanation
+def with_hints(explanation: Explanation, hints: Iterable[Hint]) -> Explanation:
+    """Return a copy with these hints appended, skipping duplicates."""
+    return replace_hints(explanation, [*explanation.hints, *hints])
+
+
+def with_stale_hint(explanation: Explanation, response: Response) -> Explanation:
+    """Add a hint if the responding node may be missing the newest records."""
+    return with_hints(explanation, [_STALE]) if response.stale else explanation
+
+
+def for_offsets(hint: Hint, offsets: range) -> Hint:
+    """Return a copy of the hint that states which offsets it applies to."""
+    values = {**hint.values, "from_offset": str(offsets.start), "before_offset": str(offsets.stop)}
+    return Hint(hint.code, f"offsets {offsets.start} to {offsets[-1]}: {hint.text}", values)
 
 
 def explanation_json(explanation: Explanation) -> dict[str, object]:
-    """Return the members of the JSON object, for the command line and the gateway."""
+    """Return the JSON representation used by the CLI and the gateway."""
     return {
         "query": explanation.query,
         "clock": explanation.clock,
         "notes": list(explanation.notes),
+        "hints": list(map(hint_json, explanation.hints)),
         "unknown_fields": list(explanation.unknown_fields),
         "has_undated": explanation.has_undated,
         "streams": list(explanation.streams),
@@ -166,7 +209,7 @@ def explanation_json(explanation: Explanation) -> dict[str, object]:
 
 
 def check_explained(match: pb.Filter, response: Response) -> None:
-    """Raise Unavailable if the node may have ignored part of the filter. Nothing of such a response may be used."""
+    """Raise Unavailable if the node may have ignored part of the filter, which makes the response unusable."""
     if not response.HasField("explanation"):
         raise old_release_error()
     if match.streams and set(match.streams) != set(response.explanation.streams):
@@ -174,17 +217,17 @@ def check_explained(match: pb.Filter, response: Response) -> None:
 
 
 def old_release_error() -> Unavailable:
-    """Return the error for an unsupported node. It is worth a retry, because another node may be upgraded."""
+    """Return the error for an unsupported node. It is retryable because another node may already be upgraded."""
     return Unavailable(
-        "the node or its master runs a release before 0.5, without queries, counts, streams and the time of events;"
-        " upgrade the nodes",
+        "the node or its master runs a release before 0.5, which does not support queries, counts, streams or event"
+        " times; upgrade the nodes",
         variant=ErrorVariant.OLD_RELEASE,
     )
 
 
-async def may_miss_dropped(match: Filter, begin: int, read_page: ReadPage) -> bool:
-    """Return whether records below ``begin``, which retention has dropped, might have matched. Raises ServiceError."""
-    if begin and match.since_ms and match.clock == "arrival":  # only the times of arrival are in the order of offsets
+async def may_miss_deleted(match: Filter, begin: int, read_page: ReadPage) -> bool:
+    """Return whether deleted records below the start offset ``begin`` might have matched. Raises ServiceError."""
+    if begin and match.since_ms and match.clock == "arrival":  # only arrival times are ordered by offset
         request = pb.ListRequest(from_offset=begin, limit=1, filter=pb.Filter(include_system=True))
         with suppress(OffsetExpired):
             page = await read_page(request)
@@ -193,80 +236,92 @@ async def may_miss_dropped(match: Filter, begin: int, read_page: ReadPage) -> bo
     return begin > 0
 
 
+def deleted_hint(begin: int, details: str) -> Hint:
+    """Return the hint for a result that excludes the deleted records below the start offset ``begin``."""
+    return HintCode.RECORDS_DELETED.hint(f"older records were deleted and are not included: {details}", begin=begin)
+
+
 def expiry_reason(error: OffsetExpired) -> str:
-    """Return the error's text without the expired offset, for a user who has asked for none."""
+    """Return the error message without its leading clause, which names an offset that the user did not request."""
     _, _, reason = error.message.partition(": ")
-    return reason
+    return reason or error.message
 
 
 async def retention_hint(begin: int, read_page: ReadPage) -> str:
-    """Return a node's description of where the log begins, and where to find older records.
+    """Return a node's description of where the log starts and where to find older records.
 
-    It comes from the error for an expired offset, because a limited token cannot read the oldest record's date.
+    The description is taken from an OffsetExpired error, because a stream-limited token cannot read the oldest record
+    to find its date.
     """
     with suppress(ServiceError):
         try:
             await read_page(pb.ListRequest(from_offset=0, before_offset=0))
         except OffsetExpired as error:
-            if error.offset == begin:  # another node may have answered
+            if error.offset == begin:  # a different node may have responded
                 return expiry_reason(error)
-    return f"the log begins at offset {begin}"
+    return f"the log starts at offset {begin}"
 
 
-async def further_notes(
+async def further_hints(
     match: Filter, explanation: Explanation, read_page: ReadPage, *, is_empty: bool, offsets: range = range(MAX_INT64)
-) -> list[str]:
-    """Return the notes on an answer that its explanation does not have. A probe that fails costs no answer.
+) -> list[Hint]:
+    """Return additional hints for a result, probing where necessary. A failed probe does not fail the search.
 
     Args:
-        match: The filter of the question.
-        explanation: That of the answer.
-        read_page: Makes one call of List.
-        is_empty: Whether no record has matched.
-        offsets: Those that the answer covers.
+        match: The search filter.
+        explanation: The result's explanation so far.
+        read_page: Sends one List request.
+        is_empty: Whether the search matched no records.
+        offsets: The offsets that the result covers.
     """
     if match.since_ms >= match.until_ms:
-        return [_NO_TIME]
-    notes = []
+        return [_EMPTY_TIME_RANGE]
+    hints = []
     if is_empty and match.has_times:
         other_clock = "event" if match.clock == "arrival" else "arrival"
         if await _has_match(replace(match, clock=other_clock), offsets, read_page):
-            notes.append(_BY_OTHER_CLOCK[other_clock])
-    if is_empty and not notes and not explanation.unknown_fields:  # there is no likelier cause
+            hints.append(HintCode.OTHER_CLOCK.hint(_OTHER_CLOCK_TEXTS[other_clock], clock=other_clock))
+    if is_empty and not hints and not explanation.unknown_fields:  # no specific cause found, so offer general advice
         if match.id and not stream_of(match.id):
-            notes.append(ID_HAS_STREAM)
+            hints.append(HintCode.ID_WITHOUT_STREAM.hint(ID_HAS_STREAM))
         if explanation.has_arrival_range:
-            notes.append(_ARRIVAL)
+            hints.append(_ARRIVAL_TIME)
         if explanation.has_exact_values:
-            notes.append(_EXACT_VALUES)
+            hints.append(_EXACT_VALUES)
         if explanation.has_words:
-            notes.append(_WHOLE_WORDS)
-    if note := await _unseen_records_note(match, explanation, offsets, read_page):
-        notes.append(note)
-    return notes
+            hints.append(_WHOLE_WORDS)
+    if hint := await _unsearchable_hint(match, explanation, offsets, read_page):
+        hints.append(hint)
+    return hints
 
 
-async def _unseen_records_note(match: Filter, explanation: Explanation, offsets: range, read_page: ReadPage) -> str:
-    """Return a note if the range has records into which the question cannot look; otherwise ""."""
+async def _unsearchable_hint(
+    match: Filter, explanation: Explanation, offsets: range, read_page: ReadPage
+) -> Hint | None:
+    """Return a hint if the range contains, or may contain, records whose content the query cannot inspect."""
     if not all(field.startswith("@header.") for field in explanation.fields):
         query = "@encrypted:true OR @unparsed:true"
-        records = "encrypted or unparsed records, whose fields no query sees"
+        records = "encrypted or unparsed records, whose fields cannot be searched"
     elif explanation.has_words:
         query = "@encrypted:true"
-        records = "encrypted records, whose words no query sees"
+        records = "encrypted records, whose text cannot be searched"
     else:
-        return ""
+        return None
     probe = replace(match, query=query, texts=())
-    if match.clock == "event":  # the time of such an event is hidden, too
+    if match.clock == "event":  # the event time of such records is unreadable too
         probe = replace(probe, since_ms=0, until_ms=MAX_INT64)
     has_match = await _has_match(probe, offsets, read_page)
     if has_match is None:
-        return f"not all of the range was checked for {records}; to find any: {query}"
-    return f"the range has {records}; to find them: {query}" if has_match else ""
+        text = f"the range was not fully checked for {records}; to find any, search for {query}"
+        return HintCode.MAYBE_UNSEARCHABLE.hint(text, query=query)
+    if has_match:
+        text = f"the range contains {records}; to find them, search for {query}"
+        return HintCode.UNSEARCHABLE.hint(text, query=query)
+    return None
 
 
 async def _has_match(match: Filter, offsets: range, read_page: ReadPage) -> bool | None:
-    """Return whether a record at these offsets matches, or None if a probe cannot find that out."""
+    """Return whether any record in the range matches, or None if the probe is inconclusive."""
     before_offset = offsets.stop
     with suppress(ServiceError):
         for _ in range(PROBE_CALLS):

@@ -1,4 +1,4 @@
-"""Message ids: UUIDv7 (RFC 9562, section 5.7), ascending within a process unless two calls overlap."""
+"""UUIDv7 message IDs (RFC 9562, section 5.7), monotonic within a process unless two calls overlap."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from collections.abc import Callable
 
 from replicad.net import threads
 
-_LOW_BITS = 48  # the last group of a UUID's text, used as a counter
-_SEED_BITS = 47  # the counter starts below 2**47, so a millisecond has at least 2**47 ids
+_LOW_BITS = 48  # the last group of the UUID, used as a counter
+_SEED_BITS = 47  # the counter starts below 2**47, leaving at least 2**47 IDs per millisecond
 _TIME_BITS = 48
-_RAND_A_BITS = 12  # of the third group, after the version
-_RAND_B_BITS = 14  # of the fourth group, after the variant
+_RAND_A_BITS = 12  # in the third group, after the version
+_RAND_B_BITS = 14  # in the fourth group, after the variant
 _VERSION_7 = 0x7000
 _VARIANT = 0x8000
 
@@ -23,14 +23,14 @@ def _now_ms() -> int:
 
 
 class UuidV7Source:
-    """Creates UUIDv7 texts, each greater than all before it, even if the clock stands still or steps back.
+    """Generates strictly increasing UUIDv7 strings, even if the clock stalls or steps backwards.
 
-    Within a millisecond the last 48 bits count up from a random start, and the other 26 random bits stay the same
-    (RFC 9562, section 6.2, method 1). Ids of one millisecond share their first 24 characters, which makes many ids
-    fast.
+    Within a millisecond, the last 48 bits count up from a random seed and the other 26 random bits stay fixed (RFC
+    9562, section 6.2, method 1). IDs from the same millisecond therefore share their first 24 characters, which makes
+    bulk generation fast.
 
-    The methods are thread-safe, and never wait: a signal handler may call them while its own thread is in them. A call
-    that overlaps another one gets ids of a new source, which are unique, but in no order with the others.
+    The methods are thread-safe and never block, because a signal handler may re-enter them. An overlapping call uses a
+    temporary generator, whose IDs are unique but unordered relative to the others.
     """
 
     def __init__(
@@ -39,16 +39,16 @@ class UuidV7Source:
         self._now_ms = now_ms
         self._random_bits = random_bits
         self._lock = threads.Lock()
-        self._ms = -1  # the time in the prefix; -1 makes the next call begin a new one
+        self._ms = -1  # the timestamp in the prefix; -1 forces a new prefix
         self._prefix = ""  # all groups but the last
-        self._low = 0  # the last group of the next id
+        self._low = 0  # the last group of the next ID
 
     def one(self) -> str:
-        """Return a new id."""
+        """Return a new ID."""
         return self.many(1)[0]
 
     def many(self, count: int) -> list[str]:
-        """Return ``count`` new ids, ascending."""
+        """Return ``count`` new IDs in ascending order."""
         if not self._lock.acquire(blocking=False):
             return UuidV7Source(now_ms=self._now_ms, random_bits=self._random_bits).many(count)
         try:
@@ -59,17 +59,17 @@ class UuidV7Source:
         return [f"{prefix}{counter:012x}" for counter in range(low, low + count)]
 
     def _take(self, count: int) -> int:
-        """Reserve ``count`` values of the last group and return the first."""
+        """Reserve ``count`` counter values and return the first."""
         now_ms = self._now_ms()
         if now_ms > self._ms or self._low + count >= 1 << _LOW_BITS:
-            self._begin(max(now_ms, self._ms + 1))  # runs ahead of the clock if the counter is used up
+            self._start_millisecond(max(now_ms, self._ms + 1))  # runs ahead of the clock if the counter is exhausted
         low = self._low
         self._low += count
         return low
 
-    def _begin(self, ms: int) -> None:
-        """Choose the prefix and the start of the counter for a new millisecond."""
-        bits = self._random_bits(_RAND_A_BITS + _RAND_B_BITS + _SEED_BITS)  # one call, because each is a system call
+    def _start_millisecond(self, ms: int) -> None:
+        """Choose the prefix and counter seed for a new millisecond."""
+        bits = self._random_bits(_RAND_A_BITS + _RAND_B_BITS + _SEED_BITS)  # draw all bits in one system call
         bits, seed = divmod(bits, 1 << _SEED_BITS)
         rand_a, rand_b = divmod(bits, 1 << _RAND_B_BITS)
         time_text = f"{ms % (1 << _TIME_BITS):012x}"
@@ -78,11 +78,11 @@ class UuidV7Source:
         self._low = seed
 
     def forget(self) -> None:
-        """Start again, in a forked child process: it would otherwise create the same ids as its parent."""
+        """Reset the state in a forked child, which would otherwise generate the same IDs as its parent."""
         self._lock = threads.Lock()
         self._ms = -1
 
 
-#: Used by all clients of the process.
+#: Shared by all clients in the process.
 PROCESS_IDS = UuidV7Source()
 os.register_at_fork(after_in_child=PROCESS_IDS.forget)

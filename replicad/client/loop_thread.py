@@ -1,12 +1,9 @@
-"""The thread with the event loop of a blocking client.
+"""The background thread that runs a blocking client's event loop.
 
-A caller wraps a coroutine in a :class:`Call`, appends it to a queue, wakes the loop, and waits for the call's flag.
-``asyncio.run_coroutine_threadsafe`` would do the same, but with locks. A signal handler or ``__del__`` can call the
-client in the middle of another call, and would then wait for a lock that its own thread holds. So nothing here waits
-for a lock, and the order of the assignments matters. :mod:`replicad.net.threads` has the rules.
-
-``never_free`` is no leak in this process: it only keeps a forked child from freeing objects that share sockets with its
-parent.
+A caller wraps a coroutine in a :class:`Call`, queues it, wakes the loop and waits on the call's flag.
+``asyncio.run_coroutine_threadsafe`` does the same, but uses locks. A signal handler or ``__del__`` that re-entered the
+client would deadlock on a lock held by its own thread. This module therefore never blocks on a lock, which makes the
+order of assignments significant. See :mod:`replicad.net.threads` for the rules.
 """
 
 from __future__ import annotations
@@ -23,7 +20,7 @@ from replicad.net import os_fork, threads
 
 T = TypeVar("T")
 
-CLOSE_TIMEOUT_S = 2.0  # how long close() waits for running calls: more than the longest delay between two retries
+CLOSE_TIMEOUT_S = 2.0  # how long close() waits for running calls; exceeds the maximum retry delay
 
 
 class Call(Generic[T]):
@@ -35,23 +32,23 @@ class Call(Generic[T]):
         self._task: asyncio.Task[T] | None = None
         self._ended = threads.Flag()
 
-    def begin(self) -> None:
-        """Start the coroutine, in the loop's thread."""
+    def start(self) -> None:
+        """Start the coroutine. Must be called in the loop's thread."""
         self._task = asyncio.create_task(self._coroutine)
         self._task.add_done_callback(self._end)
 
-    def refuse(self) -> None:
-        """End the call without starting it."""
+    def reject(self) -> None:
+        """Complete the call without running the coroutine."""
         self._coroutine.close()
         self._ended.set()
 
     def _end(self, task: asyncio.Task[T]) -> None:
         if not task.cancelled():
-            task.exception()  # or asyncio logs it if the caller has left
+            task.exception()  # retrieve it, or asyncio logs it when the caller is gone
         self._ended.set()
 
     def cancel(self) -> bool:
-        """Cancel the coroutine, from any thread. Return True, as a future does."""
+        """Cancel the coroutine from any thread. Returns True, like ``Future.cancel``."""
         self._thread.call_soon(self._cancel_task)
         return True
 
@@ -60,10 +57,10 @@ class Call(Generic[T]):
             self._task.cancel()
 
     def result(self, timeout_s: float | None = None) -> T:
-        """Wait, and return the result or raise the error of the coroutine. Cancels it if the wait is interrupted."""
+        """Wait for the coroutine and return its result or raise its error. An interrupted wait cancels it."""
         try:
             if self._thread.is_current:
-                raise RuntimeError("the client's own thread cannot wait for a call; make it in another thread")
+                raise RuntimeError("cannot make a blocking call from the client's own thread; use another thread")
             if not self._ended.wait_yielding(timeout_s):
                 raise _unknown_outcome("the client's thread is blocked; the caller may hold a lock that it needs")
         except BaseException:
@@ -77,25 +74,25 @@ class Call(Generic[T]):
 
 
 def _unknown_outcome(text: str) -> Unavailable:
-    """Return the error for a call that may have begun: if it is a post, its message may be in the log."""
+    """Return the error for a call that may have started, so that a posted message may be in the log."""
     error = Unavailable(text)
     error.applied = Applied.UNKNOWN
     return error
 
 
 class LoopThread:
-    """Runs calls in their order. The first one starts the thread, so a parent that only creates a client has none."""
+    """Starts calls in FIFO order. The thread starts on the first call, so merely creating a client spawns none."""
 
     def __init__(self, close_client: Callable[[], Coroutine[object, object, None]], *, is_closed: bool) -> None:
         self.is_closed = is_closed
         self._close_client = close_client
-        self._calls: deque[Call[Any]] = deque()  # that have not begun; whoever takes one out begins or refuses it
+        self._calls: deque[Call[Any]] = deque()  # not yet started; whoever pops a call must start or reject it
         self._loop: asyncio.AbstractEventLoop | None = None
-        self._id: int | None = None  # of the thread, while it runs
-        self._running = threads.Lock()  # held by the thread; nobody waits for it
+        self._id: int | None = None  # the thread ID, while it is running
+        self._running = threads.Lock()  # held by the thread; only ever acquired without blocking
         self._is_started = False
-        self._closers: list[threads.Flag] = []  # a flag for each call of close(); the thread sets them at its end
-        self._serves = False  # the thread runs, and has not begun to shut down
+        self._closers: list[threads.Flag] = []  # one flag per close() call, set when the thread exits
+        self._serves = False  # the thread is running and not yet shutting down
         self._has_ended = False
 
     @property
@@ -107,11 +104,11 @@ class LoopThread:
         if not (self._is_started or self.is_closed):
             if not threads.start(self._run):
                 coroutine.close()
-                raise Unavailable("the client cannot start its thread: the program ends, or has too many threads")
+                raise Unavailable("the client cannot start its thread: the program is exiting or has too many threads")
             self._is_started = True
         call = Call(self, coroutine)
-        # Append before the test of is_closed. Otherwise the thread could end in between, and nobody would begin or
-        # refuse this call.
+        # Append before checking is_closed. Otherwise the thread could exit in between, and the call would never be
+        # started or rejected.
         self._calls.append(call)
         if self.is_closed:
             self._take_calls()
@@ -125,9 +122,9 @@ class LoopThread:
             self._loop.call_soon_threadsafe(callback)
 
     def close(self) -> None:
-        """End all calls and the thread, and wait for that."""
+        """Terminate all calls, stop the thread and wait for it to exit."""
         ended = threads.Flag()
-        # Register first. If the thread ends at this moment, either it sets our flag, or we see _has_ended below.
+        # Register first, so that if the thread exits right now, it either sets our flag or we see _has_ended below.
         self._closers.append(ended)
         self.is_closed = True
         self.call_soon(self._stop)
@@ -135,24 +132,24 @@ class LoopThread:
             ended.wait_yielding()
 
     def _stop(self) -> None:
-        """End ``run_forever``. A second close() must not stop the loop again while it shuts down."""
+        """Stop ``run_forever``. A second close() must not stop the loop again during shutdown."""
         loop = self._loop
         if loop is not None and self._serves:
             loop.stop()
 
     def _take_calls(self) -> None:
-        """Begin all queued calls. After close(), refuse them instead, which any thread may do."""
-        with suppress(IndexError):  # the queue is empty; another thread could empty it between a test and popleft()
+        """Start all queued calls. After close(), reject them instead, which is safe from any thread."""
+        with suppress(IndexError):  # queue empty; checking before popleft() would race with other threads
             while True:
                 call = self._calls.popleft()
                 if self.is_closed:
-                    call.refuse()
+                    call.reject()
                 else:
-                    call.begin()
+                    call.start()
 
     def _run(self) -> None:
         """Run the loop until close(). This is the thread's main function."""
-        if not self._running.acquire(blocking=False):  # two callers have each started a thread; only one stays
+        if not self._running.acquire(blocking=False):  # two callers raced to start a thread; keep only one
             return
         self._id = threads.current_id()
         self._serves = True
@@ -160,7 +157,7 @@ class LoopThread:
             loop = os_fork.never_free(_Loop())
             loop.set_default_executor(_Executor())
             self._loop = loop
-            loop.call_soon(self._take_calls)  # those that were queued before the loop existed
+            loop.call_soon(self._take_calls)  # pick up calls queued before the loop existed
             if not self.is_closed:
                 loop.run_forever()
             self._serves = False
@@ -176,11 +173,11 @@ class LoopThread:
                 closer.set()
 
     async def _shut_down(self) -> None:
-        """Close the client, and end all tasks and generators of the loop."""
+        """Close the client, cancel the remaining tasks and finalize async generators."""
         await self._close_client()
         others = asyncio.all_tasks() - {asyncio.current_task()}
         if others:
-            await asyncio.wait(others, timeout=CLOSE_TIMEOUT_S)  # they notice that the client was closed
+            await asyncio.wait(others, timeout=CLOSE_TIMEOUT_S)  # let them notice that the client is closed
         for task in others:
             task.cancel()
         await asyncio.gather(*others, return_exceptions=True)
@@ -188,7 +185,10 @@ class LoopThread:
 
 
 class _Loop(asyncio.SelectorEventLoop):
-    """Drops callbacks after it is closed. gRPC reports the end of a connection attempt late, from any other loop."""
+    """An event loop that discards callbacks once it is closed.
+
+    gRPC can report the completion of a connection attempt late, from any other loop.
+    """
 
     def call_soon_threadsafe(self, callback: Callable[..., object], *args: Any, context: Any = None) -> asyncio.Handle:  # type: ignore[override]
         try:
@@ -200,11 +200,11 @@ class _Loop(asyncio.SelectorEventLoop):
 
 
 class _Executor(ThreadPoolExecutor):
-    """Encrypts large payloads. It does so in the loop's thread if its own would be greenlets, or cannot start."""
+    """Executor for encrypting large payloads. Runs work inline if threads would be greenlets or cannot start."""
 
     def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
         if not threads.is_patched():
-            with suppress(RuntimeError):  # an executor takes no work in a function of atexit
+            with suppress(RuntimeError):  # executors reject work from atexit handlers
                 return super().submit(fn, *args, **kwargs)
         finished: Future[T] = Future()
         finished.set_result(fn(*args, **kwargs))

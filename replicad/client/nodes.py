@@ -1,14 +1,10 @@
-"""Choose a node, call it, and retry on the next one. The library, the command line and the gateway all call this way.
+"""Node selection, retries and failover for the client library, the CLI and the gateway.
 
-* :meth:`Nodes.call` is for any method of :mod:`replicad.wire.rpcs` with one request and one response.
-* A post also remembers whether any attempt may have been "applied", which means that the message is in the log.
-* A read continues where its last call has ended. It avoids "stale" nodes, which are not in sync with a master.
+* :meth:`Nodes.call` handles any unary method in :mod:`replicad.wire.rpcs`.
+* Posts additionally track whether any attempt may have been applied, that is, appended to the log.
+* Reads resume where the previous RPC stopped, and avoid stale nodes, which are out of sync with the master.
 
-Only the stream of posts has a loop of its own (:mod:`replicad.client.post.poster`), with the same connections and
-rules.
-
-A tail is a read that waits for new records without end. A cursor keeps the position of a read. A cosignature is a
-node's signature on the size and hash of the log; the master collects them for proofs.
+Streamed posts have a separate retry loop (:mod:`replicad.client.post.poster`) with the same connections and rules.
 """
 
 from __future__ import annotations
@@ -57,19 +53,19 @@ CosignRequestT = TypeVar("CosignRequestT", pb.ReceiptRequest, pb.CheckpointReque
 SearchRequestT = TypeVar("SearchRequestT", bound=pb.ListRequest | pb.CountRequest | pb.FieldsRequest)
 SearchResponseT = TypeVar("SearchResponseT", bound=pb.ListResponse | pb.CountResponse | pb.FieldsResponse)
 
-#: Called with an error if no node has served a tail for the client's timeout, and with None when one does again.
+#: Called with an error when a tail's outage outlasts the client's timeout, and with None when the tail resumes.
 OnOutage = Callable[[ServiceError | None], None]
 
-TAIL_SILENCE_S = 10.0  # a tail leaves a node that is silent for this long; even an idle one answers each second
-MIN_ATTEMPT_S = 1.0  # the shortest wait for an answer
-GRACE_S = 1.0  # extra time for the last attempt of a post, so that the master's own timeout is reported
-COSIGN_PART = 0.8  # the master may wait for cosignatures for this part of an attempt's time
-STALE_S = 5.0  # if all nodes are stale, one of them is used for this long before the others are asked again
-MAX_DOUBLINGS = 6  # of a wait: enough for the largest record, 64 MiB, at 1 Mbit/s
+TAIL_SILENCE_S = 10.0  # a tail fails over after this much silence; even idle nodes respond every second
+MIN_ATTEMPT_S = 1.0  # minimum per-attempt timeout
+GRACE_S = 1.0  # extra time for a post's last attempt, so that the master's own timeout error can arrive
+COSIGN_PART = 0.8  # the fraction of an attempt's timeout that the master may spend collecting cosignatures
+STALE_S = 5.0  # if all nodes are stale, how long to use one before rechecking the others
+MAX_DOUBLINGS = 6  # maximum timeout doublings: enough for the largest record (64 MiB) at 1 Mbit/s
 
 
 class Nodes:
-    """Sends calls to one node until it fails, then to the next one."""
+    """Sends requests to one node until it fails, then moves on to the next."""
 
     def __init__(
         self,
@@ -82,17 +78,17 @@ class Nodes:
         availability: Availability | None = None,
         tail_silence_s: float = TAIL_SILENCE_S,
     ) -> None:
-        """Begin with the first address.
+        """Start with the first address.
 
         Args:
-            addresses: HOST:PORT of the nodes.
-            connections: The connections to use, which several instances can share.
-            timeout_s: The time for all attempts of a call.
-            attempt_s: The time for one attempt. Default: an equal part for each node, so that a node that hangs leaves
-                time for the others.
-            should_retry: Returns whether an error is worth a retry.
+            addresses: HOST:PORT of each node.
+            connections: The connection pool, which can be shared between instances.
+            timeout_s: The total timeout for a request, including retries.
+            attempt_s: The per-attempt timeout. By default, ``timeout_s`` is divided evenly among the nodes, so that a
+                hung node leaves time to try the others.
+            should_retry: Returns whether an error is retryable.
             availability: Where to report outages.
-            tail_silence_s: How long a tail waits for a response before it leaves the node.
+            tail_silence_s: How long a tail waits for a response before failing over.
         """
         self._rng = Random()  # noqa: S311 - jitter
         self.route = Route(addresses, self._rng)
@@ -106,15 +102,15 @@ class Nodes:
         self._tail_silence_s = tail_silence_s
 
     def others(self) -> list[Nodes]:
-        """Return an instance for each address but the current one, with the time of one attempt for each call."""
+        """Return a single-node instance for every other address, with the per-attempt timeout as its total timeout."""
         addresses = [address for address in self.route.addresses if address != self.route.current]
         return [Nodes([address], self._connections, timeout_s=self._attempt_s) for address in addresses]
 
     async def retry(self, attempt: Callable[[Connection, float], Awaitable[T]], timeout_s: float | None = None) -> T:
-        """Return the first result of ``attempt(connection, seconds left)``. Raises the last ServiceError."""
+        """Call ``attempt(connection, seconds_left)`` until it succeeds. Raises the last ServiceError on giving up."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + (self._timeout_s if timeout_s is None else timeout_s)
-        last_answer = ""  # of a node
+        last_node_error = ""  # the most recent error message sent by a node
         while True:
             address = self.route.current
             candidates = self._candidates()
@@ -129,16 +125,16 @@ class Nodes:
                 delay_s = self._choose_node_and_delay(error, address)
                 if loop.time() + delay_s >= deadline:
                     self._availability.failed(error)
-                    # The last attempt may have had only a moment. Its timeout must not hide the cause.
-                    if last_answer and type(error) is Unavailable and not (error.from_node or error.variant):
-                        raise Unavailable(f"{error.message} (last answer: {last_answer})") from error
+                    # The last attempt may have had almost no time, so don't let its timeout hide the real cause.
+                    if last_node_error and type(error) is Unavailable and not (error.from_node or error.variant):
+                        raise Unavailable(f"{error.message} (last response: {last_node_error})") from error
                     raise
                 if error.from_node:
-                    last_answer = error.message
+                    last_node_error = error.message
                 await asyncio.sleep(delay_s)
             else:
                 self.route.succeeded()
-                self._availability.answered()
+                self._availability.succeeded()
                 return result
 
     async def call(
@@ -149,16 +145,16 @@ class Nodes:
         token: str | None = None,
         timeout_s: float | None = None,
     ) -> ResponseT:
-        """Return the response of the first node that serves the request.
+        """Return the response from the first node that serves the request.
 
         Args:
             rpc: The method, from :mod:`replicad.wire.rpcs`.
-            request: Its request. It must be safe to repeat, because an attempt without an answer is retried.
-            token: The token to send instead of the client's own.
-            timeout_s: The time for all attempts, instead of the default.
+            request: The request message. It must be idempotent, because it is retried if no response arrives.
+            token: Overrides the client's token.
+            timeout_s: Overrides the total timeout.
 
         Raises:
-            ServiceError: The error of the last attempt.
+            ServiceError: The error from the last attempt.
             PeerError: The response is malformed.
         """
         return await self.retry(partial(self._call_once, rpc, request, token=token), timeout_s)
@@ -172,18 +168,19 @@ class Nodes:
         *,
         token: str | None,
     ) -> ResponseT:
-        """Make one attempt of a request that is safe to repeat."""
+        """Make a single attempt at an idempotent request."""
         try:
             return await connection.call(rpc, request, token=token, timeout_s=min(left_s, self._attempt_s))
-        except OutcomeUnknown as exc:  # a worker has forwarded the request, and has lost the master's answer
+        except OutcomeUnknown as exc:  # a worker forwarded the request but lost the master's response
             raise Unavailable(exc.message) from exc
 
     async def call_for_cosignatures(
         self, rpc: Rpc[CosignRequestT, ResponseT], request: CosignRequestT, *, token: str | None = None
     ) -> ResponseT:
-        """Return the response to a request for cosignatures, within ``request.timeout_ms`` if it has one.
+        """Send a request that needs cosignatures, honoring ``request.timeout_ms`` if it is set.
 
-        The master gives up before each attempt ends, so that the error names the nodes that are missing.
+        The master's timeout is shorter than each attempt's, so that its error, which lists the missing nodes, arrives
+        in time.
         """
 
         def attempt(connection: Connection, left_s: float) -> Awaitable[ResponseT]:
@@ -194,17 +191,17 @@ class Nodes:
         return await self.retry(attempt, _seconds_or_none(request.timeout_ms))
 
     async def page(self, request: pb.ListRequest, *, token: str | None = None) -> pb.ListResponse:
-        """Return a page of records, as :meth:`search` does."""
+        """Return a page of records; see :meth:`search`."""
         return await self.search(rpcs.LIST, request, token=token)
 
     async def search(
         self, rpc: Rpc[SearchRequestT, SearchResponseT], request: SearchRequestT, *, token: str | None = None
     ) -> SearchResponseT:
-        """Return one response of List, Count or Fields. Raises ServiceError, PeerError.
+        """Return one List, Count or Fields response. Raises ServiceError, PeerError.
 
-        It is from a node that understands the whole request, and that is in sync if there is such a node.
+        The response comes from a node that supports the entire request, and from an in-sync node if there is one.
         """
-        address = ""  # of the node that has answered
+        address = ""  # the node that responded
 
         async def attempt(connection: Connection, left_s: float) -> SearchResponseT:
             nonlocal address
@@ -225,9 +222,9 @@ class Nodes:
                 return response
 
     async def post(self, request: pb.PostRequest, *, token: str | None = None) -> pb.PostResponse:
-        """Post one message with a call of its own, within ``request.timeout_ms`` if it has one.
+        """Post one message in a unary RPC, honoring ``request.timeout_ms`` if it is set.
 
-        Raises ServiceError, whose ``applied`` covers all attempts.
+        Raises ServiceError, whose ``applied`` attribute accounts for all attempts.
         """
 
         async def send(connection: Connection, wait_s: float) -> pb.PostResponse:
@@ -239,9 +236,9 @@ class Nodes:
     async def post_batch(
         self, request: pb.PostStreamRequest, *, token: str | None = None
     ) -> list[pb.PostResponse | ServiceError]:
-        """Post several messages with one call, and return a result for each. Otherwise as :meth:`post`.
+        """Like :meth:`post`, but send several messages in one RPC and return a result for each.
 
-        All messages are sent again if the error of one is worth a retry.
+        If any message fails with a retryable error, all of them are resent.
         """
         attempts = 0
 
@@ -261,17 +258,19 @@ class Nodes:
             ]
             self._raise_if_temporary(results)
             for index, result in enumerate(results):
-                if attempts > 1 and isinstance(result, Forbidden):  # the token may have had the stream until now
-                    results[index] = OutcomeUnknown(f"an earlier attempt may be stored (last error: {result.message})")
+                if attempts > 1 and isinstance(result, Forbidden):  # stream access may just have been revoked
+                    results[index] = OutcomeUnknown(
+                        f"an earlier attempt may have been stored (last error: {result.message})"
+                    )
             return results
 
         return await self._post(request, send)
 
     async def post_frame(self, frame: PostFrame, *, master: str, token: str | None = None) -> list[PostResult]:
-        """Post as :meth:`post_batch` does, in the library's own encoding, which costs much less for each message.
+        """Like :meth:`post_batch`, but use the library's internal encoding, which is much cheaper per message.
 
-        Only the master accepts that encoding, and ``master`` is its last known address. Any other node gets the public
-        one, which it forwards. So the caller need not be able to reach the master.
+        Only the master, last seen at the address ``master``, accepts this encoding. Other nodes are sent the public
+        encoding, which they forward, so the caller does not need to reach the master directly.
         """
 
         async def send(connection: Connection, wait_s: float) -> list[PostResult]:
@@ -292,14 +291,14 @@ class Nodes:
         return await self._post(frame, send)
 
     def _raise_if_temporary(self, results: Sequence[object]) -> None:
-        """Raise an error for a whole call if the result of one of its messages is an error that is worth a retry."""
+        """Fail the whole request if any message failed with a retryable error."""
         errors = [result for result in results if isinstance(result, ServiceError)]
         temporary = [error for error in errors if self._should_retry(error)]
         if not temporary:
             return
-        # The error may say "not applied" only if that holds for all messages.
-        refused = [error for error in errors if error.applied is Applied.NO]
-        if len(refused) == len(results):
+        # Report "not applied" only if that is true of every message.
+        rejected = [error for error in errors if error.applied is Applied.NO]
+        if len(rejected) == len(results):
             raise temporary[0]
         raise OutcomeUnknown(temporary[0].message)
 
@@ -308,7 +307,7 @@ class Nodes:
         request: pb.PostRequest | pb.PostStreamRequest | PostFrame,
         send: Callable[[Connection, float], Awaitable[T]],
     ) -> T:
-        """Return the first result of ``send(connection, seconds to wait)``, which sends the request once."""
+        """Call ``send(connection, wait_s)`` until it succeeds, tracking whether any attempt may have been applied."""
         maybe_applied = False
 
         async def attempt(connection: Connection, left_s: float) -> T:
@@ -320,7 +319,7 @@ class Nodes:
             try:
                 return await send(connection, wait_s)
             except ServiceError as error:
-                # An error of gRPC or of the network leaves open whether the node got the request.
+                # After a gRPC or network error, the node may or may not have received the request.
                 is_lost = isinstance(error, Unavailable | InternalError) and not error.from_node
                 if is_lost or error.applied is not Applied.NO:
                     maybe_applied = True
@@ -329,20 +328,21 @@ class Nodes:
         try:
             return await self.retry(attempt, _seconds_or_none(request.timeout_ms))
         except ServiceError as error:
-            # A refusal of the last attempt says nothing about the earlier ones.
+            # Even if the last attempt was rejected, an earlier one may have been applied.
             says_maybe_applied = error.from_node and error.applied in (Applied.YES, Applied.UNKNOWN)
             if maybe_applied and not says_maybe_applied:
-                text = f"an attempt got no answer (last error: {error.message}); post the same id again"
+                text = f"an attempt received no response (last error: {error.message}); retry with the same ID"
                 raise OutcomeUnknown(text) from error
             raise
 
     async def read(
         self, cursor: Cursor, *, token: str | None = None, on_outage: OnOutage = lambda _: None
     ) -> RecordBatches:
-        """Yield the cursor's records, from one call after another. Raises ServiceError, PeerError.
+        """Yield the cursor's records across as many RPCs as needed. Raises ServiceError, PeerError.
 
-        An empty list shows that the read still runs. It fails if no node has answered for the timeout, but a tail does
-        so only before its first answer. It also fails if the next record is damaged on all nodes for that long.
+        Empty lists signal that the read is still alive. The read fails if no node responds within the timeout, except
+        that a tail waits indefinitely after its first response. Any read fails if no node can supply an intact copy of
+        a corrupt record within the timeout.
         """
         loop = asyncio.get_running_loop()
         outage = _Outage(on_outage, self._availability, self._timeout_s)
@@ -363,7 +363,7 @@ class Nodes:
                 self.route.succeeded()
                 state.give_up_at = loop.time() + self._timeout_s
             except OffsetExpired as exc:
-                if not cursor.try_skip_dropped(exc):
+                if not cursor.try_skip_deleted(exc):
                     raise
             except ServiceError as exc:
                 if isinstance(exc.__cause__, TimeoutError):
@@ -371,16 +371,16 @@ class Nodes:
                 if state.heard:
                     state.give_up_at = loop.time() + self._timeout_s
                 await self._pause_or_raise(cursor, exc, address, state.give_up_at)
-                outage.note_failure(exc, loop.time())
+                outage.record_failure(exc, loop.time())
                 if cursor.waits_forever:
                     yield []
 
     async def _next_lists(
         self, stream: ResponseStream, address: str, cursor: Cursor, state: _ReadState
     ) -> list[list[Record]] | None:
-        """Return the wanted records of the call's next response, as at least one list, which may be empty.
+        """Return the selected records from the next response as one or more lists, which may be empty.
 
-        Return None to end the call: the cursor is done, the node has sent all, or the node is stale.
+        Returns None if the RPC should be closed because the cursor is done, the stream has ended or the node is stale.
         """
         if cursor.is_done:
             return None
@@ -391,44 +391,44 @@ class Nodes:
             cursor.call_ended(address)
             return None
 
-        # The check for a stale node parses the response once more. So it is made only for the first response of a
-        # call, and for the empty ones of an idle tail.
+        # The staleness check parses the response a second time, so run it only on an RPC's first response and on an
+        # idle tail's empty responses.
         is_idle = cursor.range.follow and cursor.is_empty(data)
         if (is_idle or not state.heard) and self._stale.leave_if_stale(address, cursor.stale_size(data)):
             return None
 
         lists = cursor.take(data)
-        if lists or state.heard:  # an empty first response alone does not show that the node works
+        if lists or state.heard:  # an empty first response is not enough to consider the node healthy
             state.timeouts = 0
             self.route.succeeded()
         state.heard = True
-        state.outage.note_answer()
+        state.outage.record_response()
         return lists or [[]]
 
     async def _pause_or_raise(self, cursor: Cursor, error: ServiceError, tried: str, give_up_at: float) -> None:
-        """Wait for the next attempt of a read that has failed. Raises ServiceError if there is none."""
+        """Back off before retrying a failed read, or raise ServiceError if it cannot be retried."""
         now = asyncio.get_running_loop().time()
         if not self._should_retry(error):
             raise error
         delay_s = self._choose_node_and_delay(error, tried)
         waits_forever = cursor.waits_forever
         cursor.failed(error, now)
-        if cursor.damage is not None:  # other nodes get one timeout to supply the record; even a tail ends then
-            error = cursor.damage
+        if cursor.corruption is not None:  # allow one timeout for another node to supply the record, even in a tail
+            error = cursor.corruption
             waits_forever = False
-            give_up_at = cursor.damaged_at + self._timeout_s
+            give_up_at = cursor.corruption_at + self._timeout_s
         if not waits_forever and now + delay_s >= give_up_at:
             self._availability.failed(error)
             raise error
         await asyncio.sleep(delay_s)
 
     def _candidates(self) -> list[Connection]:
-        """Return the connections to all nodes, in the order in which to try them."""
+        """Return the connections to all nodes in order of preference."""
         return [self._connections.to(address) for address in self.route.candidates]
 
     def _choose_node_and_delay(self, error: ServiceError, tried: str) -> float:
-        """Choose the next address after an error. Return the seconds to wait first."""
-        if isinstance(error, RateLimited):  # the node works, so stay with it
+        """Choose the next address after an error and return the retry delay in seconds."""
+        if isinstance(error, RateLimited):  # the node is healthy, so keep using it
             return max(error.retry_after_s or 0.0, next_delay(0, self._rng))
         return self.route.failed(error.master_address, tried, fast_retry=expects_master(error))
 
@@ -436,11 +436,11 @@ class Nodes:
         """Return how long to wait for a complete response.
 
         Args:
-            endless: The read is a tail that has begun, and has no deadline.
-            heard: The current call has had a response.
-            timeouts: How many calls have timed out. Each doubles the wait, so that a large response can get through a
-                slow line.
-            left_s: The time until the read gives up.
+            endless: Whether the read is an established tail, which has no deadline.
+            heard: Whether the current RPC has received a response.
+            timeouts: The number of RPCs that have timed out. Each doubles the wait, so that a large response can get
+                through a slow link.
+            left_s: The time remaining until the read's deadline.
         """
         factor = 1 << min(timeouts, MAX_DOUBLINGS)
         if endless:
@@ -452,27 +452,27 @@ class Nodes:
 
 @dataclass
 class _ReadState:
-    """How well the nodes have answered one read."""
+    """The retry state of one read."""
 
     outage: _Outage
-    give_up_at: float  # by the loop's clock; each call that gets a response moves it
-    timeouts: int = 0  # the calls that have timed out since a node last worked
-    heard: bool = False  # the current call has had a response
+    give_up_at: float  # event loop time; extended by every RPC that receives a response
+    timeouts: int = 0  # RPC timeouts since the last success
+    heard: bool = False  # the current RPC has received a response
 
 
 class _StaleNodes:
-    """Moves readers away from a node that is not in sync. If none is, they use the one with the most records."""
+    """Steers reads away from out-of-sync nodes. If every node is stale, picks the one with the most records."""
 
     def __init__(self, route: Route) -> None:
         self._route = route
-        self._left: dict[str, int] = {}  # the sizes of the stale nodes that were left since one in sync has answered
-        self._left_twice: set[str] = set()  # those of them that were left again, for a node with more records
-        self._used_until: dict[str, float] = {}  # until when a stale node is accepted, by the loop's clock
+        self._left: dict[str, int] = {}  # sizes of the stale nodes skipped since the last in-sync response
+        self._left_twice: set[str] = set()  # nodes skipped a second time in favor of one with more records
+        self._used_until: dict[str, float] = {}  # event loop time until which each stale node is accepted
 
     def leave_if_stale(self, address: str, stale_size: int | None) -> bool:
-        """Return whether to drop an answer of this node, and ask the route's current node.
+        """Return whether to discard this node's response and retry at the route's current address.
 
-        ``stale_size`` is the node's commit size; None if the node is in sync.
+        ``stale_size`` is the node's commit size, or None if the node is in sync.
         """
         now = asyncio.get_running_loop().time()
         if stale_size is None:
@@ -482,10 +482,10 @@ class _StaleNodes:
             return False
         if len(self._route.candidates) == 1 or now < self._used_until.get(address, 0.0):
             return False
-        # Back at a node that was left: all nodes are stale. But if the route is elsewhere, a concurrent read has only
-        # just left this node.
+        # Coming back to a skipped node means that all nodes are stale. The exception is when the route points
+        # elsewhere: then a concurrent read has only just skipped this node.
         if address in self._left and address == self._route.current:
-            # After another round, the node with more records has stopped answering.
+            # Coming back a second time means that the node with more records has stopped responding.
             if stale_size >= max(self._left.values()) or address in self._left_twice:
                 self._left.clear()
                 self._left_twice.clear()
@@ -498,16 +498,16 @@ class _StaleNodes:
 
 
 class _Outage:
-    """Reports that no node has served a read for ``timeout_s``, and that one does again, once each."""
+    """Reports once when a read has been failing for ``timeout_s``, and once when it recovers."""
 
     def __init__(self, on_outage: OnOutage, availability: Availability, timeout_s: float) -> None:
         self._on_outage = on_outage
         self._availability = availability
         self._timeout_s = timeout_s
-        self._since: float | None = None  # when a node first failed, by the loop's clock
+        self._since: float | None = None  # event loop time of the first failure
         self._reported = False
 
-    def note_failure(self, error: ServiceError, now: float) -> None:
+    def record_failure(self, error: ServiceError, now: float) -> None:
         if self._since is None:
             self._since = now
         if not self._reported and now - self._since >= self._timeout_s:
@@ -515,27 +515,27 @@ class _Outage:
             self._availability.failed(error)
             self._on_outage(error)
 
-    def note_answer(self) -> None:
+    def record_response(self) -> None:
         self._since = None
-        self._availability.answered()
+        self._availability.succeeded()
         if self._reported:
             self._reported = False
             self._on_outage(None)
 
 
 def _seconds_or_none(timeout_ms: int) -> float | None:
-    """Return the timeout of a request, in which 0 means that it has none."""
+    """Convert a request's timeout to seconds, or to None if it is unset (0)."""
     return timeout_ms / 1000 if timeout_ms else None
 
 
 async def _post_to_master(connection: Connection, frame: bytes, token: str | None, wait_s: float) -> FrameResult | None:
-    """Send an encoded frame on a stream of its own, and return its result. Raises ServiceError, PeerError.
+    """Send an encoded frame on a dedicated stream and return its result. Raises ServiceError, PeerError.
 
-    Return None if the node is not the master. It has then applied nothing.
+    Returns None if the node is not the master, in which case nothing was applied.
     """
     loop = asyncio.get_running_loop()
     deadline = loop.time() + wait_s
-    is_accepted = False  # the node has sent its first response; only then does it read the frame
+    is_accepted = False  # the node reads the frame only after sending its first response
     results: list[FrameResult] = []
     try:
         with connection.stream(rpcs.POST_FRAMES.path, frame, token=token) as stream:
@@ -543,8 +543,8 @@ async def _post_to_master(connection: Connection, frame: bytes, token: str | Non
                 is_accepted = True
                 results += decode_post_results(response)
     except ServiceError as error:
-        if is_accepted and error.from_node:  # for example, the token was revoked while the frame waited
-            raise OutcomeUnknown(f"the node ended the stream: {error.message}") from error
+        if is_accepted and error.from_node:  # for example, the token was revoked while the frame was pending
+            raise OutcomeUnknown(f"the node closed the stream: {error.message}") from error
         if isinstance(error, NotMaster):
             return None
         raise
@@ -560,4 +560,4 @@ async def _response(stream: ResponseStream, address: str, wait_s: float) -> byte
         async with asyncio.timeout(wait_s):
             return await read_response(stream, address)
     except TimeoutError as exc:
-        raise Unavailable(f"{address}: no answer within {wait_s:.3g} s") from exc
+        raise Unavailable(f"{address}: no response within {wait_s:.3g} s") from exc

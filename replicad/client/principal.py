@@ -1,7 +1,8 @@
-"""What the client's credentials allow.
+"""A cache of the client's roles and streams.
 
-Nodes can record each call that they refuse, and such records alarm people. So the client asks before it uses a method
-that some tokens may not call. It only chooses methods by the answer: the nodes still check each call.
+Nodes can write an audit record for every denied request, and such records alarm operators. The client therefore checks
+its permissions before using a method that is closed to some tokens. This only guides the choice of method: the nodes
+still authorize every request.
 """
 
 from __future__ import annotations
@@ -12,31 +13,31 @@ from collections.abc import Awaitable, Callable
 from replicad.client.types import Principal
 from replicad.wire.v1.log_pb2 import PrincipalResponse
 
-MAX_AGE_S = 10.0  # a reload of the nodes can change the roles and streams of a token
+MAX_AGE_S = 10.0  # a token's roles and streams can change when the nodes reload
 
 
 class KnownPrincipal:
-    """Remembers the principal for a short time. The methods raise the errors of ``ask``."""
+    """Caches the principal briefly. Errors from ``fetch`` propagate to the caller."""
 
-    def __init__(self, ask: Callable[[], Awaitable[PrincipalResponse]], *, max_age_s: float = MAX_AGE_S) -> None:
-        self._ask = ask
+    def __init__(self, fetch: Callable[[], Awaitable[PrincipalResponse]], *, max_age_s: float = MAX_AGE_S) -> None:
+        self._fetch = fetch
         self._max_age_s = max_age_s
         self._principal: Principal | None = None
-        self._expires_at = 0.0  # by the monotonic clock
+        self._expires_at = 0.0  # monotonic time
 
     async def current(self) -> Principal:
-        """Ask a node."""
-        response = await self._ask()
+        """Fetch the principal from a node and cache it."""
+        response = await self._fetch()
         self._principal = Principal(response.name, tuple(response.roles), tuple(response.streams))
         self._expires_at = time.monotonic() + self._max_age_s
         return self._principal
 
     async def recent(self) -> Principal:
-        """Return the last answer, or ask again if it is old."""
+        """Return the cached principal, refreshing it if it has expired."""
         if self._principal is None or time.monotonic() >= self._expires_at:
             return await self.current()
         return self._principal
 
     def forget(self) -> None:
-        """Note that the last answer has turned out to be wrong."""
+        """Invalidate the cache."""
         self._principal = None

@@ -1,16 +1,11 @@
-"""Ask for receipts, checkpoints and the policy, and check the answers.
+"""Fetch and verify receipts, checkpoints and the policy.
 
-A checkpoint states the size and the Merkle root of the log. The master signs it, and the voters cosign it. A receipt
-proves that one record is under a checkpoint's root. A policy lists the keys that a verifier trusts, and how many
-cosignatures it requires. The node that answers may lie, so each answer is compared with what was asked.
+The responding node may lie, so every response is checked against the request.
 
-After a wrong answer the other nodes are asked, so that one node cannot cause a false alarm. But a good answer does not
-cancel a checkpoint that the voters have signed: in a fork, each side has good answers. The other node must prove that
-the refused checkpoint and the caller's own belong to one log.
-
-A voter is a node that counts in majorities. A leaf is the part of a record that the Merkle tree covers. The origin is
-the name of the log in checkpoints. A consistency proof shows that the log of a newer checkpoint begins with that of an
-older one. A "bare" receipt proves neither payload nor headers.
+If verification fails, the client tries the other nodes, so that a single node cannot raise a false alarm. However, a
+valid response does not override a conflicting checkpoint that the voters have signed, because both sides of a fork
+produce valid responses. The other node must prove that the rejected checkpoint and the caller's checkpoint belong to
+the same log.
 """
 
 from __future__ import annotations
@@ -45,62 +40,62 @@ from replicad.v1 import log_pb2 as pb
 from replicad.wire import rpcs
 from replicad.wire.public import record_of
 
-#: The wait before a second request, if the log seems to have shrunk. A master that was just replaced may have answered.
-ASK_AGAIN_S = 2.0
-#: The greatest age of a new checkpoint's cosignatures. It is so long only because clocks differ.
+#: The delay before retrying when the log appears to have shrunk. The response may be from a just-replaced master.
+RETRY_DELAY_S = 2.0
+#: The maximum age of a new checkpoint's cosignatures. It is this generous only to allow for clock skew.
 MAX_AGE_S = 600
 
 
-class _VerifiedRecord(NamedTuple):
-    """A record and its receipt, neither checked yet."""
+class _UnverifiedRecord(NamedTuple):
+    """A record and its receipt, before verification."""
 
     proof: RecordProof
     record: Record
     checkpoint: Checkpoint
 
 
-_Proof = TypeVar("_Proof", _VerifiedRecord, Consistency)
+_Proof = TypeVar("_Proof", _UnverifiedRecord, Consistency)
 
 
 def checked_cosigners(cosigners: int | None, policy: Policy | None = None) -> int:
-    """Return how many cosignatures to ask for; 0 for a majority. Raises BadRequest."""
+    """Return the number of cosignatures to request, or 0 for a majority. Raises BadRequest."""
     if cosigners is None:
         return policy.cosigners if policy else 0
     if not (isinstance(cosigners, int) and 1 <= cosigners <= MAX_VOTERS):
-        raise BadRequest(f"cosigners is {cosigners!r}; give a number from 1 to the number of voters")
+        raise BadRequest(f"cosigners must be between 1 and the number of voters, not {cosigners!r}")
     return cosigners
 
 
-async def _ask_for_cosignatures(
-    request: pb.ReceiptRequest | pb.CheckpointRequest, policy: Policy | None, ask: Callable[[], Awaitable[_Proof]]
+async def _fetch_cosigned(
+    request: pb.ReceiptRequest | pb.CheckpointRequest, policy: Policy | None, fetch: Callable[[], Awaitable[_Proof]]
 ) -> _Proof:
-    """Return the result of ``ask()``, which sends ``request``.
+    """Return the result of ``fetch()``, which sends ``request``.
 
-    The voters may have changed since the policy was made. If the first answer does not satisfy the policy, change
-    ``request`` to wait for all voters, and ask once more.
+    The voters may have changed since the policy was created. If the first response does not satisfy the policy, modify
+    ``request`` to wait for all voters and retry once.
     """
     try:
-        proof = await ask()
-        if policy is None or request.all_voters or not policy.lacks_signatures(proof.checkpoint):
+        proof = await fetch()
+        if policy is None or request.all_voters or not policy.is_missing_signatures(proof.checkpoint):
             return proof
     except BadRequest:
         if policy is None or request.cosigners != policy.cosigners:
             raise
-        request.cosigners = 0  # the cluster has fewer voters by now than the policy requires
+        request.cosigners = 0  # the cluster now has fewer voters than the policy requires
     request.all_voters = True
-    return await ask()
+    return await fetch()
 
 
 def _verify_signatures(policy: Policy, checkpoint: Checkpoint) -> Cosigned:
-    """Verify the signatures of a checkpoint whose tree is consistent. Raises VerificationError."""
+    """Verify the signatures on a checkpoint that has passed the Merkle tree checks. Raises VerificationError."""
     try:
         return policy.verify(checkpoint)
     except VerificationError as error:
-        if not policy.lacks_signatures(checkpoint):
+        if not policy.is_missing_signatures(checkpoint):
             raise
         raise OutdatedPolicyError(
             OUTDATED,
-            "the answer is consistent, but too few keys of the policy have signed it; if the operator confirms that "
+            "the response is consistent, but is signed by too few of the policy's keys; if the operator confirms that "
             "keys or voters have changed, get a new policy; otherwise this is not your cluster",
         ) from error
 
@@ -108,7 +103,7 @@ def _verify_signatures(policy: Policy, checkpoint: Checkpoint) -> Cosigned:
 async def receipt(
     nodes: Nodes, request: pb.ReceiptRequest, policy: Policy | None, *, bare: bool, stream: str = ""
 ) -> Receipt:
-    """Return the receipt if it proves the requested record as it was sent. Raises ServiceError, VerificationError."""
+    """Return a verified receipt, trying other nodes if verification fails. Raises ServiceError, VerificationError."""
     try:
         return await _checked_receipt(nodes, copy(request), policy, bare=bare, stream=stream)
     except OutdatedPolicyError:
@@ -123,29 +118,29 @@ async def receipt(
 async def _checked_receipt(
     nodes: Nodes, request: pb.ReceiptRequest, policy: Policy | None, *, bare: bool, stream: str
 ) -> Receipt:
-    """Return the receipt of the first node that answers, or raise its fault."""
+    """Fetch a receipt from the first node that responds, and verify that it proves the requested record."""
 
-    async def ask() -> _VerifiedRecord:
+    async def fetch() -> _UnverifiedRecord:
         response = await nodes.call_for_cosignatures(rpcs.RECEIPT, request)
         proof = parse_receipt(response.receipt)
-        return _VerifiedRecord(proof, record_of(response.record), proof.checkpoint)
+        return _UnverifiedRecord(proof, record_of(response.record), proof.checkpoint)
 
-    proof, record, _ = await _ask_for_cosignatures(request, policy, ask)
+    proof, record, _ = await _fetch_cosigned(request, policy, fetch)
     leaf = proof.check(payload=record.payload, headers=record.headers)
     is_requested = leaf.id == request.id if request.HasField("id") else leaf.offset == request.offset
     claimed = (record.offset, record.epoch, record.time_ms, record.id, record.author)
-    proved = (leaf.offset, leaf.epoch, leaf.time_ms, leaf.id, leaf.author)
-    if not is_requested or claimed != proved:
-        raise VerificationError("record", f"the node has answered with another record: {leaf.id!r} at {leaf.offset}")
+    verified = (leaf.offset, leaf.epoch, leaf.time_ms, leaf.id, leaf.author)
+    if not is_requested or claimed != verified:
+        raise VerificationError("record", f"the node returned a different record: {leaf.id!r} at offset {leaf.offset}")
     if policy is not None:
         _verify_signatures(policy, proof.checkpoint)
     if stream and record.stream != stream:
-        raise NotFound(f"the record at offset {record.offset} is not in the stream {stream}")
+        raise NotFound(f"the record at offset {record.offset} is not in stream {stream}")
     return Receipt(proof.encode(bare=bare), record)
 
 
 async def consistency(nodes: Nodes, request: pb.CheckpointRequest) -> Consistency:
-    """Return the newest checkpoint with its proof from the old size, both unverified. Raises ServiceError."""
+    """Return the latest checkpoint and its consistency proof, both unverified. Raises ServiceError."""
     response = await nodes.call_for_cosignatures(rpcs.CHECKPOINT, request)
     return Consistency(request.old_size, tuple(response.consistency_proof), parse_checkpoint(response.checkpoint))
 
@@ -153,33 +148,36 @@ async def consistency(nodes: Nodes, request: pb.CheckpointRequest) -> Consistenc
 async def checkpoint(
     nodes: Nodes, *, cosigners: int, policy: Policy | None, since: Checkpoint | None, all_voters: bool = False
 ) -> Checkpoint:
-    """Return the newest checkpoint. Raises ServiceError, or VerificationError, which has it as ``checkpoint``."""
-    ask = partial(_checked_checkpoint, cosigners=cosigners, policy=policy, since=since, all_voters=all_voters)
+    """Return the latest checkpoint.
+
+    Raises ServiceError, or VerificationError with the rejected checkpoint in its ``checkpoint`` attribute.
+    """
+    fetch = partial(_checked_checkpoint, cosigners=cosigners, policy=policy, since=since, all_voters=all_voters)
     try:
-        return await ask(nodes)
-    except OffsetExpired:  # nobody signs a refusal, so any proof outweighs it
+        return await fetch(nodes)
+    except OffsetExpired:  # errors are unsigned, so a proof from any other node takes precedence
         for other in nodes.others():
             try:
-                return await ask(other)
+                return await fetch(other)
             except (ServiceError, PeerError):
                 continue
             except VerificationError:
-                break  # this may be a fork, which a third node's answer must not hide
+                break  # possibly a fork, which a third node's response must not hide
         raise
     except VerificationError as error:
         if since is None or error.check != "consistency":
             raise
-        refused = parse_checkpoint(error.checkpoint)
-        if refused.size < since.size and not (refused.size and _is_cosigned_before(refused, since, policy)):
-            raise  # the log has shrunk, whatever it has by now
-        prover = await _prover_of_one_log(nodes.others(), since, refused)
+        rejected = parse_checkpoint(error.checkpoint)
+        if rejected.size < since.size and not (rejected.size and _is_cosigned_before(rejected, since, policy)):
+            raise  # the log shrank, even if it has grown again since
+        prover = await _prover_of_one_log(nodes.others(), since, rejected)
         if prover is None:
             raise
-    return await ask(prover)
+    return await fetch(prover)
 
 
 async def _prover_of_one_log(others: Sequence[Nodes], first: Checkpoint, second: Checkpoint) -> Nodes | None:
-    """Return the first node that answers, if it proves that one of the checkpoints continues the other."""
+    """Return the first node that responds, provided it proves that one checkpoint extends the other."""
     older, newer = sorted((first, second), key=lambda checkpoint: checkpoint.size)
     for other in others:
         try:
@@ -193,7 +191,7 @@ async def _prover_of_one_log(others: Sequence[Nodes], first: Checkpoint, second:
 
 
 def _is_cosigned_before(first: Checkpoint, second: Checkpoint, policy: Policy | None) -> bool:
-    """Return whether each node that has cosigned both has cosigned ``first`` earlier, by its own clock."""
+    """Return whether every node that cosigned both checkpoints signed ``first`` earlier, by its own clock."""
     if policy is None:
         return False
     try:
@@ -208,7 +206,8 @@ def _is_cosigned_before(first: Checkpoint, second: Checkpoint, policy: Policy | 
 async def _proof_between(nodes: Nodes, older: Checkpoint, newer: Checkpoint) -> Sequence[bytes]:
     """Return the unverified consistency proof between two checkpoints. Raises ServiceError, VerificationError.
 
-    A node proves only up to its newest checkpoint, which moves. So this is put together from a proof for each.
+    Nodes only prove consistency with their latest checkpoint, which keeps advancing, so the result is assembled from
+    one such proof for each of the two.
     """
     if older.size == newer.size:
         return []
@@ -219,7 +218,7 @@ async def _proof_between(nodes: Nodes, older: Checkpoint, newer: Checkpoint) -> 
         if start is older and newest.size == newer.size:
             return proof
         if newest.size <= newer.size:
-            raise Unavailable(f"the node proves only {newest.size} records")
+            raise Unavailable(f"the node's checkpoint covers only {newest.size} records")
         hashes.update(proof_nodes(proof, old_size=start.size, size=newest.size))
     return consistency_from_nodes(hashes, older.size, newer.size)
 
@@ -227,17 +226,17 @@ async def _proof_between(nodes: Nodes, older: Checkpoint, newer: Checkpoint) -> 
 async def _checked_checkpoint(
     nodes: Nodes, *, cosigners: int, policy: Policy | None, since: Checkpoint | None, all_voters: bool
 ) -> Checkpoint:
-    """Return the checkpoint of the first node that answers, or raise its fault."""
+    """Fetch a checkpoint from the first node that responds, and verify it."""
     old_size = since.size if since else 0
     request = pb.CheckpointRequest(old_size=old_size, cosigners=cosigners, all_voters=all_voters)
-    ask = partial(consistency, nodes, request)
-    _, proof, newest = await _ask_for_cosignatures(request, policy, ask)
+    fetch = partial(consistency, nodes, request)
+    _, proof, newest = await _fetch_cosigned(request, policy, fetch)
     if since and newest.origin == since.origin and newest.size < old_size:
-        await asyncio.sleep(ASK_AGAIN_S)
-        _, proof, newest = await _ask_for_cosignatures(request, policy, ask)
+        await asyncio.sleep(RETRY_DELAY_S)
+        _, proof, newest = await _fetch_cosigned(request, policy, fetch)
     try:
-        # Check this before the signatures. If an attacker has rewritten the log and signed it with new keys, the error
-        # must report the rewrite, and not advise the user to get a new policy.
+        # Check consistency before the signatures. If an attacker has rewritten the log and signed it with new keys, the
+        # error must report the rewrite rather than advise the user to get a new policy.
         if since and old_size:
             newest.check_extends(since, proof)
         times_s = sorted(_verify_signatures(policy, newest).cosigners.values()) if policy else []
@@ -245,30 +244,30 @@ async def _checked_checkpoint(
         error.checkpoint = newest.note
         raise
     if policy and policy.cosigners:
-        _check_age(times_s[-policy.cosigners])  # the oldest of the newest cosignatures that satisfy the policy
+        _check_age(times_s[-policy.cosigners])  # the policy's required number of cosignatures must be recent
     return newest
 
 
 def _check_age(cosigned_at_s: int) -> None:
-    """Raise Unavailable if a cosignature is too old to say anything about the log as it is now."""
+    """Raise Unavailable if a cosignature is too old to vouch for the current state of the log."""
     age_s = time.time() - cosigned_at_s
     if age_s > MAX_AGE_S:
         raise Unavailable(
-            f"the checkpoint was cosigned {age_s:.0f} s ago, so the log may have changed since: a node repeats an old "
-            "answer, or the clocks differ; ask another node, and compare the clocks"
+            f"the checkpoint was cosigned {age_s:.0f} s ago, so the log may have changed since: either a node is "
+            "replaying an old response or the clocks differ; try another node and compare the clocks"
         )
 
 
 async def policy(nodes: Nodes, cosigners: int, *, token: str | None = None) -> str:
-    """Return the policy if it is valid and as strict as was asked. Raises ServiceError, VerificationError."""
+    """Fetch the policy and check that it is valid and strict enough. Raises ServiceError, VerificationError."""
     response = await nodes.call(rpcs.POLICY, pb.PolicyRequest(cosigners=cosigners), token=token)
     text = response.policy
     if not text.replace("\n", "").isprintable():
-        raise VerificationError("format", "the node has sent a policy with control characters")
+        raise VerificationError("format", "the node sent a policy containing control characters")
     try:
         required = parse_policy(text).cosigners
     except KeyFileError as exc:
-        raise VerificationError("format", f"the node has sent an {exc}") from exc
+        raise VerificationError("format", f"the node sent an {exc}") from exc
     if required < (cosigners or 1):
-        raise VerificationError("quorum", f"the node has sent a policy that requires only {required} cosignatures")
+        raise VerificationError("quorum", f"the node sent a policy that requires only {required} cosignatures")
     return text

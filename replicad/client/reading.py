@@ -1,15 +1,23 @@
-"""``list`` and ``tail``: find where a read begins and ends, and choose how to read.
+"""``list`` and ``tail``: resolve the offset range of a read and choose a cursor for it.
 
-A node reads from an offset, and does not know "the last N records". Without a filter, the offset follows from the size
-of the log. With one, the client searches backwards for N matches, and returns them in the order of the log. A tail then
-continues at that size. :mod:`replicad.client.cursors` keeps the position while the read runs.
+Nodes offer two read APIs (see :mod:`replicad.client.cursors`). A *bulk read* downloads blocks as stored, which is far
+cheaper for the node, but the only filters it supports are arrival time and ``include_system``. A *search* returns only
+the matching records. The first rule that applies determines the cursor:
 
-A token that is limited to streams may not *scan*, which downloads the records as they are stored. All its reads are
-searches, so the client asks for its principal before a read that would scan.
+1. ``newest_first`` requires :class:`SearchBackwards`.
+2. A filter that the node must evaluate requires :class:`Search`; see :func:`_needs_search`.
+3. A stream-limited token also requires :class:`Search`, because stored blocks contain records from all streams.
+4. Everything else uses :class:`BulkRead`.
 
-The level of a read says which records it sees: all that the node has ("local"), those that it knows a majority to have
-("committed"), or all that were committed before the call ("linearizable"). Only the master can confirm the last.
-Retention drops old records; ``begin`` is the oldest offset that is kept.
+The public ``scan=True`` option does not select a bulk read. It tells the node to search without its index.
+
+Nodes can audit denied requests, so the client evaluates rule 3 by looking up its principal rather than by attempting a
+bulk read. The principal is cached and may be out of date. If a node denies the bulk read before its first response, the
+read restarts as a search; after that, the read fails.
+
+Nodes read from an offset and have no notion of "the last N records". If every record matches, the client computes the
+offset from the log size. Otherwise it searches backwards for N matches and yields them in log order, and a tail then
+continues from that log size with a second cursor.
 """
 
 from __future__ import annotations
@@ -20,16 +28,18 @@ from contextlib import aclosing, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 
-from replicad.client.cursors import Cursor, Range, Scan, Search, SearchBackwards
+from replicad.client.cursors import BulkRead, Cursor, Range, Search, SearchBackwards
 from replicad.client.hints import (
     Explanation,
     ReadPage,
     explanation_of,
-    further_notes,
-    may_miss_dropped,
+    for_offsets,
+    further_hints,
+    may_miss_deleted,
+    replace_hints,
     retention_hint,
     streams_changed_error,
-    with_notes,
+    with_hints,
 )
 from replicad.client.nodes import Nodes, OnOutage
 from replicad.client.types import OnProgress, Record, RecordBatches
@@ -40,16 +50,17 @@ from replicad.log.source_ids import NAMED_IDS, stored_as_text
 from replicad.v1 import log_pb2 as public
 from replicad.wire import rpcs
 from replicad.wire.filters import ALL_RECORDS
+from replicad.wire.hints import Hint
 from replicad.wire.public import record_of
 from replicad.wire.v1 import log_pb2
 
-PROBE_EVERY_S = 10.0  # how often a tail asks whether it has passed records that its query cannot look into
-REMIND_EVERY_S = 600.0  # the same, after a note about them
+PROBE_EVERY_S = 10.0  # how often a tail checks whether it has skipped records that its query cannot inspect
+REMIND_EVERY_S = 600.0  # the probe interval after such records have been reported
 
-#: Called before the first records of a search, and again whenever its explanation gets further notes.
+#: Called before the first records of a search, and again whenever hints are added to its explanation.
 OnExplained = Callable[[Explanation], None]
-#: Called with the node's error if a read without an offset leaves out dropped records that might have matched.
-OnDropped = Callable[[OffsetExpired], None]
+#: Called with the node's error if a read without an explicit offset skips deleted records that might have matched.
+OnDeleted = Callable[[OffsetExpired], None]
 
 
 async def list_or_tail(
@@ -59,78 +70,88 @@ async def list_or_tail(
     last: int | None = None,
     on_outage: OnOutage = lambda _: None,
     on_progress: OnProgress = lambda _: None,
-    on_dropped: OnDropped = lambda _: None,
+    on_deleted: OnDeleted = lambda _: None,
     on_explained: OnExplained | None = None,
 ) -> RecordBatches:
-    """Yield the records, from the range's start or from the ``last`` ones on. Raises ServiceError, PeerError."""
+    """Yield the records in the range, starting with the ``last`` N if set. Raises ServiceError, PeerError."""
     read = partial(
-        _read, nodes, on_outage=on_outage, on_progress=on_progress, on_dropped=on_dropped, on_explained=on_explained
+        _read, nodes, on_outage=on_outage, on_progress=on_progress, on_deleted=on_deleted, on_explained=on_explained
     )
-    would_scan = last is not None or read_range.level == "linearizable" or not _is_search(read_range)
-    may_scan = would_scan and not (await nodes.principal.recent()).streams
+    # Look up the principal only if a bulk read could be used: either for the records themselves, or to fetch the log
+    # size, which ``last`` and linearizable searches do first.
+    wants_bulk_read = last is not None or read_range.level == "linearizable" or not _needs_search(read_range)
+    may_bulk_read = wants_bulk_read and not (await nodes.principal.recent()).streams
     while True:
         try:
-            async with aclosing(_read_range(nodes, read, read_range, last=last, may_scan=may_scan)) as batches:
+            batches = _read_range(nodes, read, read_range, last=last, may_bulk_read=may_bulk_read)
+            async with aclosing(batches):
                 async for records in batches:
                     yield records
-        except _ScanRejected:
-            may_scan = False
+        except _BulkReadRejected:
+            may_bulk_read = False
         else:
             return
 
 
-class _ScanRejected(Exception):
-    """The token has got streams since the client asked for them. Nothing was read, so the read can begin again."""
+class _BulkReadRejected(Exception):
+    """The token became stream-limited after the principal lookup. Nothing was read, so the read can restart."""
 
 
 @contextmanager
-def _noticing_new_limit(nodes: Nodes, cursor: Cursor) -> Iterator[None]:
-    """Turn the refusal of a limited token's scan into _ScanRejected; into Unavailable if its read has begun."""
+def _handling_new_stream_limit(nodes: Nodes, cursor: Cursor) -> Iterator[None]:
+    """Handle a bulk read that is denied because the token has become stream-limited.
+
+    Raises _BulkReadRejected if the read can still restart as a search, or Unavailable if it has already received a
+    response.
+    """
     try:
         yield
     except Forbidden as error:
-        if error.variant != ErrorVariant.LIMITED or not isinstance(cursor, Scan):
+        if error.variant != ErrorVariant.LIMITED or not isinstance(cursor, BulkRead):
             raise
         nodes.principal.forget()
         if cursor.streams is None:
-            raise _ScanRejected from error
+            raise _BulkReadRejected from error
         raise streams_changed_error() from error
 
 
 async def _read_range(
-    nodes: Nodes, read: Callable[[Cursor], RecordBatches], read_range: Range, *, last: int | None, may_scan: bool
+    nodes: Nodes, read: Callable[[Cursor], RecordBatches], read_range: Range, *, last: int | None, may_bulk_read: bool
 ) -> RecordBatches:
-    """Yield what ``read`` yields for the one or two cursors that the range needs. Raises _ScanRejected, too."""
-    backwards = None  # the search for the last matches, with which a tail must agree
+    """Choose one or two cursors for the range and run each through ``read``. May raise _BulkReadRejected."""
+    backwards = None  # the search for the last N matches; a tail that follows it must cover the same streams
     if last is not None:
-        size = await _log_size(nodes, read_range, may_scan=may_scan)
+        size = await _log_size(nodes, read_range, may_bulk_read=may_bulk_read)
         existing = read_range.within(size)
         limit = last if read_range.limit is None else min(last, read_range.limit)
         if read_range.newest_first:
+            # Reading backwards, the last N matches are simply the first N results.
             read_range = replace(existing, limit=limit)
-        elif (read_range.filter == ALL_RECORDS and may_scan) or last == 0:
+        elif (read_range.filter == ALL_RECORDS and may_bulk_read) or last == 0:
+            # Every record matches, or none is wanted, so the first offset can be computed.
             read_range = replace(read_range, from_offset=max(0, existing.end - last))
             if not read_range.follow:
                 read_range = replace(read_range, limit=limit, min_offset=existing.min_offset)
         else:
+            # The matches could be anywhere. Collect them newest first, then restore log order.
             backwards = SearchBackwards(replace(existing, newest_first=True, limit=last))
             matches = [record async for records in read(backwards) for record in records]
             matches.reverse()
-            may_scan = may_scan and not backwards.streams
+            may_bulk_read = may_bulk_read and not backwards.streams
             if records := matches[:limit]:
                 yield records
             if not read_range.follow:
                 return
             read_range = replace(read_range, from_offset=size, from_begin=False)
-    elif read_range.level == "linearizable" and _is_search(read_range) and may_scan:
-        # Other searches learn the size from their first page. Here the extra call leads the client to the master,
-        # because a worker refuses it. The worker would otherwise have to forward each page.
-        read_range = read_range.within(await _log_size(nodes, read_range, may_scan=True))
-    cursor = _cursor_for(read_range, may_scan=may_scan)
+    elif read_range.level == "linearizable" and _needs_search(read_range) and may_bulk_read:
+        # A search normally learns the log size from its first page. This extra request serves to redirect the client to
+        # the master, because workers reject linearizable bulk reads. Otherwise a worker would forward every page.
+        read_range = read_range.within(await _log_size(nodes, read_range, may_bulk_read=True))
+    cursor = _cursor_for(read_range, may_bulk_read=may_bulk_read)
     if backwards is not None:
         cursor.explanation = backwards.explanation
         cursor.streams = backwards.streams
-    with _noticing_new_limit(nodes, cursor):
+    with _handling_new_stream_limit(nodes, cursor):
         async with aclosing(read(cursor)) as batches:
             async for records in batches:
                 yield records
@@ -142,26 +163,26 @@ async def _read(
     *,
     on_outage: OnOutage,
     on_progress: OnProgress,
-    on_dropped: OnDropped,
+    on_deleted: OnDeleted,
     on_explained: OnExplained | None,
 ) -> RecordBatches:
-    """Yield the records of the cursor, in lists that are not empty, and call the caller's callbacks."""
+    """Yield the cursor's records in non-empty lists and invoke the callbacks."""
     explainer = Explainer(nodes.page, cursor, on_explained)
     async with aclosing(nodes.read(cursor, on_outage=on_outage)) as batches:
         async for records in batches:
             await explainer.after_response(records)
-            if not cursor.range.newest_first:  # backwards, the dropped records come last
-                await _report_dropped(nodes, cursor, on_dropped)
+            if not cursor.range.newest_first:  # a backward read reaches the deleted range last
+                await _report_deleted(nodes, cursor, on_deleted)
             if records:
                 yield records
             _report_progress(cursor, on_progress)
-    if cursor.left != 0:  # a read that has reached its limit misses nothing
-        await _report_dropped(nodes, cursor, on_dropped)
+    if cursor.left != 0:  # deleted records are irrelevant once the limit is reached
+        await _report_deleted(nodes, cursor, on_deleted)
     await explainer.after_end()
 
 
 class Explainer:
-    """Reports the explanation of one cursor's read. Without a callback, it makes no probes."""
+    """Reports a cursor's explanation and probes for extra hints. Sends no probes if there is no callback."""
 
     def __init__(self, read_page: ReadPage, cursor: Cursor, on_explained: OnExplained | None) -> None:
         self._read_page = read_page
@@ -170,15 +191,15 @@ class Explainer:
         self._reported: Explanation | None = None
         self._is_empty = True
         self._probe_at = time.monotonic() + PROBE_EVERY_S
-        self._probed_to = 0  # an offset
-        self._passed_notes: list[str] = []  # the latest ones of _probe_passed
+        self._probed_to = 0  # the offset up to which a tail has been probed
+        self._passed_hints: list[Hint] = []  # the most recent hints from _probe_passed()
 
     async def after_response(self, records: list[Record]) -> None:
-        """Report what is new in the explanation."""
+        """Report the explanation if it has changed."""
         if records:
             self._is_empty = False
         read_range = self._cursor.range
-        if self._on_explained and read_range.follow and self._reported is None:  # a tail has no end to wait for
+        if self._on_explained and read_range.follow and self._reported is None:  # a tail never ends, so probe now
             await self._probe(range(read_range.from_offset, read_range.end), is_empty=False)
             self._probed_to = self._cursor.next_offset
         elif self._on_explained and read_range.follow and time.monotonic() >= self._probe_at:
@@ -186,13 +207,14 @@ class Explainer:
         self._report()
 
     async def after_end(self, *, may_be_empty: bool = False) -> None:
-        """Report the notes on a complete list. With ``may_be_empty``, no match is usual, and needs no advice."""
+        """Report the hints for a finished list. With ``may_be_empty``, an empty result is normal and needs no hint."""
         cursor = self._cursor
         read_range = cursor.range
         if self._on_explained is None or read_range.limit == 0:
             return
-        if isinstance(cursor, Scan) and self._is_empty and read_range.filter.has_times:
-            # The other clock may have matches. A search of no offsets gets the explanation that a scan lacks.
+        if isinstance(cursor, BulkRead) and self._is_empty and read_range.filter.has_times:
+            # Filtering by event time might find matches. Bulk reads return no explanation to base that hint on, so
+            # fetch one by searching an empty range.
             with suppress(ServiceError):
                 page = await self._read_page(public.ListRequest(filter=read_range.filter.encode(), before_offset=0))
                 if page.HasField("explanation"):
@@ -210,23 +232,23 @@ class Explainer:
         cursor = self._cursor
         if explanation := cursor.explanation:
             match = cursor.range.filter
-            notes = await further_notes(match, explanation, self._read_page, is_empty=is_empty, offsets=offsets)
-            cursor.explanation = with_notes(explanation, notes)
+            hints = await further_hints(match, explanation, self._read_page, is_empty=is_empty, offsets=offsets)
+            cursor.explanation = with_hints(explanation, hints)
 
     async def _probe_passed(self) -> None:
-        """Add the notes on the offsets that a tail has passed since the last probe."""
+        """Add hints for the offsets that a tail has covered since the last probe."""
         cursor = self._cursor
         explanation = cursor.explanation
         passed = range(self._probed_to, cursor.next_offset)
         if not (explanation and passed):
             return
-        notes = await further_notes(cursor.range.filter, explanation, self._read_page, is_empty=False, offsets=passed)
+        hints = await further_hints(cursor.range.filter, explanation, self._read_page, is_empty=False, offsets=passed)
         self._probed_to = passed.stop
-        self._probe_at = time.monotonic() + (REMIND_EVERY_S if notes else PROBE_EVERY_S)
-        if notes:  # they replace the former ones, because a tail can run for years
-            others = [note for note in explanation.notes if note not in self._passed_notes]
-            self._passed_notes = [f"offsets {passed.start} to {passed[-1]}: {note}" for note in notes]
-            cursor.explanation = replace(explanation, notes=(*others, *self._passed_notes))
+        self._probe_at = time.monotonic() + (REMIND_EVERY_S if hints else PROBE_EVERY_S)
+        if hints:  # replace the previous hints instead of accumulating them: a tail can run for years
+            others = [hint for hint in explanation.hints if hint not in self._passed_hints]
+            self._passed_hints = [for_offsets(hint, passed) for hint in hints]
+            cursor.explanation = replace_hints(explanation, [*others, *self._passed_hints])
 
     def _report(self) -> None:
         explanation = self._cursor.explanation
@@ -235,27 +257,27 @@ class Explainer:
             self._on_explained(explanation)
 
 
-def _cursor_for(read_range: Range, *, may_scan: bool) -> Cursor:
-    """Return the cheapest kind of cursor that can read the range."""
+def _cursor_for(read_range: Range, *, may_bulk_read: bool) -> Cursor:
+    """Return the cheapest cursor that can read the range, following the rules in the module docstring."""
     if read_range.newest_first:
         return SearchBackwards(read_range)
-    if _is_search(read_range) or not may_scan:
+    if _needs_search(read_range) or not may_bulk_read:
         return Search(read_range)
-    return Scan(read_range)
+    return BulkRead(read_range)
 
 
-async def _report_dropped(nodes: Nodes, cursor: Cursor, on_dropped: OnDropped) -> None:
-    """Report once that the cursor has skipped records that retention has dropped, unless they are too old to match."""
+async def _report_deleted(nodes: Nodes, cursor: Cursor, on_deleted: OnDeleted) -> None:
+    """Report once that the cursor skipped records deleted by retention, unless they were too old to match."""
     error = cursor.skipped
     if error is None:
         return
     cursor.skipped = None
-    if await may_miss_dropped(cursor.range.filter, error.offset or 0, nodes.page):
-        on_dropped(error)
+    if await may_miss_deleted(cursor.range.filter, error.offset or 0, nodes.page):
+        on_deleted(error)
 
 
 def _report_progress(cursor: Cursor, on_progress: OnProgress) -> None:
-    """Report which part of its offsets the cursor has passed, if their end is known."""
+    """Report the fraction of the range that the cursor has covered, if the end offset is known."""
     start = cursor.range.from_offset
     end = cursor.range.end
     if start < end < MAX_INT64:
@@ -264,16 +286,16 @@ def _report_progress(cursor: Cursor, on_progress: OnProgress) -> None:
 
 
 async def record_at(nodes: Nodes, offset: int | None) -> Record | None:
-    """Return the record, or None if the node that answers does not have it.
+    """Return the record at the offset, or None if the responding node does not have it.
 
-    After an IdConflict, the client compares this record with the message that it has tried to post.
+    Used after an IdConflict to compare the stored record with the message being posted.
     """
     if offset is None:
         return None
     principal = await nodes.principal.recent()
-    if Role.READER not in principal.roles:  # a node would record the refusal
-        nodes.principal.forget()  # this error may make somebody grant the role
-        raise Forbidden(f"{principal.name} lacks the role reader, which is needed to compare the two messages")
+    if Role.READER not in principal.roles:  # fail locally, because a node would audit the denied request
+        nodes.principal.forget()  # the error may prompt someone to grant the role
+        raise Forbidden(f"{principal.name} needs the reader role to compare the two messages")
     one_record = Range(offset, "local", limit=1, min_offset=offset, end=offset + 1)
     with suppress(OffsetExpired):
         async with aclosing(list_or_tail(nodes, one_record)) as batches:
@@ -283,48 +305,49 @@ async def record_at(nodes: Nodes, offset: int | None) -> Record | None:
 
 
 async def record_with_id(record_id: str, read_page: ReadPage) -> Record:
-    """Return the committed record with exactly this id. Raises NotFound, and the errors of ``read_page``."""
+    """Return the committed record with this exact ID. Raises NotFound or any error from ``read_page``."""
     match = public.Filter(id=record_id, include_system=True)
     page = public.ListResponse()
-    # The node may be behind the master. So only a linearizable read shows that the record does not exist.
+    # The node may lag behind the master, so only a linearizable read can confirm that the record does not exist.
     for level in (public.LEVEL_COMMITTED, public.LEVEL_LINEARIZABLE):
         page = await read_page(public.ListRequest(level=level, filter=match, limit=NAMED_IDS + 1))
-        if page.has_more and not page.records:  # an oversized record comes only at the start of a page
+        if page.has_more and not page.records:  # an oversized record is returned only as the first of a page
             page = await read_page(public.ListRequest(level=level, filter=match, limit=1, from_offset=page.next_offset))
         for record in page.records:
             if record.id == record_id:
                 return record_of(record)
-    # The gateway stores an event that a log shipper sent with the id ID as ID~..., and the filter also matches those
-    # ids. Name them, because the user probably means one of them.
+    # The gateway stores a log shipper's event under ID~..., which the ID filter also matches. List those IDs in the
+    # error, because the user probably meant one of them.
     if page.records:
         text = stored_as_text(record_id, [record.id for record in page.records], has_more=page.has_more)
         raise NotFound(text, variant=ErrorVariant.SOURCE_EVENT_ID)
     kept = f" from offset {page.begin} on ({await retention_hint(page.begin, read_page)})" if page.begin else ""
-    raise NotFound(f"the log has no committed record with this id{kept}; a post that is on its way may still add it")
+    raise NotFound(f"no committed record with this ID{kept}; a post that is still in flight may add it")
 
 
-def _is_search(read_range: Range) -> bool:
-    """Return whether the node must filter: a scan would download many records that do not match."""
+def _needs_search(read_range: Range) -> bool:
+    """Return whether the node must evaluate the filter, because a bulk read would download many non-matches."""
     match = read_range.filter
     has_conditions = match.query or match.id or match.author or match.headers or match.texts or match.streams.is_limited
     if has_conditions or match.clock == "event" or read_range.newest_first:
         return True
-    # A list of stored records can skip by time, but not for a tail, and not if the caller wants all records examined.
+    # A bulk read can skip ahead by arrival time, but not in a tail. Nor may it skip with ``scan=True``, which requires
+    # every record to be examined.
     return match.has_times and (read_range.follow or read_range.scan)
 
 
-async def _log_size(nodes: Nodes, read_range: Range, *, may_scan: bool) -> int:
-    """Return the number of records that a read at this level sees."""
-    # There are no records at this offset, but the node waits for min_offset, and sends its size.
+async def _log_size(nodes: Nodes, read_range: Range, *, may_bulk_read: bool) -> int:
+    """Return the log size that is visible at the range's read level."""
+    # Reading past the end returns no records, but the node still waits for min_offset and reports its size.
     beyond_end = Range(MAX_INT64 - 1, read_range.level, min_offset=read_range.min_offset)
-    if not may_scan:
+    if not may_bulk_read:
         search = Search(replace(beyond_end, filter=read_range.filter))
         async for _ in nodes.read(search):
             pass
         return search.range.end
-    cursor = Scan(beyond_end)
+    cursor = BulkRead(beyond_end)
     if read_range.level != "local" or read_range.min_offset is not None:
-        with _noticing_new_limit(nodes, cursor):
+        with _handling_new_stream_limit(nodes, cursor):
             async for _ in nodes.read(cursor):
                 pass
     if read_range.level == "local":

@@ -1,4 +1,4 @@
-"""Turn the master's answer to a frame, a group of messages that travels in one request, into a result for each."""
+"""Expand the master's response to a frame into per-message results."""
 
 from __future__ import annotations
 
@@ -11,17 +11,17 @@ from replicad.client.types import Posted, PostResult
 from replicad.errors import PeerError
 from replicad.log.results import FrameResult, Run
 
-#: Posted(*values), but faster: it is called for each message.
+#: A faster equivalent of Posted(*values), since this runs once per message.
 _make_posted = cast("partial[Posted]", partial(tuple.__new__, Posted))
 
 
 def outcomes_of(ids: Sequence[str], result: FrameResult) -> list[PostResult]:
-    """Return the outcome of each message. Raises PeerError unless the result has exactly one for each."""
+    """Return each message's outcome. Raises PeerError unless the result contains exactly one per message."""
     outcomes: list[PostResult | None] = [None] * len(ids)
     for run in result.runs:
         start = run.first_index
         stop = run.first_index + run.count
-        if stop > len(ids) or outcomes[start:stop].count(None) != run.count:  # beyond the frame, or overlapping
+        if stop > len(ids) or outcomes[start:stop].count(None) != run.count:  # out of bounds or overlapping
             raise _mismatch(result)
         outcomes[start:stop] = _posted(ids[start:stop], run, result.nodes)
     for index, error in result.errors:
@@ -34,7 +34,7 @@ def outcomes_of(ids: Sequence[str], result: FrameResult) -> list[PostResult]:
 
 
 def _posted(ids: Sequence[str], run: Run, nodes: int) -> list[Posted]:
-    """Return the results of a run: messages that follow each other both in the frame and in the log."""
+    """Return the results for a run of messages that are consecutive in both the frame and the log."""
     offsets = range(run.first_offset, run.first_offset + run.count)
     return list(map(_make_posted, zip(ids, offsets, repeat(run.duplicate), repeat(nodes), strict=False)))
 

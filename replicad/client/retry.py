@@ -1,7 +1,6 @@
-"""Which errors to retry, after what delay, and at which address.
+"""Retry policy: which errors to retry, after what delay and at which address.
 
-Only one node, the master, accepts posts. The others answer NotMaster, with its address if they know it. A message is
-"applied" if it is in the log.
+A node that is not the master responds with NotMaster, which includes the master's address if it is known.
 """
 
 from __future__ import annotations
@@ -26,41 +25,41 @@ from replicad.errors import (
 from replicad.log.voters import MAX_VOTERS
 from replicad.net.backoff import backoff_s
 
-FIRST_DELAY_S = 0.02  # a newly elected master accepts posts after about this time
-MAX_DELAY_S = 1.0  # leaves time for several attempts within a usual timeout
-ELECTION_DELAY_S = 0.05  # the longest delay while nodes answer that they are not the master
-REPAIR_S = 10.0  # a full disk or a missing node takes at least this long to repair
-MIN_WAIT_S = 0.001  # the timeout of a step whose deadline has passed: a timeout must be positive
+FIRST_DELAY_S = 0.02  # roughly how long a newly elected master takes to start accepting posts
+MAX_DELAY_S = 1.0  # allows several attempts within a typical timeout
+ELECTION_DELAY_S = 0.05  # maximum delay while nodes respond with NotMaster
+REPAIR_S = 10.0  # fixing a full disk or a failed node takes at least this long
+MIN_WAIT_S = 0.001  # used once a deadline has passed, because timeouts must be positive
 
 
 def next_delay(attempt: int, rng: Random) -> float:
-    """Return the seconds to wait before retry number ``attempt``, counted from 0."""
+    """Return the delay in seconds before retry number ``attempt`` (zero-based)."""
     return backoff_s(attempt, low_s=FIRST_DELAY_S, high_s=MAX_DELAY_S, rng=rng)
 
 
 def may_retry(error: ServiceError, left_s: float = 0.0) -> bool:
-    """Return whether the same request can succeed if it is sent again within ``left_s`` seconds."""
-    if error.variant == ErrorVariant.EVENT_TIME_DIFFERS:  # all nodes refuse until an operator has acted
+    """Return whether resending the same request within ``left_s`` seconds could succeed."""
+    if error.variant == ErrorVariant.EVENT_TIME_DIFFERS:  # every node rejects it until an operator intervenes
         return False
-    if error.variant == ErrorVariant.STREAMS_DIFFER:  # the read must begin again; a tail would wait for ever
+    if error.variant == ErrorVariant.STREAMS_DIFFER:  # the read must restart; a tail would retry forever
         return False
     if isinstance(error, StorageFull | WriteConcernTimeout):
         return left_s > REPAIR_S
     if isinstance(error, NotMaster | Unavailable | RateLimited | OutcomeUnknown):
         return True
-    # Another attempt can clear up an unknown outcome.
+    # A retry can resolve an unknown outcome.
     return isinstance(error, InternalError) and error.applied is not Applied.NO
 
 
 def expects_master(error: ServiceError) -> bool:
-    """Return whether a running node has answered that another node is the master, or soon will be."""
+    """Return whether the error comes from a live node that knows of a master or expects one soon."""
     return isinstance(error, NotMaster) or (isinstance(error, Unavailable) and bool(error.retry_after_s))
 
 
 def copy_error(error: ServiceError, message: str | None = None, *, id: str = "") -> ServiceError:
-    """Return a copy of the error, because each caller that it is raised to adds its own traceback.
+    """Copy an error so that each caller it is raised in gets its own traceback.
 
-    ``message`` and ``id`` replace those of the error.
+    ``message`` and ``id`` override the original values.
     """
     result = copy(error)
     if message is not None:
@@ -72,46 +71,46 @@ def copy_error(error: ServiceError, message: str | None = None, *, id: str = "")
 
 
 class Route:
-    """Chooses the address to connect to next.
+    """Chooses the next address to connect to.
 
-    1. ``current`` is one of ``addresses``, or an address that a node has named as the master's.
-    2. After a failure the next address is tried at once, until each has failed in a row. Then the delays grow, whatever
-       the failures are: two nodes that each name the other as the master must not cause a busy loop.
-    3. A master that is named for the first time is tried at once.
-    4. While one of the nodes expects a master, the delays stay below ELECTION_DELAY_S.
+    1. ``current`` is one of ``addresses``, or a master address from a redirect.
+    2. After a failure, the next address is tried immediately until all have failed in a row. From then on, the delay
+       grows regardless of the error, so that two nodes that redirect to each other cannot cause a busy loop.
+    3. The first redirect to a given master is followed immediately.
+    4. While any node expects a master, the delay is capped at ELECTION_DELAY_S.
     """
 
     def __init__(self, addresses: Sequence[str], rng: Random) -> None:
         self.addresses = tuple(addresses)
         self.current = self.addresses[0]
-        self._following = deque([*self.addresses[1:], self.current])  # in the order in which to try them
+        self._following = deque([*self.addresses[1:], self.current])  # in order of preference
         self._failures = 0  # since the last success
-        self._named: deque[str] = deque(maxlen=MAX_VOTERS)  # the masters that nodes have named since then
-        self._fast_retry_until = 0  # the delays stay short up to this value of _failures
+        self._named: deque[str] = deque(maxlen=MAX_VOTERS)  # redirect targets since the last success
+        self._fast_retry_until = 0  # keep delays short until _failures exceeds this
         self._rng = rng
 
     @property
     def candidates(self) -> list[str]:
-        """All addresses in the order in which to try them, the current one first."""
+        """All addresses in order of preference, starting with the current one."""
         return list(dict.fromkeys([self.current, *self._following]))
 
     def succeeded(self) -> None:
-        """Reset the delay: the current address works."""
+        """Reset the backoff after a success at the current address."""
         self._failures = 0
         self._fast_retry_until = 0
         self._named.clear()
 
     def failed(self, master_address: str = "", tried: str | None = None, *, fast_retry: bool = False) -> float:
-        """Go to the master that the current node has named, or to the next address if it named none.
+        """Follow a redirect to the master, or move on to the next address if there is no redirect.
 
         Args:
-            master_address: The master that the node has named, or "".
-            tried: The address that has failed. If it is no longer the current one, a concurrent request has moved on
-                already, and the route does not skip another address.
-            fast_retry: The node expects a master soon; see :func:`expects_master`.
+            master_address: The master address reported by the node, or "".
+            tried: The address that failed. If it is no longer current, a concurrent request has already moved on, so
+                the route does not advance again.
+            fast_retry: Whether the node expects a master soon; see :func:`expects_master`.
 
         Returns:
-            The seconds to wait before the next attempt.
+            The delay before the next attempt, in seconds.
         """
         if master_address and master_address != self.current:
             self.current = master_address
@@ -121,7 +120,7 @@ class Route:
             self.current = self._following[0]
             self._following.rotate(-1)
         self._failures += 1
-        if fast_retry:  # for one round through the addresses
+        if fast_retry:  # applies for one pass through the addresses
             self._fast_retry_until = self._failures + len(self.addresses)
         if master_address and master_address not in self._named:
             self._named.append(master_address)

@@ -1,8 +1,4 @@
-"""The settings of a client, from arguments or the environment, and checks of arguments.
-
-The write concern is how many nodes must have a message before its post succeeds. ``key`` is the file with the private
-key of the client's TLS certificate.
-"""
+"""Client settings, taken from arguments or the environment, and argument validation."""
 
 from __future__ import annotations
 
@@ -29,14 +25,14 @@ CERTIFICATE_VARIABLE = "REPLICAD_CERTIFICATE"
 KEY_VARIABLE = "REPLICAD_KEY"
 
 MAX_CONCERN_DIGITS = 9  # more nodes than any cluster has
-MAX_TIMEOUT_S = 1e9  # 30 years; with more than about 200 years, gRPC ends a call at once
+MAX_TIMEOUT_S = 1e9  # 30 years; gRPC fails an RPC immediately if its timeout exceeds about 200 years
 
 
 @dataclass(frozen=True, slots=True)
 class ClientSettings:
-    """The validated settings of a client. With a token and without ``tls``, all addresses are on this machine."""
+    """Validated client settings. If there is a token but no TLS, all addresses are local."""
 
-    addresses: tuple[str, ...]  # at least one HOST:PORT, and none twice
+    addresses: tuple[str, ...]  # HOST:PORT; non-empty and without duplicates
     token: str = field(repr=False)  # "" for none
     timeout_s: float  # positive and finite
     write_concern: str  # "" for the server's default
@@ -54,14 +50,14 @@ def make_settings(
     key: str | Path | None = None,
     env: Mapping[str, str] = os.environ,
 ) -> ClientSettings:
-    """Return the settings. An argument that is None is taken from the environment. Raises ValueError."""
+    """Validate the settings, falling back to the environment for arguments that are None. Raises ValueError."""
     if addresses is None:
         addresses = env.get(ADDRESS_VARIABLE) or DEFAULT_ADDRESS
     listed = addresses.split(",") if isinstance(addresses, str) else addresses
     valid = [checked_address(address.strip()) for address in listed if address.strip()]
     unique = tuple(dict.fromkeys(valid))
     if not unique:
-        raise ValueError("no address of a node; give HOST:PORT")
+        raise ValueError("no node address specified; expected HOST:PORT")
     token = checked_token(env.get(TOKEN_VARIABLE, "") if token is None else token)
     tls = _tls_files(
         env.get(CA_VARIABLE, "") if ca is None else ca,
@@ -71,8 +67,8 @@ def make_settings(
     remote = [address for address in unique if not is_local(address)]
     if token and tls is None and remote:
         raise ValueError(
-            f"the token would be sent to {remote[0]} unencrypted; give the nodes' CA bundle (--ca, {CA_VARIABLE}), or"
-            " connect through a tunnel that ends on this machine"
+            f"the token would be sent to {remote[0]} unencrypted; specify the nodes' CA bundle (--ca, {CA_VARIABLE})"
+            " or connect through a local tunnel"
         )
     return ClientSettings(
         addresses=unique,
@@ -84,7 +80,7 @@ def make_settings(
 
 
 def client_stream(stream: StreamChoice, env: Mapping[str, str] = os.environ) -> str:
-    """Return the stream of a client; "" for none. Raises ValueError."""
+    """Return the client's default stream, or "" for none. Raises ValueError."""
     if stream is False:
         return ""
     if stream is None:
@@ -95,70 +91,70 @@ def client_stream(stream: StreamChoice, env: Mapping[str, str] = os.environ) -> 
 
 
 def checked_address(address: str) -> str:
-    """Return the address. Raises ValueError if it is not HOST:PORT: gRPC would use a port above 65535 modulo 65536."""
+    """Validate a HOST:PORT address, since gRPC would silently wrap ports above 65535. Raises ValueError."""
     if split_address(address) is None:
         raise ValueError(
-            f"address {address!r} is not HOST:PORT; write it like 127.0.0.1:50052 or [::1]:50052, port 1 to 65535"
+            f"address {address!r} is not HOST:PORT with a port from 1 to 65535, such as 127.0.0.1:50052 or [::1]:50052"
         )
     return address
 
 
 def checked_token(token: str) -> str:
-    """Return the token. Raises ValueError, without the token in its text, if no request can carry it."""
+    """Check that the token can be sent in a request. Raises ValueError, whose message never includes the token."""
     if re.fullmatch("[!-~]*", token) is None:
         raise ValueError(
-            "the token has white space, a line break or other characters that are not printable ASCII; give only the"
+            "the token contains whitespace, a line break or characters other than printable ASCII; specify only the"
             f" token, not the whole line or file (token, {TOKEN_VARIABLE})"
         )
     return token
 
 
 def _tls_files(ca: str | Path, certificate: str | Path, key: str | Path) -> TlsFiles | None:
-    """Return the files, or None for no TLS. Raises ValueError if one is given without another that it needs."""
+    """Return the TLS files, or None if TLS is off. Raises ValueError for an incomplete combination."""
     if bool(certificate) != bool(key):
         present = "certificate" if certificate else "key"
         missing = "key" if certificate else "certificate"
-        raise ValueError(f"there is a {present}, but no {missing}; give --{missing} FILE or REPLICAD_{missing.upper()}")
+        raise ValueError(f"a {present} requires a {missing}; pass --{missing} FILE or set REPLICAD_{missing.upper()}")
     if certificate and not ca:
-        raise ValueError(f"there is a certificate, but no CA bundle for the nodes; give --ca FILE or {CA_VARIABLE}")
+        raise ValueError(f"a certificate requires the nodes' CA bundle; pass --ca FILE or set {CA_VARIABLE}")
     return TlsFiles(str(ca), str(certificate), str(key)) if ca else None
 
 
 def checked_timeout(timeout_s: float) -> float:
-    """Return the timeout, at most MAX_TIMEOUT_S. Raises ValueError if it is not positive."""
-    # Unlike "<= 0", this also refuses NaN.
+    """Return the timeout, capped at MAX_TIMEOUT_S. Raises ValueError if it is not positive."""
+    # Unlike "<= 0", this also rejects NaN.
     if not timeout_s > 0:
         raise ValueError(f"timeout {timeout_s!r} is not a positive number of seconds")
     return float(min(timeout_s, MAX_TIMEOUT_S))
 
 
 def checked_concern(write_concern: str | int | None) -> str:
-    """Return the write concern as it is sent; "" is the server's default. Raises BadRequest."""
+    """Return the write concern in wire format, where "" selects the server's default. Raises BadRequest."""
     if write_concern is None:
         return ""
     text = str(write_concern)
     is_number = text.isascii() and text.isdecimal() and len(text) <= MAX_CONCERN_DIGITS
     if text not in ("", "majority", "all") and not (is_number and int(text) > 0):
-        raise BadRequest(f"write concern {text[:32]!r} is unknown; use a number (1 or more), majority or all")
+        raise BadRequest(f"unknown write concern {text[:32]!r}; use a number (1 or more), majority or all")
     return text
 
 
 def checked_number(name: str, value: N) -> N:
-    """Return the offset, count or time. Raises BadRequest if it is out of range."""
+    """Validate an offset, count or time. Raises BadRequest if it is out of range."""
     if value is not None and not (isinstance(value, int) and 0 <= value <= MAX_INT64):
-        raise BadRequest(f"{name} is {value!r}; give a whole number from 0 to 2**63 - 1")
+        raise BadRequest(f"{name} must be an integer from 0 to 2**63 - 1, not {value!r}")
     return value
 
 
 def checked_last(last: int | None, from_offset: int | None) -> int | None:
-    """Return the count of last records. Raises BadRequest if there is an offset to start from, too."""
+    """Validate ``last``. Raises BadRequest if it is combined with ``from_offset``."""
     if last is not None and from_offset:
-        raise BadRequest(f"from_offset is {from_offset} and last is {last}; give only one of them")
+        raise BadRequest(f"from_offset={from_offset} and last={last} cannot be combined; specify only one")
     return checked_number("last", last)
 
 
 def checked_level(level: str, known: Sequence[str]) -> str:
-    """Return the read level. Raises BadRequest if it is not one of ``known``."""
+    """Validate a read level. Raises BadRequest if it is not in ``known``."""
     if level not in known:
-        raise BadRequest(f"read level {level!r} is unknown; give {', '.join(known)}")
+        raise BadRequest(f"unknown read level {level!r}; expected one of {', '.join(known)}")
     return level

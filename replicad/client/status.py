@@ -1,4 +1,4 @@
-"""Parse the status of a node."""
+"""Parse node status responses."""
 
 from __future__ import annotations
 
@@ -12,20 +12,20 @@ from replicad.wire.v1 import log_pb2
 
 
 def status_of(response: bytes) -> Status:
-    """Return the status in a StatusResponse. Raises PeerError."""
+    """Decode a serialized StatusResponse. Raises PeerError."""
     return status_from_message(parse_peer(log_pb2.StatusResponse, response))
 
 
 def status_from_message(message: log_pb2.StatusResponse) -> Status:
-    """Return a node's status as the library's type, whose fields have the same names as those of the message."""
+    """Convert a StatusResponse to a :class:`Status`, which uses the same field names."""
     fields: dict[str, Any] = {name: getattr(message, name) for name in Status._fields}
     for optional in ("spare", "heard_ms", "obstacle", "indexed"):
-        if not message.HasField(optional):  # protobuf returns 0 or "", which has another meaning here
+        if not message.HasField(optional):  # protobuf's defaults, 0 and "", are meaningful values here
             fields[optional] = None
     fields["wait_for"] = tuple(message.wait_for)
     fields["public_keys"] = tuple(message.public_keys)
     fields["nodes"] = tuple(map(_node_status, message.nodes))
-    fields["problems"] = tuple(map(problem_of, [*message.problems, *message.chores]))  # only 0.5 nodes send chores
+    fields["problems"] = tuple(map(problem_of, [*message.problems, *message.chores]))  # `chores` is sent only by 0.5
     fields["consumers"] = tuple(map(consumer_of, message.consumers))
     return Status(**fields)
 

@@ -1,9 +1,10 @@
-"""Apply a client's stream to ids and filters. :mod:`replicad.log.streams` says what a stream is.
+"""Apply a client's stream to IDs and filters. See :mod:`replicad.log.streams` for background.
 
-A call uses its own ``stream``, else the client's, which by default is that of the environment. A node never changes an
-id, because the tag of an encrypted message covers it. So the client puts the stream before the id, and encrypts then.
+A method's ``stream`` argument overrides the client's stream, which in turn overrides the environment. Nodes never
+modify IDs, because an encrypted message's content tag covers the ID. The client therefore adds the stream prefix
+itself, before encrypting.
 
-An empty stream is an error everywhere. An unset variable causes it, and must not give the records of all streams.
+An empty stream name is always an error. It typically comes from an unset variable and must not select all streams.
 """
 
 from __future__ import annotations
@@ -16,11 +17,12 @@ from replicad.client.retry import copy_error
 from replicad.client.types import Filters, Principal, StreamChoice
 from replicad.errors import BadRequest, ErrorVariant, Forbidden, NotFound
 from replicad.log.streams import ID_HAS_STREAM, id_in_stream, stream_fault, stream_of, streams_text
+from replicad.query.words import check_texts
 from replicad.wire.filters import Filter
 
 
 def chosen_stream(stream: StreamChoice, *, default: str) -> str:
-    """Return the stream of a post or of a look-up; "" for none. Raises BadRequest."""
+    """Return the stream for a post or lookup, or "" for none. Raises BadRequest."""
     if stream is None:
         return default
     if stream is False:
@@ -31,40 +33,42 @@ def chosen_stream(stream: StreamChoice, *, default: str) -> str:
 
 
 def filter_of(filters: Filters, *, default_stream: str, include_system: bool = False) -> Filter:
-    """Return the filter of a read. The other arguments apply if ``filters`` lacks them. Raises BadRequest."""
+    """Build a read filter, using the keyword arguments as defaults for ``filters``. Raises BadRequest."""
     arguments: dict[str, Any] = {"include_system": include_system, **filters}
     stream = filters.get("stream")
     if stream is None:
         arguments["stream"] = default_stream or None
     elif stream is False:
         arguments["stream"] = None
-    return Filter.of(**arguments)
+    match = Filter.of(**arguments)
+    check_texts(match.texts)
+    return match
 
 
 @contextmanager
 def looking_up(key: str, *, stream: str) -> Iterator[str]:
-    """Yield the id to look up, and add to NotFound in which stream that was. Raises BadRequest.
+    """Yield the full ID to look up, and add stream information to any NotFound error. Raises BadRequest.
 
-    ``key`` can be any text: a source's own ids are not restricted.
+    ``key`` can be any string, because the event IDs that sources send are unrestricted.
     """
     if not isinstance(key, str) or not key:
-        raise BadRequest(f"id is {key!r}; give a str that is not empty")
-    record_id = Filter.of(id=id_in_stream(key, stream=stream)).id  # it refuses a text that no request can carry
+        raise BadRequest(f"id must be a non-empty str, not {key!r}")
+    record_id = Filter.of(id=id_in_stream(key, stream=stream)).id  # rejects strings that cannot be sent in a request
     try:
         yield record_id
     except NotFound as error:
         if record_id != key:
-            raise copy_error(error, f"{error.message}; with its stream, the id is {record_id!r}") from None
+            raise copy_error(error, f"{error.message}; with the stream prefix, the ID is {record_id!r}") from None
         if not stream_of(key) and error.variant != ErrorVariant.SOURCE_EVENT_ID:
             raise copy_error(error, f"{error.message}; {ID_HAS_STREAM}") from None
         raise
 
 
 def require_all_streams(principal: Principal, *, work: str) -> None:
-    """Raise Forbidden if the principal is limited. ``work`` names what needs the whole log."""
+    """Raise Forbidden if the principal is stream-limited. ``work`` names the operation that needs the whole log."""
     if principal.streams:
         raise Forbidden(
-            f"{principal.name} is limited to {streams_text(principal.streams)}: {work} needs all records; use a token"
-            " without streams",
+            f"{principal.name} is limited to {streams_text(principal.streams)}: {work} needs access to all records;"
+            " use a token that is not stream-limited",
             variant=ErrorVariant.LIMITED,
         )

@@ -1,7 +1,8 @@
-"""New ids for messages whose id another writer has taken: all writers share the ids, and can predict some.
+"""Substitute IDs for messages whose ID has been taken by another writer.
 
-The log refuses a second message with the same id. Without a substitute, a hostile writer could keep an event out of the
-log by posting something else under its id first. The logging handler and ``post --lines`` use this.
+All writers share one ID space, some IDs are predictable, and the log rejects a different message with an existing ID.
+Without substitutes, a malicious writer could suppress an event by posting something else under its ID first. Used by
+the logging handler and ``post --lines``.
 """
 
 from __future__ import annotations
@@ -13,8 +14,8 @@ _KEY = secrets.token_bytes(32)
 
 
 def substitute_id(taken: str) -> str:
-    """Return an id that begins with ``taken``, and that no other program can predict.
+    """Return an ID that starts with ``taken`` and that other programs cannot predict.
 
-    It is the same each time in this process, so that a retry is a duplicate.
+    The result is stable within this process, so retries are deduplicated.
     """
     return f"{taken}.{blake2s(taken.encode(), key=_KEY, digest_size=12).hexdigest()}"

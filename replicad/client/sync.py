@@ -1,10 +1,7 @@
-"""The blocking client. It runs an :class:`AsyncClient` in a thread with an event loop.
+"""The blocking client, which runs an :class:`AsyncClient` on an event loop in a background thread.
 
-Most methods of :class:`Client` are made from those of :class:`AsyncClient` by the wrappers below, so that signatures
-and documentation exist only once. A thread does not survive a fork, so each call checks in which process it runs.
-
-``never_free`` is no leak in this process: it only keeps a forked child from freeing objects that share sockets with its
-parent.
+Most :class:`Client` methods are generated from :class:`AsyncClient` by the wrappers below, to avoid duplicating
+signatures and documentation. Threads do not survive a fork, so every call checks which process it is running in.
 """
 
 from __future__ import annotations
@@ -32,14 +29,14 @@ from replicad.net import os_fork
 P = ParamSpec("P")
 T = TypeVar("T")
 
-RecordLists = Iterator[list[Record]]  # named here, because inside the class `list` is the method
+RecordLists = Iterator[list[Record]]  # defined here because the `list` method shadows the builtin inside the class
 ResultLists = Iterator[list[PostResult]]
 
 
 def _blocking(
     method: Callable[Concatenate[AsyncClient, P], Coroutine[object, object, T]],
 ) -> Callable[Concatenate[Client, P], T]:
-    """Turn an async method into one that waits for the result."""
+    """Wrap an async method in a blocking one."""
 
     @wraps(method)
     def call(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> T:
@@ -56,7 +53,7 @@ def _each_batch(
     @wraps(method)
     def call(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> RecordLists:
         batches = method(self._client, *args, **kwargs)
-        # The process id is taken now, because a generator's code first runs when it is read, perhaps after a fork.
+        # Capture the PID now: the generator body does not run until the first iteration, which may follow a fork.
         return self._read(os_fork.never_free(_Prefetcher(batches)), os.getpid())
 
     return call
@@ -65,7 +62,7 @@ def _each_batch(
 def _each_record(
     method: Callable[Concatenate[AsyncClient, P], object], batches: Callable[..., RecordBatches]
 ) -> Callable[Concatenate[Client, P], Iterator[Record]]:
-    """Return the blocking form of ``method``. It reads ``batches``, because each step between threads is slow."""
+    """Return a blocking version of ``method``, built on ``batches`` because switching threads per record is slow."""
 
     @wraps(method)
     def call(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> Iterator[Record]:
@@ -87,13 +84,13 @@ def _subscribing(
 
 
 class Client:
-    """A blocking client for one replicad cluster.
+    """A blocking client for a replicad cluster.
 
-    Its methods, their arguments and their errors are those of :class:`AsyncClient`. In their examples, leave out
-    ``await`` and ``async``. Callbacks such as ``waits`` run in the client's own thread, and must not call the client.
+    It has the same methods, arguments and errors as :class:`AsyncClient`; omit ``await`` and ``async`` from the
+    examples. Callbacks such as ``waits`` run in the client's background thread and must not call the client.
 
-    The client is thread-safe: use one for the whole program. A forked child process can use it, too, and gets
-    connections of its own. Only iterators stay with the process that created them: in a child they raise RuntimeError.
+    The client is thread-safe, so share one across the program. A forked child process can keep using it and opens its
+    own connections. Iterators, however, belong to the process that created them and raise RuntimeError in a child.
 
     Example:
         >>> with Client(timeout_s=30) as client:  # uses REPLICAD_ADDRESS and AUTH_TOKEN
@@ -115,31 +112,31 @@ class Client:
         key: str | Path | None = None,
         encryption: Encryption | None = None,
     ) -> None:
-        """Create the client. It connects at the first call.
+        """Create a client, which connects on first use.
 
-        The client reads changed TLS files again, so it can keep running when a certificate is renewed.
+        TLS files are reloaded when they change, so the client keeps working after a certificate renewal.
 
         Args:
-            addresses: HOST:PORT of one or more nodes, as a list or separated by commas. Default: the environment
-                variable REPLICAD_ADDRESS, else 127.0.0.1:50052.
-            token: The token to authenticate with. It is sent to other machines only with TLS. Default: AUTH_TOKEN.
-            stream: The stream of all posts, ids and reads that name none themselves; False for none. Default:
-                REPLICAD_STREAM, else none.
-            timeout_s: The timeout of each call in seconds, including all retries. ``math.inf`` is no timeout.
+            addresses: HOST:PORT of one or more nodes, as a list or a comma-separated string. Default: the
+                REPLICAD_ADDRESS environment variable, or 127.0.0.1:50052.
+            token: The authentication token. It is sent to other machines only over TLS. Default: AUTH_TOKEN.
+            stream: The default stream for posts, ID lookups and reads, or False for none. Default: REPLICAD_STREAM, if
+                set.
+            timeout_s: The timeout for each call in seconds, including retries. ``math.inf`` disables it.
             write_concern: The number of nodes that must have a message on disk before ``post`` returns: a number,
-                "majority" or "all". Default: the setting of the server.
-            ca: A PEM file with the CA certificates of the nodes. Turns on TLS. The certificate of a node must have the
-                host name or IP address that the client connects to. Default: REPLICAD_CA.
-            certificate: A PEM file with the client's certificate, to use instead of a token. ``addresses`` must then be
-                the nodes' ``mutual_address``. Default: REPLICAD_CERTIFICATE.
-            key: A PEM file with the key of that certificate. Default: REPLICAD_KEY.
-            encryption: Keys for end-to-end encryption of payloads; ids and headers are not encrypted. Without them,
-                encrypted records are returned as they are.
+                "majority" or "all". Default: the server's setting.
+            ca: A PEM file containing the nodes' CA certificates. Enables TLS. Each node's certificate must be valid for
+                the host name or IP address that the client connects to. Default: REPLICAD_CA.
+            certificate: A PEM file containing a client certificate to use instead of a token. ``addresses`` must then
+                point to each node's ``mutual_address``. Default: REPLICAD_CERTIFICATE.
+            key: A PEM file containing the certificate's private key. Default: REPLICAD_KEY.
+            encryption: Keys for end-to-end payload encryption; IDs and headers are not encrypted. Without keys,
+                encrypted records are returned as stored.
 
         Raises:
             ValueError: An address, the token, the stream, the timeout or the combination of TLS files is invalid.
             BadRequest: The write concern is invalid.
-            ConfigError: The TLS files cannot be used.
+            ConfigError: The TLS files are unusable.
         """
         self._client = AsyncClient(
             addresses,
@@ -157,7 +154,7 @@ class Client:
         os_fork.reset_in_child(self, Client._reset)
 
     def _reset(self) -> None:
-        """Start without a thread. In a forked child, the existing one belongs to the parent."""
+        """Replace the loop thread in a forked child, where the parent's thread no longer exists."""
         self._thread = LoopThread(self._client.close, is_closed=self._thread.is_closed)
         self._pid = os.getpid()
 
@@ -168,8 +165,8 @@ class Client:
         self.close()
 
     def close(self) -> None:
-        """Close all connections and end the thread. Posts that are still waiting fail."""
-        if os.getpid() == self._pid and not sys.is_finalizing():  # otherwise the thread does not run
+        """Close all connections and stop the background thread. Pending posts fail."""
+        if os.getpid() == self._pid and not sys.is_finalizing():  # otherwise the thread is not running
             self._thread.close()
 
     # --- post -------------------------------------------------------------------------------------------------------
@@ -186,28 +183,27 @@ class Client:
         write_concern: str | int | None = None,
         timeout_s: float | None = None,
     ) -> ResultLists:
-        """Post many messages fast. You must **check each result**.
+        """Post messages in bulk. You must **check each result**.
 
-        The messages are posted while you read the results; dropping them unread posts nothing, and gives a
-        RuntimeWarning. Offsets can be out of order if the client had to send messages again. After an error that the
-        message itself causes (BadRequest, TooLarge, IdConflict, or Forbidden for its stream), the following messages
-        are still posted.
+        Messages are posted as you iterate over the results. Discarding the iterator unread posts nothing and emits a
+        RuntimeWarning. Offsets can be out of order if messages had to be resent. An error specific to one message
+        (BadRequest, TooLarge, IdConflict, or Forbidden for its stream) does not stop later messages from being posted.
 
         Args:
-            messages: Payloads, or :class:`NewMessage` for messages with an id or headers. The client reads only a few
-                frames of up to 4,096 messages ahead of the results. It reads them in your thread, so if the iterable
-                blocks, messages that were read before can wait, too.
-            stream: As for :meth:`post`.
-            write_concern: A number of nodes, "majority" or "all". Default: the client's.
-            timeout_s: The timeout in seconds for each frame, not for the whole call. Default: the client's.
+            messages: Payloads, or :class:`NewMessage` objects to set an ID or headers. The client reads ahead of the
+                results by only a few frames of up to 4,096 messages each. The iterable is consumed in your thread, so
+                if it blocks, messages already read from it may be delayed too.
+            stream: See :meth:`post`.
+            write_concern: A number of nodes, "majority" or "all". Default: the client's write concern.
+            timeout_s: The timeout in seconds for each frame, not for the whole call. Default: the client's timeout.
 
         Yields:
-            Lists that together have one result for each message, in the order of the messages. A result is
-            :class:`Posted`, or the error that :meth:`post` would raise.
+            Lists of results, with one result per message, in input order. Each result is either :class:`Posted` or the
+            error that :meth:`post` would raise.
 
         Raises:
-            ServiceError: The list just yielded has an error that its message did not cause. Later messages may be in
-                the log.
+            ServiceError: The list just yielded contains an error that is not specific to one message. Later messages
+                may be in the log.
 
         Example:
             >>> with Client() as client:
@@ -219,7 +215,7 @@ class Client:
         return self._post_many(messages, self._client._submitter(stream, write_concern, timeout_s), UnreadWarning())
 
     def _post_many(self, messages: Iterable[BulkMessage], submit: Submit, unread: UnreadWarning) -> ResultLists:
-        """Yield the results. This is a separate generator, so that ``post_many`` checks its arguments at once."""
+        """Yield the results. This is a separate generator so that ``post_many`` validates its arguments eagerly."""
         unread.dismiss()
         pid = os.getpid()
         with closing(submit_ahead(messages, lambda part: self._start(_post_part(submit, part)))) as waiters:
@@ -235,7 +231,7 @@ class Client:
     list = _each_record(AsyncClient.list, AsyncClient.list_batches)
     list_batches = _each_batch(AsyncClient.list_batches)
     tail = _each_record(AsyncClient.tail, AsyncClient.tail_batches)
-    tail_batches = _each_batch(AsyncClient.tail_batches)  # calls ``waits`` in the thread of the client
+    tail_batches = _each_batch(AsyncClient.tail_batches)  # calls ``waits`` in the client's thread
     count = _blocking(AsyncClient.count)
     fields = _blocking(AsyncClient.fields)
 
@@ -266,20 +262,20 @@ class Client:
     # --- the thread -------------------------------------------------------------------------------------------------
 
     def _start(self, coroutine: Coroutine[object, object, T]) -> Call[T]:
-        """Start the coroutine in the client's thread. Raise an error instead if that thread can never run it."""
-        if os.getpid() != self._pid:  # the thread does not run here
+        """Start the coroutine in the client's thread, or raise an error if that thread can never run it."""
+        if os.getpid() != self._pid:  # the thread does not exist in this process
             coroutine.close()
             raise RuntimeError(
-                "this client belongs to the parent process: the program forked without Python's fork hooks; turn them"
-                " on, or import replicad after the fork"
+                "this client belongs to the parent process: the program forked without Python's fork hooks; enable"
+                " them or import replicad after the fork"
             )
-        if sys.is_finalizing():  # the thread does not run any more
+        if sys.is_finalizing():  # the thread is no longer running
             coroutine.close()
             raise Unavailable("the Python interpreter is shutting down")
         return self._thread.start(coroutine)
 
     def _read(self, prefetcher: _Prefetcher, pid: int) -> RecordLists:
-        """Yield from an async generator, which works on the next list while the caller uses the last one."""
+        """Yield from an async generator, prefetching the next list while the caller processes the current one."""
         try:
             _check_process(pid)
             while (records := self._start(prefetcher.next()).result()) is not None:
@@ -288,13 +284,12 @@ class Client:
         finally:
             with suppress(Unavailable, RuntimeError):  # the client was closed, or the process was forked
                 _check_process(pid)
-                self._start(
-                    prefetcher.close()
-                )  # without waiting: the garbage collector can run this in the loop's thread
+                # Don't wait for the result: the garbage collector may run this in the loop's thread.
+                self._start(prefetcher.close())
 
 
 class Subscription:
-    """The records of a consumer, as lists. :meth:`Client.consume` returns it. Use it in one thread.
+    """Yields a consumer's records in lists. Returned by :meth:`Client.consume`; use it from a single thread.
 
     Example:
         >>> with Client() as client, client.consume("invoicing", follow=False) as subscription:
@@ -304,11 +299,11 @@ class Subscription:
     """
 
     def __init__(self, client: Client, subscription: AsyncSubscription) -> None:
-        """Do not call this; use :meth:`Client.consume`."""
+        """Internal. Use :meth:`Client.consume` instead."""
         self._client = client
         self._subscription = subscription
         self._pid = os.getpid()
-        self._lock = asyncio.Lock()  # after Ctrl-C, the cancelled call must end before the next one begins
+        self._lock = asyncio.Lock()  # after Ctrl-C, the canceled call must finish before the next one starts
 
     def __enter__(self) -> Self:
         return self
@@ -325,12 +320,12 @@ class Subscription:
         return records
 
     def commit(self, record: Record | None = None) -> None:
-        """Declare records as processed.
+        """Mark records as processed.
 
-        The position is written at most every five seconds, and later if the cluster is unavailable.
+        The position is written at most every five seconds. If the cluster is unavailable, the write is deferred.
 
         Args:
-            record: The last record that is processed. Default: the end of the last list that was returned.
+            record: The last record processed. Default: the last record in the most recently returned list.
 
         Raises:
             IdConflict: Another instance has committed, or an admin has reset the consumer.
@@ -338,7 +333,7 @@ class Subscription:
         self._call(lambda: self._subscription.commit(record))
 
     def flush(self) -> None:
-        """Write the committed position now, and check that the consumer has not changed.
+        """Write the committed position immediately and check that the consumer has not been modified.
 
         Raises:
             IdConflict: Another instance has committed, or an admin has reset the consumer.
@@ -347,15 +342,15 @@ class Subscription:
         self._call(self._subscription.flush)
 
     def close(self) -> None:
-        """Stop reading, and write the committed position. The end of a ``with`` block calls this.
+        """Stop reading and write the committed position. Called automatically on leaving a ``with`` block.
 
         Raises:
-            ServiceError: As for :meth:`flush`.
+            ServiceError: See :meth:`flush`.
         """
         self._call(self._subscription.close)
 
     def _call(self, work: Callable[[], Awaitable[T]]) -> T:
-        """Run a step of the async subscription in the client's thread, and wait for it."""
+        """Run an async subscription operation in the client's thread and wait for the result."""
 
         async def alone() -> T:
             async with self._lock:
@@ -366,9 +361,10 @@ class Subscription:
 
 
 def post_within(client: Client, message: NewMessage, wait_s: float | None) -> None:
-    """Post, but wait at most ``wait_s``, even if the client's thread is blocked and cannot end the call itself.
+    """Post a message, waiting at most ``wait_s`` even if the client's thread is blocked and cannot time out.
 
-    A strict AuditHandler needs this: its caller may hold a lock for which that thread waits. None is no limit.
+    A strict AuditHandler needs this because its caller may hold a lock that the thread is waiting for. None disables
+    the limit.
     """
     post = client._client.post(message.payload, id=message.id, headers=message.headers)
     client._start(post).result(wait_s)
@@ -384,7 +380,7 @@ class _Prefetcher:
 
     def __init__(self, batches: RecordBatches) -> None:
         self._batches = batches
-        # None before the first list is asked for, and after the last one.
+        # None before the first list is requested and after the last one.
         self._next_fetch: asyncio.Task[list[Record] | None] | None = None
 
     async def next(self) -> list[Record] | None:
@@ -405,9 +401,9 @@ class _Prefetcher:
 
 
 def _check_process(pid: int) -> None:
-    """Raise RuntimeError unless this is the process with that id.
+    """Raise RuntimeError unless the current process has this PID.
 
-    An iterator depends on the thread and the connections of its process, and a forked child has neither.
+    An iterator depends on its process's thread and connections, neither of which is usable in a forked child.
     """
     if os.getpid() != pid:
         raise RuntimeError("this iterator belongs to the parent process; call the client's method again in the child")

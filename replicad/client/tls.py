@@ -1,4 +1,4 @@
-"""The client's TLS files. They are read again when they change, so a renewed certificate needs no new client."""
+"""The client's TLS files, which are reloaded on change so that a running client picks up renewed certificates."""
 
 from __future__ import annotations
 
@@ -15,20 +15,20 @@ import grpc
 from replicad.errors import ConfigError, KeyFileError
 from replicad.security.key_files import CERTIFICATES_BYTES, read_file
 
-CHECK_INTERVAL_S = 1.0  # between two checks of the files
-REREAD_INTERVAL_S = 60.0  # even if the files are unchanged, because which of their CAs apply depends on the time
+CHECK_INTERVAL_S = 1.0  # minimum interval between checks for changes
+REREAD_INTERVAL_S = 60.0  # reload even unchanged files, because the set of applicable CAs depends on the time
 
 
 class Pem(NamedTuple):
-    """The contents of the files."""
+    """The contents of the TLS files."""
 
     ca: bytes
-    certificate: bytes = b""  # empty, like the key, if the client has none
+    certificate: bytes = b""  # certificate and key are empty without a client certificate
     key: bytes = b""
 
 
 class _FileVersion(NamedTuple):
-    """What changes when a file is written or replaced."""
+    """The metadata used to detect that a file was modified or replaced."""
 
     inode: int
     size: int
@@ -37,15 +37,15 @@ class _FileVersion(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class TlsFiles:
-    """PEM files. ``certificate`` and ``key`` are both set or both "". Without them the client uses a token."""
+    """PEM file paths. ``certificate`` and ``key`` are both set, or both "" if the client uses a token."""
 
-    ca: str  # CA bundle that the nodes' certificates are checked with
+    ca: str  # the CA bundle for verifying node certificates
     certificate: str = ""
     key: str = ""
 
 
 class ClientTls:
-    """The gRPC credentials of a client. Invalid or mismatched new files do not replace the old ones."""
+    """A client's gRPC credentials. If updated files are invalid or mismatched, the old credentials stay in use."""
 
     def __init__(
         self, files: TlsFiles, *, check_interval_s: float = CHECK_INTERVAL_S, clock: Callable[[], float] = time.time
@@ -60,7 +60,7 @@ class ClientTls:
         self._use(_read(files, self._read_at_s))
 
     def __getstate__(self) -> tuple[TlsFiles, Pem]:
-        """Pickle what was read, for the helper process: the program may have given up its right to read the files."""
+        """Pickle the file contents for the helper process, since the program may have dropped read privileges."""
         return self._files, self._pem
 
     def __setstate__(self, state: tuple[TlsFiles, Pem]) -> None:
@@ -76,7 +76,7 @@ class ClientTls:
         return bool(self._files.certificate)
 
     def reload_if_changed(self) -> bool:
-        """Read the files again if they have changed. Return whether ``credentials`` are new."""
+        """Reload the files if they have changed. Return whether ``credentials`` was replaced."""
         now = time.monotonic()
         if now - self._checked_at < self._check_interval_s:
             return False
@@ -89,7 +89,7 @@ class ClientTls:
         self._read_at_s = now_s
         try:
             pem = _read(self._files, now_s)
-        except ConfigError:  # perhaps only some of the files are written yet: try again at the next check
+        except ConfigError:  # the files may be only partly updated; retry at the next check
             return False
         if is_unchanged and pem == self._pem:
             return False
@@ -111,14 +111,14 @@ def _stat(path: str) -> _FileVersion | None:
 
 
 def _read(files: TlsFiles, now_s: float) -> Pem:
-    """Read and check the files. Raises ConfigError."""
+    """Read and validate the files. Raises ConfigError."""
     if not files.certificate:
-        # The standard library can check a CA bundle, which saves the slow import below.
+        # The standard library can validate a CA bundle, which avoids the slow import below.
         with suppress(KeyFileError, OSError, ValueError):  # load_client() reports what is wrong
             _, ca = read_file(Path(files.ca), "file", at_most=CERTIFICATES_BYTES, if_missing="", if_denied="")
             ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=ca.decode("ascii"))
             return Pem(_handshake_bundle(ca, now_s))
-    from replicad.security import certificates  # noqa: PLC0415 - its import takes 50 ms
+    from replicad.security import certificates  # noqa: PLC0415 - takes 50 ms to import
 
     ca, certificate, key = certificates.load_client(files.ca, files.certificate, files.key, now_s=now_s)
     return Pem(ca, certificate, key)
@@ -127,7 +127,7 @@ def _read(files: TlsFiles, now_s: float) -> Pem:
 def _handshake_bundle(ca: bytes, now_s: float) -> bytes:
     """Remove the outdated CAs from a bundle that OpenSSL has accepted."""
     if ca.count(b"-----BEGIN") > 1:
-        from replicad.security import certificates  # noqa: PLC0415 - its import takes 50 ms
+        from replicad.security import certificates  # noqa: PLC0415 - takes 50 ms to import
 
         with suppress(ValueError):  # our parser is stricter than OpenSSL's
             return certificates.handshake_bundle(ca, now_s=now_s)

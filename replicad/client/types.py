@@ -1,9 +1,4 @@
-"""The values that the client library takes and returns.
-
-The master is the node that accepts posts, and workers copy its log. An epoch is the number of a master's term; a node
-that has promised one accepts no lower one. A record is committed when a majority of the voting nodes has it.
-docs/understand/architecture.md has a glossary for the other terms of :class:`Status`.
-"""
+"""Argument and result types of the client library. See docs/glossary.md for terminology."""
 
 from __future__ import annotations
 
@@ -18,14 +13,14 @@ from replicad.wire.records import Record
 
 __all__ = ["NewMessage", "NodeKey", "NodeStatus", "Outcome", "Posted", "Problem", "Record", "RecordBatches", "Status"]
 
-Payload = bytes | str | Mapping[str, Any]  # text is stored as UTF-8, a mapping as JSON
+Payload = bytes | str | Mapping[str, Any]  # a string is stored as UTF-8, a mapping as JSON
 RecordBatches = AsyncGenerator[list[Record], None]  # lists of records, in order
-OnProgress = Callable[[float], None]  # called with the part of a search that is done, from 0 to 1
-StreamChoice = str | Literal[False] | None  # the name of a stream, False for none, or None for the default
+OnProgress = Callable[[float], None]  # called with the fraction of a search completed, from 0 to 1
+StreamChoice = str | Literal[False] | None  # a stream name, False for no stream, or None for the default
 
 
 class FilterOptions(TypedDict, total=False):
-    """The filters beside the query. :meth:`AsyncClient.list` describes them."""
+    """All read filters except the query; see :meth:`AsyncClient.list`."""
 
     stream: Sequence[str] | StreamChoice
     id: str | None
@@ -39,18 +34,18 @@ class FilterOptions(TypedDict, total=False):
 
 
 class Filters(FilterOptions, total=False):
-    """All filters of a read."""
+    """All read filters."""
 
     query: str | None
 
 
 class NewMessage(NamedTuple):
-    """A message with an id or headers, for :meth:`AsyncClient.post_many`.
+    """A message with an ID or headers, for :meth:`AsyncClient.post_many`.
 
     Attributes:
-        payload: Bytes, a text (stored as UTF-8), or a dict (stored as JSON).
-        id: 1 to 128 characters of printable ASCII. None creates a UUIDv7.
-        headers: Keys and values that are stored with the message.
+        payload: Bytes, a string (stored as UTF-8) or a dict (stored as JSON).
+        id: 1 to 128 printable ASCII characters, or None to generate a UUIDv7.
+        headers: Keys and values to store with the message.
     """
 
     payload: Payload
@@ -59,13 +54,13 @@ class NewMessage(NamedTuple):
 
 
 class Posted(NamedTuple):
-    """A message that is in the log and meets its write concern.
+    """The result of a successful post: the message is in the log and its write concern is met.
 
     Attributes:
-        id: The id that you gave, or the one that the client has created, with the stream before it.
-        offset: The position of the record in the log, from 0.
-        duplicate: It was in the log before, from an earlier post or an earlier attempt of this one.
-        nodes: The number of nodes that had it on disk at this time.
+        id: The ID that you specified or the client generated, including any stream prefix.
+        offset: The record's zero-based position in the log.
+        duplicate: Whether the message had already been stored by an earlier post or an earlier attempt at this one.
+        nodes: The number of nodes that had the record on disk when the post was acknowledged.
     """
 
     id: str
@@ -74,20 +69,20 @@ class Posted(NamedTuple):
     nodes: int
 
 
-#: The result for one message of :meth:`AsyncClient.post_many`.
+#: The per-message result of :meth:`AsyncClient.post_many`.
 PostResult = Posted | ServiceError
 
 
 class Outcome(NamedTuple):
-    """The position and state of the record with a given id.
+    """The position and state of the record with a given ID.
 
     Attributes:
-        id: The id that you asked for, with the stream before it.
-        offset: The position of the record in the log, from 0.
-        epoch: The term of the master that wrote it.
-        time_ms: When the master accepted it, in ms since 1970 UTC, by the master's clock.
-        committed: If false, it can still be lost when another node becomes the master.
-        nodes: The number of voters that are known to have it on disk. A worker counts only itself.
+        id: The requested ID, including any stream prefix.
+        offset: The record's zero-based position in the log.
+        epoch: The epoch in which the record was written.
+        time_ms: When the master accepted the record, as Unix time in milliseconds on the master's clock.
+        committed: If false, the record can still be lost when the master changes.
+        nodes: The number of voters known to have the record on disk. A worker counts only itself.
     """
 
     id: str
@@ -99,11 +94,11 @@ class Outcome(NamedTuple):
 
 
 class Receipt(NamedTuple):
-    """The proof that a record is in the log.
+    """Proof that a record is in the log.
 
     Attributes:
-        text: The proof, for :func:`verify_receipt`. Keep it, encoded as UTF-8, beside the policy.
-        record: The record as it is in the log: an encrypted one is not decrypted.
+        text: The proof, for :func:`verify_receipt`. Store it as UTF-8, together with the policy.
+        record: The record as stored in the log. Encrypted records are not decrypted.
     """
 
     text: str
@@ -111,12 +106,12 @@ class Receipt(NamedTuple):
 
 
 class Principal(NamedTuple):
-    """Who the nodes take the client for.
+    """The client's authenticated identity.
 
     Attributes:
-        name: The author of its records.
-        roles: Such as "reader" and "writer".
-        streams: The names and patterns to which it is limited. Empty if it has all records.
+        name: The name recorded as the author of its posts.
+        roles: Its roles, such as "reader" and "writer".
+        streams: The stream names and patterns that it is limited to. Empty if it can access all records.
     """
 
     name: str
@@ -125,39 +120,39 @@ class Principal(NamedTuple):
 
 
 class NodeKey(NamedTuple):
-    """A public key of a node."""
+    """A node's public key."""
 
     key_id: str  # hex
-    until: int | None  # it may sign batches that end at or before this offset; None: all
+    until: int | None  # valid for batches that end at or before this offset; None means no limit
 
 
 class NodeStatus(NamedTuple):
-    """A node of the config, as seen by the node that answered."""
+    """A configured node, as seen by the responding node."""
 
     name: str
     address: str
     role: str  # master | worker
     health: str  # self | HEALTHY | DEGRADED | SUSPECTED | UNHEALTHY | unknown
-    size: int  # records on its disk, by its last answer
-    lag: int  # records that the master has and this node does not
-    detail: str  # why it was last refused or disconnected, or why it is DEGRADED
-    keys: tuple[NodeKey, ...] = ()  # its public keys in the config, newest first
-    voter: bool = True  # False: it does not count for quorums and write concerns
-    priority: int = 1  # in elections; with 0, only an operator makes it the master
-    partial: bool = False  # it has a new or restored disk, and does not count until it is in sync
-    link_down: bool = False  # the node that answered has no connection to it
-    ready: bool = False  # only from the master: it is in sync, and stores new records in time
-    calls: bool = False  # it calls the node that answered, so it runs
+    size: int  # records on disk, as last reported
+    lag: int  # number of records behind the master
+    detail: str  # why it was last rejected or disconnected, or why it is DEGRADED
+    keys: tuple[NodeKey, ...] = ()  # configured public keys, newest first
+    voter: bool = True  # non-voters do not count toward quorums or write concerns
+    priority: int = 1  # election priority; 0 means that only an operator can make it the master
+    partial: bool = False  # recovering on a new or restored disk; not counted until it is in sync
+    link_down: bool = False  # the responding node has no connection to it
+    ready: bool = False  # master only: the node is in sync and stores new records promptly
+    calls: bool = False  # it is sending requests to the responding node, so it is running
 
 
 class NewMaster(NamedTuple):
     """A node that has become the master and accepts posts.
 
     Attributes:
-        node: Its name.
-        address: Its HOST:PORT.
-        epoch: The number of its term as the master.
-        size: The number of records in its log.
+        node: The node name.
+        address: The node's HOST:PORT.
+        epoch: The epoch in which it is the master.
+        size: The size of its log.
     """
 
     node: str
@@ -167,47 +162,47 @@ class NewMaster(NamedTuple):
 
 
 class Status(NamedTuple):
-    """The status of a node, and what it knows of the others."""
+    """A node's status and its view of its peers."""
 
     cluster: str
     node: str
     version: str
     role: str  # master | worker
     state: str  # opening | open | handing-over | deposed | following | waiting | read-only | stopping
-    epoch: int  # the highest that it has promised
+    epoch: int  # the highest epoch promised
     size: int  # records on disk
     commit_size: int  # committed records
-    root: bytes  # of the Merkle tree over ``size`` records
+    root: bytes  # Merkle root over ``size`` records
     master: str  # "" if the node has no contact with a master
     master_address: str
     uptime_ms: int
     rss_bytes: int
     nodes: tuple[NodeStatus, ...]
     commit_quorum: int
-    detail: str  # the reason for the state, as text
-    key_id: str = ""  # of the key that it signs with, in hex
-    quarantined: int = 0  # records in its quarantine
-    scrubbed_ms: int = 0  # when the last full scrub since its start ended; 0 if none has
-    certificate_expires_ms: int = 0  # of its certificate or the CA's, whichever is first; 0 without TLS
+    detail: str  # human-readable reason for the state
+    key_id: str = ""  # ID of the signing key, in hex
+    quarantined: int = 0  # number of quarantined records
+    scrubbed_ms: int = 0  # completion time of the last full scrub since startup; 0 if none
+    certificate_expires_ms: int = 0  # expiry of the node or CA certificate, whichever is earlier; 0 without TLS
     failover: str = ""  # automatic | manual
-    spare: int | None = None  # only from the master: how many more voters may fail; negative if too many have
-    changes: int = 0  # epochs that have begun since its start
+    spare: int | None = None  # master only: how many more voters can fail; negative if too many already have
+    changes: int = 0  # number of new epochs since startup
     heard_ms: int | None = None  # how long ago this worker last heard from a master
-    log_id: str = ""  # in hex; nodes with different ids have different logs
-    time_ms: int = 0  # its clock, in ms since 1970 UTC
-    refusal: str = ""  # ``obstacle`` as text
-    obstacle: str | None = None  # only from the master: why a default post cannot commit; "" if it can
-    successor: str = ""  # only from the master: the worker that it would choose in a switchover
-    problems: tuple[Problem, ...] = ()  # that the node has found by itself, causes first
-    origin: str = ""  # the name of its log in checkpoints; "" until a master has begun the log
+    log_id: str = ""  # in hex; nodes with different IDs have different logs
+    time_ms: int = 0  # the node's clock, as Unix time in milliseconds
+    refusal: str = ""  # human-readable form of ``obstacle``
+    obstacle: str | None = None  # master only: why a post with default settings cannot commit; "" if it can
+    successor: str = ""  # master only: the worker that a switchover would choose
+    problems: tuple[Problem, ...] = ()  # problems detected by the node, root causes first
+    origin: str = ""  # the log's name in checkpoints; "" until a master has initialized the log
     indexed: int | None = None  # records in its search index; None if unknown
-    consumers: tuple[Consumer, ...] = ()  # only from the master
-    begin: int = 0  # the oldest offset that it keeps
-    keep_ms: int = 0  # its retention.keep; 0 if it drops nothing
-    wait_for: tuple[str, ...] = ()  # its retention.wait_for
-    expired_size: int = 0  # its config, its clock and these consumers allow to drop the records below it
-    overdue: int = 0  # records that expired more than a day ago, and are still kept
-    retention_waits: str = ""  # what retention waits for, as text
-    public_keys: tuple[str, ...] = ()  # all in its config, also former ones
-    wait_for_unset: bool = False  # it has retention, and the key wait_for is missing, not empty
-    id_key_fingerprint: str = ""  # from its config
+    consumers: tuple[Consumer, ...] = ()  # master only
+    begin: int = 0  # the start offset
+    keep_ms: int = 0  # retention.keep; 0 if retention is disabled
+    wait_for: tuple[str, ...] = ()  # retention.wait_for
+    expired_size: int = 0  # records below this offset can be deleted, given the config, clock and ``wait_for``
+    overdue: int = 0  # records that expired more than a day ago but have not been deleted
+    retention_waits: str = ""  # human-readable description of what retention is waiting for
+    public_keys: tuple[str, ...] = ()  # all configured keys, including retired ones
+    wait_for_unset: bool = False  # retention is enabled and wait_for is absent (as opposed to empty)
+    id_key_fingerprint: str = ""  # as configured on the node

@@ -1,17 +1,17 @@
-"""Posts from their arrival to their answer: duplicates, offsets, the queue, and write concerns.
+"""The life cycle of a post on the master: deduplication, offset assignment, queuing and write concerns.
 
-A *post* is one request of a client with one or more messages. It passes these steps:
+A post contains one or more messages and goes through four stages:
 
-1. Admission. Each message is new, a duplicate (its id is in the log with equal content) or a conflict (with other
-   content). Almost always memory shows that all ids are new (:mod:`replicad.core.recent_ids`). Otherwise the post is
-   held until the disk has answered; posts of other streams do not wait for it.
-2. Queue. The new messages have their offsets, and wait for the next batch.
-3. Write concern. The post waits until as many voters as it asks for have all its records on disk.
-4. Answer. Each post gets exactly one, unless its caller has left and it is withdrawn.
+1. Admission. Each message is classified as new, a duplicate (its ID is in the log with the same content) or a conflict
+   (with different content). An in-memory check can almost always establish that all IDs are new
+   (:mod:`replicad.core.recent_ids`). Otherwise the post waits for a disk lookup, without blocking posts on other
+   streams.
+2. Queue. New messages, now with offsets, wait for the next batch.
+3. Write concern. The post waits until the requested number of voters have all its records on disk.
+4. Response. Every post receives exactly one response, unless it is withdrawn because the client disconnected.
 
-A *ticket* is the number by which the runtime knows a post. An answer describes the messages in *runs*: consecutive
-messages with consecutive offsets, all new or all duplicates. The log's *tip* is the offset after its last batch, on
-disk or not. ``sizes[n - 1]`` is always the size that n voters have on disk.
+A response groups messages into *runs*: consecutive messages with consecutive offsets that are either all new or all
+duplicates. Throughout this module, ``sizes[n - 1]`` is the log size that n voters have on disk.
 """
 
 from __future__ import annotations
@@ -42,20 +42,21 @@ from replicad.log.record import LEAF_HEAD, NO_HEADERS, Messages, headers_digest,
 from replicad.log.results import Comparison, FrameResult, Run
 from replicad.log.seal import Part
 
-# Each message that times out gets an error of its own, which takes time. One step ends after about this many.
+# Building an error for every timed-out message is slow, so one step expires only about this many messages.
 EXPIRED_MESSAGES = 2048
 
 _NO_MESSAGES = Messages([], [], [], 0)
-_OUTCOME_UNKNOWN = "a message with this id is being written; post it again, or ask for the outcome of the id"
-_CONFLICT = "id {id!r} is already used at offset {offset} with another payload or other headers; use a new id"
-_NOT_COMPARED = "id {id!r} is already used at offset {offset}; too many conflicts to compare the content; use a new id"
+_OUTCOME_UNKNOWN = "a message with this ID is being written; retry the post or look up its outcome"
+_CONFLICT = "ID {id!r} is already used at offset {offset} with a different payload or headers; use a new ID"
+_NOT_COMPARED = "ID {id!r} is already used at offset {offset}; too many conflicts to compare the content; use a new ID"
 
 
 @dataclass(slots=True)
 class Post:
-    """A post from its arrival to its answer. ``end`` is the log size that covers all its runs.
+    """A post that is awaiting its response. ``end`` is the log size that covers all its runs.
 
-    Admission sets ``runs`` and ``errors``, and empties ``messages`` to free memory: a post may wait for a long time.
+    Admission fills in ``runs`` and ``errors``. It also clears ``messages`` to free memory, because the post may wait
+    for a long time.
     """
 
     ticket: int
@@ -63,56 +64,56 @@ class Post:
     author: str
     nodes: int  # the write concern
     deadline: float
-    expected_size: int | None  # a conditional post: its message, if it is new, must get this offset
+    expected_size: int | None  # for a conditional post, the offset at which a new message must be stored
     arrived_at: float
-    queried_ids: Sequence[str] = ()  # ids that are being looked up on disk
-    looked_up: set[str] = field(default_factory=set)  # ids for which the disk has answered
-    on_disk: dict[str, int] = field(default_factory=dict)  # the offsets of those that it has
+    queried_ids: Sequence[str] = ()  # IDs currently being looked up on disk
+    looked_up: set[str] = field(default_factory=set)  # IDs whose lookup has completed
+    on_disk: dict[str, int] = field(default_factory=dict)  # offsets of the IDs that were found
     contents: dict[int, SaltedLeaf] = field(default_factory=dict)  # records to compare with, by offset
     runs: list[Run] = field(default_factory=list)
-    errors: list[tuple[int, ServiceError]] = field(default_factory=list)  # with the index of the message
+    errors: list[tuple[int, ServiceError]] = field(default_factory=list)  # (message index, error)
     comparisons: list[Comparison] = field(default_factory=list)
     end: int = 0
 
 
 class _ParkedPost(NamedTuple):
-    """A post that must be compared with a record which is not on disk yet. Only the disk returns a record's content."""
+    """A post waiting for a record to be stored, because the content to compare can only be read from disk."""
 
     needed_size: int
     post: Post
 
 
 class Posts:
-    """The master's pending posts. Messages get their offsets at admission.
+    """The master's pending posts. Messages are assigned offsets at admission.
 
-    The first queued message has the offset of the log's tip. Nothing else is appended while the queue is not empty.
+    The first queued message is always at the log's tip, so nothing else may be appended until the queue is empty.
     """
 
     def __init__(self, *, next_offset: int, recent_ids: int, greatest_id: str, waiting_frames: int) -> None:
         self.ids = RecentIds(limit=recent_ids, greatest_id=greatest_id)
-        self.next_offset = next_offset  # for the next new message
-        self.waiting_frames = waiting_frames  # the limit for posts without an answer
+        self.next_offset = next_offset  # offset of the next new message
+        self.waiting_frames = waiting_frames  # maximum number of pending posts
         self.backlog = Backlog()
 
-        # Step 1: posts with possible duplicates.
-        self._held: dict[int, Post] = {}  # by ticket; they wait for a read from disk
-        self._parked: list[_ParkedPost] = []  # they wait for a write to disk
-        self._parked_deadline = NEVER  # the earliest of the parked posts
-        self._held_bytes = 0  # of the messages of both kinds
+        # Stage 1: posts that may contain duplicates.
+        self._held: dict[int, Post] = {}  # waiting for a disk read; keyed by ticket
+        self._parked: list[_ParkedPost] = []  # waiting for a disk write
+        self._parked_deadline = NEVER  # earliest deadline among the parked posts
+        self._held_bytes = 0  # message bytes in held and parked posts
         self._guesses = GuessLimit()
 
-        # Step 2: new messages that are in no batch yet.
+        # Stage 2: new messages that have not been batched yet.
         self._queue: deque[Part] = deque()
         self._queued_bytes = 0
 
-        # Step 3: posts that wait for their write concern. That begins while their messages are still queued.
+        # Stage 3: posts waiting for their write concern, including posts whose messages are still queued.
         self._admitted: dict[int, Post] = {}  # by ticket
         self._waiting = Waiting()
 
     # --- admission ---------------------------------------------------------------------------------
 
     def submit(self, submit: Submit, *, stored_size: int, now: float) -> list[Effect]:
-        """Take a new post. Admit it at once if memory shows that all its ids are new; else begin to check them."""
+        """Admit a post immediately if all its IDs are known to be new; otherwise start the duplicate check."""
         if len(self._admitted) + len(self._held) + len(self._parked) >= self.waiting_frames:
             text = f"{self.waiting_frames} posts are already waiting for their write concern; try again later"
             return [Respond(submit.ticket, FrameResult(error=RateLimited(text, retry_after_s=0.1)))]
@@ -135,7 +136,7 @@ class Posts:
         self._await_concern(post)
 
     def _enqueue(self, messages: Messages, author: str) -> None:
-        """Give new messages their offsets, and queue them for the next batch."""
+        """Assign offsets to new messages and queue them for the next batch."""
         self.ids.add(messages.ids, self.next_offset)
         self.next_offset += len(messages)
         self._queue.append(Part(messages, author))
@@ -143,7 +144,7 @@ class Posts:
         self.backlog.take(author, messages)
 
     def _await_concern(self, post: Post) -> None:
-        """Let an admitted post wait for its write concern, and free what only the admission has needed."""
+        """Start waiting for a post's write concern, and free the data that was needed only for admission."""
         post.end = max(run.first_offset + run.count for run in post.runs)
         post.messages = _NO_MESSAGES
         post.looked_up.clear()
@@ -153,9 +154,9 @@ class Posts:
         self._waiting.add(post.ticket, nodes=post.nodes, size=post.end, deadline=post.deadline)
 
     def _resolve(self, post: Post, stored_size: int) -> list[Effect]:
-        """Take the next step for a post with possible duplicates: look up ids, read records to compare, then admit.
+        """Advance a post's duplicate check: look up its IDs, read the matching records, then admit it.
 
-        Each step that needs the disk returns here: by :meth:`ids_found`, :meth:`content_read` or :meth:`stored`.
+        After each disk operation, :meth:`ids_found`, :meth:`content_read` or :meth:`stored` calls this method again.
         """
         ids = post.messages.ids
         offsets = self._known_offsets(post)
@@ -169,7 +170,7 @@ class Posts:
             self._held[post.ticket] = post
             return [FindIds(post.ticket, unknown)]
 
-        # The usual end for random ids: the disk has none of them.
+        # The common case for random IDs: none of them was found on disk.
         if not offsets and post.expected_size is None and len(set(ids)) == len(ids):
             self._release(post)
             self._admit_all(post)
@@ -188,28 +189,31 @@ class Posts:
         return [ReadContent(post.ticket, unread)]
 
     def _release(self, post: Post) -> None:
-        """Release what is kept for a post with possible duplicates."""
+        """Release the resources held for a post's duplicate check."""
         self.ids.release(post.ticket)
         self._held_bytes -= post.messages.size_bytes
         self.backlog.give(post.author, post.messages)
 
     def _known_offsets(self, post: Post) -> dict[str, int]:
-        """Return the offsets of the post's ids that are not new. Memory wins: it has ids added since the look-up."""
+        """Return the offsets of the post's existing IDs, preferring memory, which is newer than the disk lookup."""
         return post.on_disk | self.ids.offsets_of(post.messages.ids)
 
     def _admit_each(self, post: Post, offsets: dict[str, int]) -> list[Effect]:
-        """Admit a post message by message. ``offsets`` has all its ids that are not new, and their records are read."""
+        """Admit a post one message at a time.
+
+        ``offsets`` must contain all of the post's existing IDs, and their records must already have been read.
+        """
         messages = post.messages
-        new_indexes: list[int] = []  # indexes of new messages
-        first_use: dict[str, tuple[int, int]] = {}  # by new id: the index and the offset of its first message
+        new_indexes: list[int] = []
+        first_use: dict[str, tuple[int, int]] = {}  # new ID -> (index, offset) of its first occurrence
         for index, message_id in enumerate(messages.ids):
             offset = offsets.get(message_id)
             if offset is not None:
                 self._compare_with_record(post, index, offset)
-            elif message_id in first_use:  # the post has this new id twice
+            elif message_id in first_use:  # a new ID that is repeated within the post
                 earlier, offset = first_use[message_id]
                 if _same_message(messages, index, earlier):
-                    # A separate run: it fails if the first message with this id is refused.
+                    # Use a separate run, which must fail if the first message with this ID is rejected.
                     post.runs.append(Run(index, 1, offset, duplicate=True))
                 else:
                     _add_conflict(post, index, offset)
@@ -244,10 +248,10 @@ class Posts:
                 self._guesses.charge(post.author, offset, now=post.arrived_at)
 
     def _size_mismatch(self, expected_size: int) -> ServiceError:
-        """Return the error of a conditional post whose offset is not the next one.
+        """Return the error for a conditional post whose expected offset is not the next offset.
 
-        It is not final if a queued message has the offset: that message may still be refused, and a delayed attempt of
-        this post would then succeed.
+        The error is retryable if the offset belongs to a queued message. That message may still be rejected, in which
+        case a delayed attempt of this post would succeed.
         """
         first_queued_offset = self.next_offset - sum(len(part.messages) for part in self._queue)
         if first_queued_offset <= expected_size < self.next_offset:
@@ -257,17 +261,17 @@ class Posts:
         )
 
     def ids_found(self, ticket: int, offsets: dict[str, int], *, stored_size: int) -> list[Effect]:
-        """Continue with the disk's answer to FindIds, unless the post was answered meanwhile."""
+        """Resume a post with the result of FindIds, unless the post has completed in the meantime."""
         post = self._held.pop(ticket, None)
         if post is None:
             return []
-        post.looked_up.update(post.queried_ids)  # the result is valid only for these ids
+        post.looked_up.update(post.queried_ids)  # the result covers only these IDs
         post.on_disk.update(offsets)
         post.queried_ids = ()
         return self._resolve(post, stored_size)
 
     def content_read(self, ticket: int, contents: dict[int, SaltedLeaf], *, stored_size: int) -> list[Effect]:
-        """Continue with the disk's answer to ReadContent, unless the post was answered meanwhile."""
+        """Resume a post with the result of ReadContent, unless the post has completed in the meantime."""
         post = self._held.pop(ticket, None)
         if post is None:
             return []
@@ -275,10 +279,10 @@ class Posts:
         return self._resolve(post, stored_size)
 
     def read_failed(self, ticket: int, text: str, *, in_record: bool = False) -> list[Effect]:
-        """Answer a post whose ids cannot be compared with the log. None of its messages counts as new.
+        """Fail a post whose duplicate check could not be completed. None of its messages is treated as new.
 
-        If one of the ids was found, or has led to a damaged record (``in_record``), the outcome is unknown: the post
-        may be a retry of a stored one.
+        If any ID was found or pointed to a corrupt record (``in_record``), the outcome is unknown, because this may be
+        a retry of a post that was already stored.
         """
         post = self._held.pop(ticket, None)
         if post is None:
@@ -300,9 +304,9 @@ class Posts:
         return self._queued_bytes + self._held_bytes
 
     def take(self, *, max_bytes: int, max_records: int, tip: int = 0) -> list[Part]:
-        """Remove and return the messages of the next batch: at least one whole post, and more while they fit.
+        """Dequeue the messages for the next batch: at least one complete post, plus as many more as fit.
 
-        ``tip`` is the offset of the first one.
+        ``tip`` is the offset of the first message.
         """
         parts: list[Part] = []
         size = 0
@@ -321,7 +325,7 @@ class Posts:
         return parts
 
     def stored(self, size: int) -> list[Effect]:
-        """Resume the posts that wait to be compared with records below ``size``, which are on disk now."""
+        """Resume the parked posts that were waiting for records below ``size`` to be stored."""
         self.ids.trim(stored_size=size)
         if not self._parked:
             return []
@@ -331,25 +335,25 @@ class Posts:
         self._keep_parked([parked for parked in self._parked if parked.needed_size > size])
         return [effect for post in ready for effect in self._resolve(post, size)]
 
-    # --- answers -----------------------------------------------------------------------------------
+    # --- responses ---------------------------------------------------------------------------------
 
     def reached(self, sizes: Sequence[int]) -> list[Effect]:
-        """Answer the posts whose write concern is met. ``sizes[n - 1]`` is the size that n voters have on disk."""
-        answers: list[Effect] = []
+        """Respond to the posts whose write concern is met."""
+        responses: list[Effect] = []
         for ticket in self._waiting.reached(sizes):
             post = self._admitted.pop(ticket)
             result = FrameResult(
                 runs=post.runs, errors=post.errors, nodes=_nodes_with(post.end, sizes), comparisons=post.comparisons
             )
-            answers.append(Respond(ticket, result))
-        return answers
+            responses.append(Respond(ticket, result))
+        return responses
 
     def expired(self, now: float, sizes: Sequence[int]) -> list[Effect]:
-        """Answer the posts whose deadline has passed, with the outcome of each message as far as it is known.
+        """Respond to the posts that have timed out, reporting each message's outcome where it is known.
 
-        If they have very many messages, the next call answers the rest.
+        Stops after about EXPIRED_MESSAGES messages and leaves the remaining posts for the next call.
         """
-        answers: list[Effect] = []
+        responses: list[Effect] = []
         message_count = 0
         while message_count < EXPIRED_MESSAGES:
             tickets = self._waiting.expired(now, at_most=1)
@@ -357,31 +361,31 @@ class Posts:
                 break
             post = self._admitted.pop(tickets[0])
             message_count += sum(run.count for run in post.runs)
-            answers.append(Respond(post.ticket, _timeout_result(post, sizes)))
+            responses.append(Respond(post.ticket, _timeout_result(post, sizes)))
         if now < self._parked_deadline:
-            return answers
+            return responses
         expired = [parked.post for parked in self._parked if parked.post.deadline <= now]
         self._keep_parked([parked for parked in self._parked if parked.post.deadline > now])
         for post in expired:
             self._release(post)
-            answers.append(Respond(post.ticket, FrameResult(error=OutcomeUnknown(_OUTCOME_UNKNOWN))))
-        return answers
+            responses.append(Respond(post.ticket, FrameResult(error=OutcomeUnknown(_OUTCOME_UNKNOWN))))
+        return responses
 
     def withdraw(self, tickets: Sequence[int]) -> list[Effect]:
-        """Stop waiting for the write concern of these posts. Their messages stay in the log, or on their way to it."""
+        """Stop waiting for the write concern of these posts. Their messages remain queued or in the log."""
         self._waiting.discard(tickets)
         for ticket in tickets:
             self._admitted.pop(ticket, None)
-        undecided = {ticket for ticket in tickets if self.ids.is_held(ticket)}  # still in their duplicate check
+        undecided = {ticket for ticket in tickets if self.ids.is_held(ticket)}  # duplicate check still running
         if undecided:
             parked_posts = [parked.post for parked in self._parked]
             for post in [*self._held.values(), *parked_posts]:
                 if post.ticket in undecided:
-                    post.deadline = 0.0  # it expires as soon as the disk has answered
+                    post.deadline = 0.0  # expire as soon as the disk operation completes
         return []
 
     def author_of(self, ticket: int) -> str:
-        """Return the author of a post that waits for an answer from disk; "" for another ticket."""
+        """Return the author of a post that is waiting for a disk read, or "" for any other ticket."""
         return self._held[ticket].author if ticket in self._held else ""
 
     def next_deadline(self) -> float:
@@ -389,15 +393,15 @@ class Posts:
         return min(self._waiting.next_deadline(), self._parked_deadline)
 
     def _keep_parked(self, remaining: list[_ParkedPost]) -> None:
-        """Replace the posts that wait for a write to disk, and update their earliest deadline."""
+        """Replace the list of parked posts and recompute its earliest deadline."""
         self._parked = remaining
         self._parked_deadline = min((parked.post.deadline for parked in remaining), default=NEVER)
 
-    def refuse_queued(self, error: ServiceError, *, tip: int) -> list[Effect]:
-        """Refuse the queued messages. They are in no batch, so they were not written or sent, and are not applied.
+    def reject_queued(self, error: ServiceError, *, tip: int) -> list[Effect]:
+        """Reject all queued messages and free their offsets, starting at ``tip``.
 
-        Their offsets, from ``tip`` on, become free again. The master needs this when its disk is full, in a switchover,
-        and when it steps down.
+        Queued messages have been neither written nor sent, so they are guaranteed not to be applied. The master calls
+        this when its disk is full, during a switchover, and when it steps down.
         """
         for part in self._queue:
             self.ids.remove(part.messages.ids)
@@ -406,17 +410,17 @@ class Posts:
         self._queued_bytes = 0
         self.next_offset = tip
         affected = [post for post in self._admitted.values() if post.end > tip]
-        answers: list[Effect] = []
+        responses: list[Effect] = []
         for post in affected:
-            answers += self._refuse_new(post, error, tip)
-        return answers + self._refuse_parked(error, tip)
+            responses += self._reject_new(post, error, tip)
+        return responses + self._reject_parked(error, tip)
 
-    def _refuse_new(self, post: Post, error: ServiceError, tip: int) -> list[Effect]:
-        """Refuse a post's new messages. Its duplicates of records in the log keep waiting for their write concern."""
+    def _reject_new(self, post: Post, error: ServiceError, tip: int) -> list[Effect]:
+        """Reject a post's new messages. Duplicates of existing records keep waiting for the write concern."""
         ticket = post.ticket
         kept = [run for run in post.runs if run.first_offset + run.count <= tip]
         for position, (index, former_error) in enumerate(post.errors):
-            # A conflict with a message that is refused now is not a conflict any more.
+            # A conflict no longer applies if the message that caused it is being rejected.
             if former_error.offset is not None and former_error.offset >= tip:
                 post.errors[position] = (index, error)
         for run in post.runs:
@@ -430,15 +434,15 @@ class Posts:
         self._await_concern(post)
         return []
 
-    def _refuse_parked(self, error: ServiceError, tip: int) -> list[Effect]:
-        """Refuse posts that wait to be compared with a refused message.
+    def _reject_parked(self, error: ServiceError, tip: int) -> list[Effect]:
+        """Reject the posts that were waiting to be compared with a rejected message.
 
-        For ids that are in a batch the outcome is unknown: that batch may still be stored.
+        The outcome is unknown for IDs that are already in a batch, because the batch may still be stored.
         """
-        refused = [parked.post for parked in self._parked if parked.needed_size > tip]
+        rejected = [parked.post for parked in self._parked if parked.needed_size > tip]
         self._keep_parked([parked for parked in self._parked if parked.needed_size <= tip])
-        answers: list[Effect] = []
-        for post in refused:
+        responses: list[Effect] = []
+        for post in rejected:
             self._release(post)
             offsets = self._known_offsets(post)
             errors: list[tuple[int, ServiceError]] = []
@@ -447,11 +451,11 @@ class Posts:
                     errors.append((index, error))
                 else:
                     errors.append((index, OutcomeUnknown(_OUTCOME_UNKNOWN)))
-            answers.append(Respond(post.ticket, FrameResult(errors=errors)))
-        return answers
+            responses.append(Respond(post.ticket, FrameResult(errors=errors)))
+        return responses
 
     def abandon(self, error: ServiceError) -> list[Effect]:
-        """Answer all posts with ``error``, because this node is no longer the master."""
+        """Fail all pending posts with ``error`` because this node is no longer the master."""
         tickets = [*self._admitted, *self._held, *(parked.post.ticket for parked in self._parked)]
         self._waiting.clear()
         self._admitted.clear()
@@ -468,7 +472,7 @@ def _nodes_with(end: int, sizes: Sequence[int]) -> int:
 
 
 def _add_to_runs(runs: list[Run], index: int, offset: int, *, duplicate: bool) -> None:
-    """Add a message to the last run if it continues it, else as a new run."""
+    """Extend the last run with a message if possible; otherwise start a new run."""
     if runs:
         last = runs[-1]
         is_next = index == last.first_index + last.count and offset == last.first_offset + last.count
@@ -479,7 +483,7 @@ def _add_to_runs(runs: list[Run], index: int, offset: int, *, duplicate: bool) -
 
 
 def _add_conflict(post: Post, index: int, offset: int, *, is_compared: bool = True) -> None:
-    """Fail a message because the record at ``offset`` has its ID."""
+    """Fail a message because the record at ``offset`` already uses its ID."""
     message_id = post.messages.ids[index]
     text = _CONFLICT if is_compared else _NOT_COMPARED
     error = IdConflict(text.format(id=message_id, offset=offset), offset=offset)
@@ -488,7 +492,7 @@ def _add_conflict(post: Post, index: int, offset: int, *, is_compared: bool = Tr
 
 
 def _timeout_result(post: Post, sizes: Sequence[int]) -> FrameResult:
-    """Return the answer to a post at its deadline. Some of its messages may have met the write concern."""
+    """Return the result of a timed-out post. Some of its messages may have met the write concern."""
     met_size = sizes[post.nodes - 1]
     met_runs: list[Run] = []
     errors = list(post.errors)
@@ -504,7 +508,7 @@ def _timeout_result(post: Post, sizes: Sequence[int]) -> FrameResult:
 
 
 def _timeout_error(write_concern: int, offset: int, sizes: Sequence[int]) -> ServiceError:
-    """Return the error for one late message. It can say that the record is in the log only if this disk has it."""
+    """Return the error for a timed-out message. It is reported as in the log only if it is on the local disk."""
     nodes = _nodes_with(offset + 1, sizes)
     if not nodes:
         return OutcomeUnknown(
@@ -535,11 +539,10 @@ def _same_message(messages: Messages, index: int, other: int) -> bool:
 
 
 def _same_content(messages: Messages, index: int, stored: SaltedLeaf, *, author: str) -> bool:
-    """Return whether a message has the payload and headers of a stored record. The author does not matter.
+    """Return whether a message has the same payload and headers as a stored record, regardless of author.
 
-    The exception is a retry that was encrypted again, so that its payload differs. It is the same message if its
-    headers are, because they hold a tag of the plain content. That counts only for the author of the stored record:
-    anyone can copy a tag.
+    A retry that was re-encrypted has a different payload. It still matches if the headers do, because they include a
+    tag of the plaintext. Since anyone can copy a tag, this exception applies only to the stored record's author.
     """
     version, _, _, _, length, payload_digest, stored_headers_digest, _, _ = LEAF_HEAD.unpack_from(stored.leaf)
     payload = messages.payloads[index]

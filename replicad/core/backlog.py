@@ -1,14 +1,14 @@
-"""Limit each author's messages that are not committed yet: the posts of all others wait behind them.
+"""Limit each author's uncommitted messages, because everyone else's posts queue behind them.
 
-An author may post more while it is within two limits:
+An author may keep posting while it is within two limits:
 
-1. Its share (:mod:`replicad.core.shares`) of a fixed *cost*. The cost counts bytes, and adds some for each message and
-   each post, because these take processor time however small they are.
-2. The *pace*: about the bytes that the cluster has committed in the last PACE_S. With slow disks or links, the fixed
-   limit alone would make the others wait for long.
+1. Its share (:mod:`replicad.core.shares`) of a fixed *cost* budget. Cost is measured in bytes, with a surcharge per
+   message and per post because even small ones consume CPU time.
+2. The *pace*: roughly the number of bytes that the cluster committed in the last PACE_S. With slow disks or links, the
+   fixed budget alone would allow long delays for other authors.
 
-A post counts from ``take`` on. It stops counting at ``committed``, after ``appended``, or at ``give`` if it gets into
-no batch.
+A post is charged by ``take``. The charge is released by ``appended`` followed by ``committed``, or by ``give`` if the
+post is never batched.
 """
 
 from __future__ import annotations
@@ -19,46 +19,46 @@ from collections import deque
 from replicad.core.shares import Shares
 from replicad.log.record import Messages
 
-# The fixed work for a message and for a post, as the number of payload bytes that take the nodes equally long.
+# The fixed overhead per message and per post, expressed as an equivalent number of payload bytes.
 MESSAGE_BYTES = 1 << 10
 POST_BYTES = 32 << 10
-PACE_S = 1.0  # an author may be ahead by the bytes that the cluster has committed in this time
-START_BYTES = 512 << 10  # and by these in any case; the pace then doubles with each round trip, as in TCP's slow start
+PACE_S = 1.0  # an author's backlog may be as large as the volume committed in this period
+START_BYTES = 512 << 10  # always allowed in addition; the pace then doubles per round trip, as in TCP slow start
 
 
 class Backlog:
-    """Limits an author to a share of a fixed cost, and to what the workers' disks and links take in PACE_S."""
+    """Limits each author to a share of the cost budget and to the volume the cluster can commit in PACE_S."""
 
     def __init__(self) -> None:
         self.cost = Shares()
         self._bytes = Shares()
-        self._appended: deque[tuple[int, str, int, int]] = deque()  # of each post: end offset, author, cost, bytes
-        self._pace_bytes = 0.0  # a sum of committed bytes, in which older ones fade exponentially
+        self._appended: deque[tuple[int, str, int, int]] = deque()  # per post: end offset, author, cost, bytes
+        self._pace_bytes = 0.0  # exponentially decaying sum of committed bytes
         self._pace_at = 0.0  # when that sum was last updated
 
     def has_room(self, author: str, limit_bytes: int) -> bool:
-        """Return whether the author may add a frame, if the cost of all messages may be ``limit_bytes``.
+        """Return whether the author may submit another post, given a total cost budget of ``limit_bytes``.
 
-        A frame is the messages of one post. services/post/intake.py lets the author wait while this is false.
+        services/post/intake.py blocks the author until this returns true.
         """
         return self.cost.has_room(author, limit_bytes) and self._bytes.of(author) <= START_BYTES + self._pace_bytes
 
     def take(self, author: str, messages: Messages) -> None:
-        """Count a post's messages for their author."""
+        """Charge a post's messages to their author."""
         self.cost.take(author, _cost_bytes(messages))
         self._bytes.take(author, messages.size_bytes)
 
     def give(self, author: str, messages: Messages) -> None:
-        """Remove messages that get into no batch."""
+        """Release the charge for messages that will not be batched."""
         self.cost.give(author, _cost_bytes(messages))
         self._bytes.give(author, messages.size_bytes)
 
     def appended(self, author: str, messages: Messages, *, end: int) -> None:
-        """Note that these messages are in a batch, up to the offset ``end``."""
+        """Record that these messages were added to a batch and end at offset ``end``."""
         self._appended.append((end, author, _cost_bytes(messages), messages.size_bytes))
 
     def committed(self, size: int, now: float) -> None:
-        """Remove the records below ``size``, and update the pace."""
+        """Release the charges for records below ``size`` and update the pace."""
         if not self._appended:
             return
         self._pace_bytes *= math.exp((self._pace_at - now) / PACE_S)

@@ -1,20 +1,19 @@
-"""The interface between a state machine and its runtime: effects go out, events come in.
+"""The interface between a state machine and its runtime: events go in, effects come out.
 
-The runtime performs the effects of one event in their order, before it feeds the next event. Nothing is acknowledged
-before it is on disk, because a machine returns the acknowledgement only in answer to :class:`Stored` or
+The runtime performs all effects of an event, in order, before it delivers the next event. Nothing is acknowledged
+before it is on disk, because a state machine emits an acknowledgment only in response to :class:`Stored` or
 :class:`PromiseStored`.
 
-Three fields recur. A ``ticket`` is the runtime's number for a client's request, and its answer repeats it. A ``peer``
-names a stream: it is the other node's name if this node has opened the stream, and else a name of its own. A
-``session`` numbers the streams to one worker, so that the master can ignore what the disk has read for an earlier one.
-The glossary in docs/understand/architecture.md has the other terms.
+Three fields appear throughout (see docs/glossary.md for other terms):
 
-A *size* is a number of records, and a *root* is the hash of the Merkle tree over that many. A node that *promises* an
-epoch, the term of one master, refuses all lower ones. Retention drops the records below the log's *begin*, and keeps a
-*base* in their place. A record's *leaf* has its metadata and a salted hash of its content.
+* ``ticket`` is a number that the runtime assigns to a client request and that the response echoes.
+* ``peer`` identifies a replication stream. An outgoing stream is named after the remote node, and an incoming stream
+  has a generated name.
+* ``session`` numbers the successive streams to a worker, so that the master can discard disk reads issued for an
+  earlier stream.
 
-An effect is named as an order (StoreBatch), and an event as a fact (Stored). The method that handles an event has its
-name: ``stored()`` reacts to a finished write, and stores nothing.
+Effects are named as commands (StoreBatch) and events as facts (Stored). Handlers are named after their event, so
+``stored()`` reacts to a completed write rather than storing anything.
 """
 
 from __future__ import annotations
@@ -43,7 +42,7 @@ from replicad.log.voters import VoterList
 
 @dataclass(frozen=True, slots=True)
 class StorePromise:
-    """Write the promise of this epoch and the membership to disk; answered by :class:`PromiseStored`."""
+    """Persist the promise for this epoch and the membership. Completes with :class:`PromiseStored`."""
 
     epoch: int
     master: str
@@ -52,7 +51,7 @@ class StorePromise:
 
 @dataclass(frozen=True, slots=True)
 class StoreBatch:
-    """Write the batch to disk; answered by :class:`Stored` (cumulative) or :class:`StoreFailed`."""
+    """Write a batch to disk. Completes with :class:`Stored` (cumulative) or :class:`StoreFailed`."""
 
     append: Append
     commit_size: int
@@ -60,9 +59,9 @@ class StoreBatch:
 
 @dataclass(frozen=True, slots=True)
 class DropTail:
-    """Copy all records from offset ``size`` on to quarantine, then delete them; answered by :class:`TailDropped`.
+    """Quarantine and then delete all records from offset ``size`` onward. Completes with :class:`TailDropped`.
 
-    This removes the newest, uncommitted records. Retention drops the oldest ones: see :class:`Dropped`.
+    This truncates the newest, uncommitted records. For the deletion of old records by retention, see :class:`Dropped`.
     """
 
     size: int
@@ -71,7 +70,7 @@ class DropTail:
 
 @dataclass(frozen=True, slots=True)
 class StoreBase:
-    """Replace the log by this base and its first batch, which is committed; answered by :class:`BaseStored`."""
+    """Replace the log with a log base and its first, committed batch. Completes with :class:`BaseStored`."""
 
     base: Base
     append: Append
@@ -79,17 +78,18 @@ class StoreBase:
 
 @dataclass(frozen=True, slots=True)
 class StoreStamps:
-    """Write the stamps to disk, after all earlier writes; answered by :class:`StampsStored`."""
+    """Persist the rollback counters after all earlier writes. Completes with :class:`StampsStored`."""
 
     stamps: Stamps
-    makes_partial: bool = False  # in the same transaction
+    makes_partial: bool = False  # mark the node as recovering in the same transaction
 
 
 @dataclass(frozen=True, slots=True)
 class RolledBack:
-    """This node's disk went back in time: give this to the machine as its last event, and cancel a role change.
+    """Signals that the local disk was rolled back.
 
-    The monitor starts the next machine with a :class:`Follow`.
+    The runtime must deliver this to the state machine as its final event and cancel any pending role change. The
+    monitor later starts the next state machine with :class:`Follow`.
     """
 
     text: str
@@ -97,12 +97,12 @@ class RolledBack:
 
 @dataclass(frozen=True, slots=True)
 class ProbeDisk:
-    """Write a few bytes beside the log and sync them; answered by :class:`DiskProbed`."""
+    """Write and sync a few bytes outside the log. Completes with :class:`DiskProbed`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Forked:
-    """The master has other committed records than this node. Refuse reads until this node is in sync again."""
+    """This node's committed records differ from the master's. Reject reads until the node is back in sync."""
 
     master: str
 
@@ -117,7 +117,7 @@ class Send:
 
 @dataclass(frozen=True, slots=True)
 class Hangup:
-    """End the stream with this peer after what was already sent to it. The node that opened it connects again."""
+    """Close the stream to this peer after flushing pending frames. The node that opened it will reconnect."""
 
     peer: str
     reason: str
@@ -125,7 +125,7 @@ class Hangup:
 
 @dataclass(frozen=True, slots=True)
 class ReadBatches:
-    """Read whole batches from disk; answered by :class:`BatchesRead` with the same peer and session."""
+    """Read complete batches from disk. Completes with :class:`BatchesRead` for the same peer and session."""
 
     peer: str
     session: int
@@ -136,7 +136,7 @@ class ReadBatches:
 
 @dataclass(frozen=True, slots=True)
 class ReadRoot:
-    """Read the tree's root at ``size``, which is on disk; answered by :class:`RootRead`."""
+    """Read the root at ``size``, which must be on disk. Completes with :class:`RootRead`."""
 
     peer: str
     session: int
@@ -145,7 +145,7 @@ class ReadRoot:
 
 @dataclass(frozen=True, slots=True)
 class ReadBase:
-    """Read the base and the first kept batch; answered by :class:`BaseRead`."""
+    """Read the log base and the first retained batch. Completes with :class:`BaseRead`."""
 
     peer: str
     session: int
@@ -153,7 +153,7 @@ class ReadBase:
 
 @dataclass(frozen=True, slots=True)
 class FindIds:
-    """Look up ids in the index on disk; answered by :class:`IdsFound` or :class:`ReadFailed`."""
+    """Look up IDs in the ID index. Completes with :class:`IdsFound` or :class:`ReadFailed`."""
 
     ticket: int
     ids: Sequence[str]
@@ -161,7 +161,7 @@ class FindIds:
 
 @dataclass(frozen=True, slots=True)
 class ReadContent:
-    """Read leaves and salts of records on disk; answered by :class:`ContentRead` or :class:`ReadFailed`."""
+    """Read the leaves and salts of stored records. Completes with :class:`ContentRead` or :class:`ReadFailed`."""
 
     ticket: int
     offsets: Sequence[int]
@@ -169,7 +169,7 @@ class ReadContent:
 
 @dataclass(frozen=True, slots=True)
 class Respond:
-    """Answer a :class:`Submit`. Each gets one answer."""
+    """The single response to a :class:`Submit`."""
 
     ticket: int
     result: FrameResult
@@ -177,7 +177,7 @@ class Respond:
 
 @dataclass(frozen=True, slots=True)
 class Confirmed:
-    """Answer a :class:`Confirm`: without an error, this node was still the master after it was asked."""
+    """The response to :class:`Confirm`. Success means that this node was still master after the request arrived."""
 
     ticket: int
     error: ServiceError | None
@@ -185,7 +185,7 @@ class Confirmed:
 
 @dataclass(frozen=True, slots=True)
 class SwitchoverEnded:
-    """Answer a :class:`Switchover`: ``to`` has taken a higher epoch, or ``error`` says why this node stays master."""
+    """The response to :class:`Switchover`: either ``to`` claimed a higher epoch, or ``error`` explains why not."""
 
     ticket: int
     to: str
@@ -194,14 +194,14 @@ class SwitchoverEnded:
 
 @dataclass(frozen=True, slots=True)
 class Stop:
-    """End the process, because an operator must act. ``event`` is the name for the node's own log."""
+    """Exit the process because operator intervention is required. ``event`` names the log event."""
 
     event: str
     text: str
 
 
-# The next two effects end this machine: it gets no more events. The runtime completes all disk writes that were
-# requested before, then starts the next machine from the state on disk.
+# The next two effects terminate the state machine, which receives no further events. The runtime completes all
+# outstanding disk writes and then starts the next state machine from the stored state.
 
 
 @dataclass(frozen=True, slots=True)
@@ -212,12 +212,12 @@ class Lead:
     voters: VoterList
     bootstrap: bool = False  # for the first epoch of a new cluster
     accept_data_loss: bool = False
-    log_id: int | None = None  # a node without records adopts this log id
-    gave_way_at: float = field(default=LONG_AGO, compare=False)  # when it last left the master's role for a fault
+    log_id: int | None = None  # the log ID to adopt if this node's log is empty
+    stepped_down_at: float = field(default=LONG_AGO, compare=False)  # when this node last stepped down due to a fault
 
     @property
     def needs_all(self) -> bool:
-        """Whether voters with a new or restored disk count, which requires that all voters promise."""
+        """Whether recovering voters may be counted, which requires promises from all voters."""
         return self.bootstrap or self.accept_data_loss
 
 
@@ -229,15 +229,15 @@ class Follow:
     master: str
     detail: str
     gave_up: bool = False  # this node could not open its epoch, so others should try first
-    gave_way_at: float = field(default=LONG_AGO, compare=False)  # as in Lead
+    stepped_down_at: float = field(default=LONG_AGO, compare=False)  # as in Lead
 
 
 class State(StrEnum):
-    OPENING = "opening"  # master: the epoch's first record is not on a commit quorum yet
-    OPEN = "open"  # master: takes posts
-    HANDING_OVER = "handing-over"  # master: refuses posts during a switchover
-    DEPOSED = "deposed"  # master: it has stepped down; refuses posts
-    READ_ONLY = "read-only"  # master: its disk is full; refuses posts
+    OPENING = "opening"  # master: the epoch's first record has not reached a majority yet
+    OPEN = "open"  # master: active and accepting posts
+    HANDING_OVER = "handing-over"  # master: rejects posts during a switchover
+    DEPOSED = "deposed"  # master: has stepped down and rejects posts
+    READ_ONLY = "read-only"  # master: rejects posts because its disk is full
     WAITING = "waiting"  # worker: no master is connected
     FOLLOWING = "following"  # worker: a master is connected
 
@@ -255,7 +255,7 @@ class Obstacle(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class StateChanged:
-    """Tell the runtime the machine's new state, with a text for the status."""
+    """Notify the runtime of a state change. ``detail`` is shown in the node's status."""
 
     state: State
     detail: str
@@ -263,7 +263,7 @@ class StateChanged:
 
 @dataclass(frozen=True, slots=True)
 class LogEvent:
-    """A line for the node's own log. There is one for each change of state, never one for each message."""
+    """Emit a log event. Events are logged per state change, never per message."""
 
     level: str  # debug | info | warning | error
     event: str  # a stable name that monitoring may match
@@ -301,41 +301,41 @@ Effect = (
 
 @dataclass(frozen=True, slots=True)
 class Submit:
-    """A client's post. The runtime's caller has validated it; answered by :class:`Respond`."""
+    """A client's post, already validated by the runtime's caller. Completes with :class:`Respond`."""
 
     ticket: int
     messages: Messages
     author: str
     nodes: int  # the write concern
-    deadline: float  # on the clock of `now`
-    expected_size: int | None = None  # for a post of one message: if it is new, it must get this offset
-    more_until: float = 0.0  # another post is arriving: the batch waits for it until this time at most; 0.0: none is
+    deadline: float  # on the same clock as `now`
+    expected_size: int | None = None  # for a single-message post, the offset at which a new message must be stored
+    more_until: float = 0.0  # delay the batch until this time at most for another incoming post; 0.0 if none
 
 
 @dataclass(frozen=True, slots=True)
 class Withdraw:
-    """The caller of these posts has left, so they need no :class:`Respond`."""
+    """The client that sent these posts is gone, so no :class:`Respond` is needed."""
 
     tickets: Sequence[int]
 
 
 @dataclass(frozen=True, slots=True)
 class Confirm:
-    """Check, for a linearizable read, that this node is still the master; answered by :class:`Confirmed`."""
+    """Confirm for a linearizable read that this node is still the master. Completes with :class:`Confirmed`."""
 
     ticket: int
 
 
 @dataclass(frozen=True, slots=True)
 class Promote:
-    """An operator promotes this node; with ``accept_data_loss`` also if acknowledged records may be lost."""
+    """An operator's request to promote this node. ``accept_data_loss`` permits losing acknowledged records."""
 
     accept_data_loss: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class Unfit:
-    """Why this node must not become the master, unless an operator accepts data loss; "" if it may."""
+    """Why this node is ineligible to become master unless data loss is accepted; "" if it is eligible."""
 
     reason: str
     no_space: bool = False  # the disk is full, whether or not a write has failed yet
@@ -343,23 +343,23 @@ class Unfit:
 
 @dataclass(frozen=True, slots=True)
 class Switchover:
-    """An operator asks for another master; answered by :class:`SwitchoverEnded`."""
+    """An operator's request to transfer the master role. Completes with :class:`SwitchoverEnded`."""
 
     ticket: int
-    to: str  # "" for the best worker
-    deadline: float  # on the clock of `now`
+    to: str  # "" selects the best worker
+    deadline: float  # on the same clock as `now`
 
 
 @dataclass(frozen=True, slots=True)
 class PeerUp:
-    """A stream with this peer is up. It replaces an earlier one."""
+    """A stream to this peer was established, replacing any earlier one."""
 
     peer: str
 
 
 @dataclass(frozen=True, slots=True)
 class PeerDown:
-    """A stream has ended, or an attempt to connect has failed."""
+    """A stream was closed or a connection attempt failed."""
 
     peer: str
     reason: str
@@ -388,7 +388,7 @@ class Stored:
 
 @dataclass(frozen=True, slots=True)
 class StoreFailed:
-    """The disk is full. Its log ends at ``size``, with ``tree``. All later batches to be stored are dropped."""
+    """The disk is full, and all queued batches were discarded. The other fields describe the stored log."""
 
     text: str
     size: int
@@ -399,7 +399,7 @@ class StoreFailed:
 
 @dataclass(frozen=True, slots=True)
 class TailDropped:
-    """A :class:`DropTail` is done. The other fields describe the log as it is now."""
+    """A :class:`DropTail` completed. The fields describe the truncated log."""
 
     tree: Tree
     last_epoch: int
@@ -408,14 +408,14 @@ class TailDropped:
 
 @dataclass(frozen=True, slots=True)
 class BaseStored:
-    """A :class:`StoreBase` is done."""
+    """A :class:`StoreBase` completed."""
 
     state: StoreState
 
 
 @dataclass(frozen=True, slots=True)
 class Dropped:
-    """Retention has dropped the records below ``begin``. Reads may show that before this event arrives."""
+    """Retention deleted the records below ``begin``. Reads may observe the deletion before this event arrives."""
 
     begin: int
 
@@ -429,56 +429,56 @@ class Expired:
 
 @dataclass(frozen=True, slots=True)
 class StampsStored:
-    """The answer to :class:`StoreStamps`."""
+    """The result of :class:`StoreStamps`."""
 
     no_space: bool = False  # nothing was written
 
 
 @dataclass(frozen=True, slots=True)
 class DiskProbed:
-    """A :class:`ProbeDisk` has ended; ``error`` is "" if it has succeeded."""
+    """A :class:`ProbeDisk` completed. ``error`` is "" on success."""
 
     error: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class PortChecked:
-    """Whether a node to which this one has a stream also accepts new connections."""
+    """Whether an already connected peer still accepts new connections."""
 
     peer: str
     is_open: bool
-    for_clients: bool = False  # the port for callers with a token, if it is not the one that nodes use
+    for_clients: bool = False  # refers to the port for token clients, if separate from the node port
 
 
 @dataclass(frozen=True, slots=True)
 class CertificateChecked:
-    """Whether this node's certificate has expired. Open connections then still work, but no new one does."""
+    """Whether this node's certificate has expired. If so, existing connections keep working but new ones fail."""
 
     has_expired: bool
 
 
 @dataclass(frozen=True, slots=True)
 class BatchesRead:
-    """The answer to :class:`ReadBatches`."""
+    """The result of :class:`ReadBatches`."""
 
     peer: str
     session: int
-    batches: Sequence[Batch]  # none if they were dropped meanwhile
+    batches: Sequence[Batch]  # empty if retention deleted them in the meantime
 
 
 @dataclass(frozen=True, slots=True)
 class RootRead:
-    """The answer to :class:`ReadRoot`."""
+    """The result of :class:`ReadRoot`."""
 
     peer: str
     session: int
     size: int
-    root: bytes  # b"" if the size is below the begin by now
+    root: bytes  # b"" if the size is now below the start offset
 
 
 @dataclass(frozen=True, slots=True)
 class BaseRead:
-    """The answer to :class:`ReadBase`, ready to be sent to the worker."""
+    """The result of :class:`ReadBase`, ready to be sent to the worker."""
 
     peer: str
     session: int
@@ -487,7 +487,7 @@ class BaseRead:
 
 @dataclass(frozen=True, slots=True)
 class IdsFound:
-    """The answer to :class:`FindIds`: the offsets of those ids that are in the log."""
+    """The result of :class:`FindIds`: the offset of each ID that exists in the log."""
 
     ticket: int
     offsets: dict[str, int]
@@ -495,11 +495,11 @@ class IdsFound:
 
 @dataclass(frozen=True, slots=True)
 class ReadFailed:
-    """The records that FindIds or ReadContent needs were dropped, or are damaged and were not repaired in time."""
+    """FindIds or ReadContent failed because the records were deleted, or are corrupt and not yet repaired."""
 
     ticket: int
     text: str
-    in_record: bool = False  # the damage is in a record to which an id has led, not in the index of ids
+    in_record: bool = False  # the corruption is in a record that an ID points to, not in the ID index
 
 
 class SaltedLeaf(NamedTuple):
@@ -511,7 +511,7 @@ class SaltedLeaf(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class ContentRead:
-    """The answer to :class:`ReadContent`."""
+    """The result of :class:`ReadContent`."""
 
     ticket: int
     contents: dict[int, SaltedLeaf]  # by offset
@@ -519,19 +519,19 @@ class ContentRead:
 
 @dataclass(frozen=True, slots=True)
 class Tick:
-    """The time that ``wake_at()`` returned has come."""
+    """The deadline returned by ``wake_at()`` has been reached."""
 
 
 @dataclass(frozen=True, slots=True)
 class Reconfigured:
-    """The config was reloaded: limits, timeouts and keys may differ; the cluster and its nodes are the same.
+    """The config was reloaded. Limits, timeouts and keys may have changed, but not the cluster or its nodes.
 
-    ``keyring`` accepts the key of ``sealer`` at every offset.
+    ``keyring`` accepts the sealer's key at every offset.
     """
 
     settings: CoreSettings
     keyring: Keyring
-    sealer: Sealer | None = None  # None: the node's own key is unchanged
+    sealer: Sealer | None = None  # None if this node's key is unchanged
 
 
 Event = (

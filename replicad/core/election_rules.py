@@ -1,8 +1,7 @@
-"""Rules that master and worker share: which callers a node accepts, and what it reports about itself.
+"""Rules shared by master and worker: which peers a node accepts and what it reports about itself.
 
-A caller sends PreVote to ask for a node's state, or Prepare to become its master. A node that accepts a Prepare
-*promises* that epoch (the master's term), and refuses lower ones from then on. The *log id* is random for each new or
-restored log. A log's *tip* is its size with the records that are not on disk yet.
+A peer sends PreVote to query a node's state, or Prepare to become its master. By accepting a Prepare, the node promises
+to reject all lower epochs.
 """
 
 from __future__ import annotations
@@ -25,7 +24,7 @@ def pre_vote(settings: CoreSettings, log: LocalLog, now: float) -> PreVote:
 
 
 def pre_vote_reply(settings: CoreSettings, log: LocalLog, now: float, *, epoch: int, promised_to: str) -> PreVoteReply:
-    """Return the part of an answer to a PreVote that does not depend on the node's role."""
+    """Return a PreVoteReply with the role-independent fields filled in."""
     return PreVoteReply(
         settings.node,
         epoch,
@@ -40,40 +39,37 @@ def pre_vote_reply(settings: CoreSettings, log: LocalLog, now: float, *, epoch: 
     )
 
 
-def caller_refusal(settings: CoreSettings, log: LocalLog, frame: PreVote | Prepare) -> Refused | None:
-    """Return the refusal of a node of another cluster or log, or of an unknown one; None to accept it.
+def caller_rejection(settings: CoreSettings, log: LocalLog, frame: PreVote | Prepare) -> Refused | None:
+    """Return a rejection if the caller is unknown or belongs to a different cluster or log; otherwise None.
 
-    A node without records belongs to no log yet.
-
-    These refusals have nothing to do with epochs, so they name none: ``promised_epoch`` is 0.
+    An empty node does not belong to any log yet. These rejections are unrelated to epochs, so ``promised_epoch`` is 0.
     """
     if isinstance(frame, PreVote):
         caller = frame.node
         caller_has_log = frame.size > 0
     else:
         caller = frame.master
-        caller_has_log = True  # a master without records is about to write one
+        caller_has_log = True  # a master with an empty log is about to write its first record
     if frame.cluster != settings.cluster:
         return Refused(
             "cluster", f"this node belongs to cluster {settings.cluster!r}, not {frame.cluster!r}", promised_epoch=0
         )
     if caller_has_log and log.tip and frame.log_id != log.membership.log_id:
         text = (
-            f"{settings.node} has log {log.membership.log_id:016x}, and {caller} has log {frame.log_id:016x}: one of "
-            "them was restored or belongs to another cluster; correct the addresses under nodes, or run `replicad-cli "
+            f"{settings.node} has log {log.membership.log_id:016x}, but {caller} has log {frame.log_id:016x}: one of "
+            "them was restored or belongs to another cluster; fix the addresses under `nodes`, or run `replicad-cli "
             "reset --follow NODE` on the node with the wrong log"
         )
         return Refused("log", text, promised_epoch=0)
     if caller not in settings.workers:
-        return Refused("unknown", f"{caller!r} is not listed under nodes in this node's config", promised_epoch=0)
+        return Refused("unknown", f"{caller!r} is not listed under `nodes` in this node's config", promised_epoch=0)
     return None
 
 
-def epoch_refusal(prepare: Prepare, *, epoch: int, promised_to: str) -> str:
-    """Return why a node that has promised ``epoch`` refuses this Prepare; "" to accept it.
+def epoch_rejection(prepare: Prepare, *, epoch: int, promised_to: str) -> str:
+    """Return why a node that has promised ``epoch`` must reject this Prepare, or "" to accept it.
 
-    An epoch has at most one master. So the promised epoch is accepted again only from the same node, which has
-    reconnected.
+    An epoch has at most one master, so a Prepare for the promised epoch is accepted only when that master reconnects.
     """
     promised = f"promised to {promised_to}" if promised_to else "promised"
     if prepare.epoch < epoch:
@@ -83,6 +79,9 @@ def epoch_refusal(prepare: Prepare, *, epoch: int, promised_to: str) -> str:
     return ""
 
 
-def behind_begin_text(node: str, begin: int) -> str:
-    """Return why a node cannot become the master if it lacks records that ``node`` has dropped."""
-    return f"this node lacks records below offset {begin}, which {node} has dropped: run `replicad-cli promote {node}`"
+def behind_start_offset_text(node: str, begin: int) -> str:
+    """Explain that this node cannot become master because ``node`` has deleted records that it needs."""
+    return (
+        f"this node is missing records below offset {begin}, which {node} has deleted: "
+        f"run `replicad-cli promote {node}`"
+    )

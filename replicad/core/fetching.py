@@ -1,17 +1,13 @@
-"""How a new master gets the records that it lacks from the worker with the most recent log, its *source*.
+"""Fetch a new master's missing records from the worker with the most recent log, called the *source*.
 
 This is step 4 of :mod:`replicad.core.opening`:
 
-1. Search for the last size at which both logs agree (:mod:`replicad.core.common_prefix`).
-2. Move this node's records beyond that size to quarantine. They were never committed, or the source would have them.
-3. Ask for the next batches (Fetch), check them and store them, until this log is as long as the source's.
+1. Find the common prefix of the two logs (:mod:`replicad.core.common_prefix`).
+2. Quarantine the local records beyond that prefix. They were never committed, or the source would have them.
+3. Fetch, verify and store batches until the local log is as long as the source's.
 
-Each step waits until the one before it is on disk. If anything fails, the source is dropped, and the opening chooses
-one again.
-
-A worker's *promise* is its vote for this master, and describes its log. A log's *begin* is its oldest offset that
-retention has kept, and its *tip* is its size with the records that are not on disk yet. Two logs with the same *root*
-hash at a size have the same records below it.
+Each step waits for the previous step's writes to complete. On any failure the source is abandoned, and Opening selects
+a source again.
 """
 
 from __future__ import annotations
@@ -52,17 +48,17 @@ class Fetcher:
     """Copies the log of one source at a time."""
 
     def __init__(self, replication: Replication, append_fetched: Callable[[Batch], StoreBatch]) -> None:
-        """``append_fetched`` checks and appends a batch, or raises PeerError."""
+        """``append_fetched`` verifies and appends a batch, or raises PeerError."""
         self._replication = replication
         self._log = replication.log
         self._append_fetched = append_fetched
         self.source: _Source | None = None
-        self.is_truncating = False  # a DropTail is in progress; it may outlast its source
-        self.failure = ""  # why this node can never fetch what it lacks, and must give up its epoch; "" while it can
+        self.is_truncating = False  # a DropTail is in progress, possibly for a previous source
+        self.failure = ""  # if set, why fetching is impossible and this node must abandon its epoch
 
     @property
     def is_writing(self) -> bool:
-        """Whether the log in memory still differs from that on disk."""
+        """Whether the in-memory log has changes that are not yet on disk."""
         return self.is_truncating or self._log.stored_size < self._log.tip
 
     @property
@@ -73,25 +69,25 @@ class Fetcher:
         return self.source.search.steps
 
     def begin(self, promise: Promise, now: float) -> list[Effect]:
-        """Make the worker that has sent this promise the source, or set ``failure``."""
+        """Start fetching from the worker that sent this promise, or set ``failure``."""
         log = self._log
-        if log.tip < promise.begin:  # its retention has dropped records that this node lacks
-            self.failure = election_rules.behind_begin_text(promise.node, promise.begin)
+        if log.tip < promise.begin:  # the worker has deleted records that this node is missing
+            self.failure = election_rules.behind_start_offset_text(promise.node, promise.begin)
             return []
         worker = self._replication.workers[promise.node]
-        low = max(log.commit_size, promise.begin)  # committed records must agree, and dropped ones have no roots
+        low = max(log.commit_size, promise.begin)  # committed records must match; deleted ones have no roots
         high = min(promise.size, log.stored_size)
         search = RootSearch(worker.name, worker.session, promise, low=low, high=high)
         self.source = _Source(worker, promise, now, search)
-        return search.ask(log)
+        return search.request_roots(log)
 
     def forget_lost_source(self) -> None:
-        """Drop the source if the session in which it has promised has ended."""
+        """Abandon the source if the session in which it sent its promise has ended."""
         if self.source is not None and self.source.worker.promise is not self.source.promise:
             self.source = None
 
     def handle(self, event: Event) -> list[Effect]:
-        """Take an answer of the source or of the disk. Ignore other events, and answers that nothing waits for."""
+        """Handle a response from the source or the disk. Stale responses and other events are ignored."""
         if isinstance(event, TailDropped):
             self._log.reset(event.tree, event.last_epoch, event.epoch_record)
             self.is_truncating = False
@@ -111,9 +107,9 @@ class Fetcher:
         return []
 
     def advance(self) -> list[Effect]:
-        """Take the next step with the source, if nothing is outstanding. At the end, ``source`` becomes None.
+        """Perform the next step unless a request is outstanding. Sets ``source`` to None when finished.
 
-        ``Opening._collect_promises`` in opening.py calls this after each event, so :meth:`handle` need not.
+        ``Opening._collect_promises`` calls this after every event, so :meth:`handle` does not have to.
         """
         log = self._log
         source = self.source
@@ -125,24 +121,24 @@ class Fetcher:
             source.awaits_batches = True
             return [Send(source.worker.name, Fetch(log.tip, self._replication.settings.read_bytes))]
         if log.last_epoch < source.promise.last_epoch:
-            return self.interrupt("its log is not the one that it announced")
+            return self.interrupt("its log does not match its promise")
         self.source = None
         return []
 
     def _end_search(self, source: _Source, search: RootSearch) -> list[Effect]:
-        """If the search has a result, cut this log back to the common prefix.
+        """If the search has finished, truncate the local log to the common prefix.
 
-        The disk answers DropTail in :meth:`handle`. The next :meth:`advance` then sends the first Fetch.
+        :meth:`handle` receives the result of DropTail, and the next :meth:`advance` sends the first Fetch.
         """
         log = self._log
         agreed = search.agreed
         if agreed is None:
             return []
-        if agreed < log.tip and log.pending_root_reads:  # do not truncate under a pending read
+        if agreed < log.tip and log.pending_root_reads:  # do not truncate while a read is pending
             return []
         if agreed < search.low and log.commit_size < search.low:
-            # The logs part somewhere among the records that the source has dropped, so it cannot replace them here.
-            self.failure = election_rules.behind_begin_text(search.peer, search.low)
+            # The logs diverge below the source's start offset, so the source cannot supply the correct records.
+            self.failure = election_rules.behind_start_offset_text(search.peer, search.low)
             return []
         if agreed < log.commit_size:
             text = fork_text(search.peer, log.commit_size)
@@ -151,10 +147,10 @@ class Fetcher:
         if agreed == log.tip:
             return self.advance()
         self.is_truncating = True
-        return [DropTail(agreed, f"{search.peer} has a more recent log, with other records from offset {agreed} on")]
+        return [DropTail(agreed, f"{search.peer} has a more recent log that diverges at offset {agreed}")]
 
     def _supplied(self, peer: str, batches: Collection[Batch]) -> list[Effect]:
-        """Store fetched batches up to the first invalid one, which ends the source's stream."""
+        """Store the fetched batches. At the first invalid batch, stop and close the source's stream."""
         effects: list[Effect] = []
         try:
             if not batches:
@@ -167,7 +163,7 @@ class Fetcher:
         return effects
 
     def interrupt(self, reason: str) -> list[Effect]:
-        """Stop fetching from the source and end its stream. It may be used again when it is back."""
+        """Stop fetching and close the source's stream. The source may be selected again once it reconnects."""
         if self.source is None:
             return []
         worker = self.source.worker

@@ -1,10 +1,10 @@
-"""The terms in which nodes describe their health.
+"""Types that describe a node's health.
 
-A :class:`Report` is for the other nodes: it travels in each ping, and they use it to choose a master. A
-:class:`Problem` is for the operator: it has a text and a remedy. :mod:`replicad.core.monitor` produces both.
+A :class:`Report` is sent to peers with every ping and helps them choose a master. A :class:`Problem` is addressed to
+the operator and includes a description and a remedy. :mod:`replicad.core.monitor` produces both.
 
-Each node opens its own stream to each other node. "A can call B" means that the stream from A to B works. It says
-nothing about the stream from B to A, because a firewall may block only one direction.
+Every node opens a separate stream to every other node. "A can reach B" means that the stream from A to B works. It does
+not imply the reverse, because a firewall may block only one direction.
 """
 
 from __future__ import annotations
@@ -21,16 +21,19 @@ SYNCHRONIZE = "timedatectl set-ntp true, or install chrony"
 
 
 class DiskState(StrEnum):
-    """How well a disk works. OK is the empty string, so a state is true exactly if it is a fault."""
+    """The health of a disk. OK is the empty string, so only faults are truthy."""
 
     OK = ""
-    SLOW = "slow"  # synced writes take seconds: posts still commit
-    STALLED = "stalled"  # a synced write takes longer than a post waits, or fails
+    SLOW = "slow"  # synced writes take seconds, but posts still commit
+    STALLED = "stalled"  # a synced write fails or exceeds the default post timeout
     FULL = "full"
 
 
 class Reason(StrEnum):
-    """The problems that a node finds by itself, causes first. Each is a log event, a label and a verdict's reason."""
+    """The problems that a node can detect, with root causes first.
+
+    Each value also serves as a log event name, a metric label and a verdict reason.
+    """
 
     FORK = "fork"
     ROLLED_BACK = "rolled_back"
@@ -47,7 +50,7 @@ class Reason(StrEnum):
     CERTIFICATE_REFUSED = "certificate_refused"
     SETTINGS_DIFFER = "settings_differ"
     CLOCK_DIFFERS = "clock_differs"
-    # From here on, the problems are chores: see is_chore().
+    # The remaining problems are only warnings; see is_warning().
     DAMAGED = "damaged"
     MISSING_KEY = "missing_key"
     QUARANTINED = "quarantined"
@@ -63,52 +66,52 @@ _RANKS = {reason.value: rank for rank, reason in enumerate(Reason)}
 
 
 def rank_of(reason: str) -> int:
-    """Return the key that sorts reasons as :class:`Reason` does. Those of a later release come last."""
+    """Return a sort key that follows the order of :class:`Reason`. Reasons from newer releases sort last."""
     return _RANKS.get(reason, len(_RANKS))
 
 
-def is_chore(reason: str) -> bool:
-    """Return whether a problem can last for days while replication works.
+def is_warning(reason: str) -> bool:
+    """Return whether a problem can persist for days without affecting replication.
 
-    The verdict does not offer such a problem as the cause of a node that lags, or of a cluster that accepts no posts.
+    The verdict never cites such a problem as the reason why a node lags or the cluster rejects posts.
     """
     return rank_of(reason) >= rank_of(Reason.DAMAGED)
 
 
 class Problem(NamedTuple):
-    """A problem that a node has found by itself."""
+    """A problem that a node has detected."""
 
     reason: str  # a stable name, such as disk_slow; later releases may add more
-    text: str  # every reader can see it, so it must not quote a file or a secret
+    text: str  # visible to all readers, so it must not include file contents or secrets
     remedy: str
-    values: tuple[tuple[str, str], ...] = ()  # for programs: pairs of a name and a value
-    private_text: str = ""  # details for `systemctl status`; the node never sends them to a caller
+    values: tuple[tuple[str, str], ...] = ()  # machine-readable (name, value) pairs
+    private_text: str = ""  # details for `systemctl status`; never sent to clients
 
     def with_values(self, **values: str | int) -> Problem:
-        """Return this problem with these values."""
+        """Return a copy of this problem with the given values."""
         return self._replace(values=tuple((name, str(values[name])) for name in sorted(values)))
 
     def value(self, name: str) -> str:
-        """Return one of the values; "" if the problem does not have it."""
+        """Return the named value, or "" if it is not set."""
         return dict(self.values).get(name, "")
 
 
-def refused_files(reason: Reason, text: str, *, node: str, errors: str) -> Problem:
-    """Return the problem of a node that does not use the files that the operator has given it.
+def rejected_files(reason: Reason, text: str, *, node: str, errors: str) -> Problem:
+    """Return the problem to report when a node rejects files supplied by the operator.
 
-    The ``errors`` stay on the node's host: they can quote the files, and every reader can see a problem.
+    ``errors`` never leaves the host, because it may quote the files and problems are visible to all readers.
     """
-    remedy = f"on {node}, correct the errors that its log has as {reason}; then run: systemctl reload replicad"
+    remedy = f"on {node}, fix the errors logged as {reason}; then run: systemctl reload replicad"
     return Problem(reason.value, text, remedy, private_text=errors)
 
 
 class Report(NamedTuple):
-    """The state of a node's disk and certificate, and the nodes that it cannot call."""
+    """The state of a node's disk and certificate, and the peers that it cannot reach."""
 
     disk: str = DiskState.OK
     links_down: tuple[str, ...] = ()
     expired: bool = False  # whether its certificate has expired
-    differs: bool = False  # whether its settings for a failover are not those of the node that has this report
+    differs: bool = False  # whether its failover settings differ from the local node's
 
 
 _NO_FAULT = Report()
@@ -116,7 +119,7 @@ _NO_FAULT = Report()
 
 @dataclass(frozen=True, slots=True)
 class Observed:
-    """An event: the current reports by node, this one included. A node without a report has no known fault."""
+    """An event with the current report of each node, including this one. No report means no known fault."""
 
     reports: Mapping[str, Report] = field(default_factory=dict)
 
@@ -129,18 +132,18 @@ class Observed:
         return self.reports.get(node, _NO_FAULT).expired
 
     def differs(self, node: str) -> bool:
-        """Return whether ``node`` has other settings for a failover than this node (:mod:`replicad.core.fault_tolerance`)."""
+        """Return whether ``node`` has different failover settings (:mod:`replicad.core.fault_tolerance`)."""
         return self.reports.get(node, _NO_FAULT).differs
 
     def reached_by(self, node: str, others: Iterable[str]) -> list[str]:
-        """Return those of ``others`` that ``node`` can call."""
+        """Return the nodes in ``others`` that ``node`` can reach."""
         links_down = self.reports.get(node, _NO_FAULT).links_down
         return [other for other in others if other != node and other not in links_down]
 
     def failed_callers(self, node: str, settings: CoreSettings) -> list[str]:
-        """Return the voters that cannot call ``node``, but only if so many fail that the fault must be its own.
+        """Return the voters that cannot reach ``node``, if there are so many that ``node`` must be at fault.
 
-        While ``node`` and the voters that can call it are a majority, the result is empty.
+        The result is empty as long as ``node`` and the voters that can reach it form a majority.
         """
         failed = [voter for voter in settings.voter_list if node in self.reports.get(voter, _NO_FAULT).links_down]
         if settings.voters - len(failed) >= settings.commit_quorum:
@@ -148,11 +151,11 @@ class Observed:
         return failed
 
     def fault_of(self, node: str, settings: CoreSettings) -> str:
-        """Return why ``node`` is a poor master; "" if no reason is known. No client can cause these faults."""
+        """Return a fault that makes ``node`` unsuitable as master, or "". Clients cannot trigger these faults."""
         if disk := self.disk_of(node):
             return f"its disk is {disk}"
         if self.has_expired(node):
             return "its certificate has expired"
         if callers := self.failed_callers(node, settings):
-            return f"{', '.join(callers)} cannot call it"
+            return f"it is unreachable from {', '.join(callers)}"
         return ""

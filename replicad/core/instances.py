@@ -1,13 +1,13 @@
-"""Detect two running instances of one node, such as a cloned virtual machine, and stop the younger one.
+"""Detect two running instances of the same node, such as a cloned VM, and stop the younger one.
 
-Each process has a random start id, and sends it with its uptime in the first frame of each stream. If a node sees two
-start ids for one node name, it pings the older process, and holds back the frames of the younger one. An answer
-proves that both run. Without an answer, the node has restarted.
+Each process sends its random start ID and its uptime in the first frame of every stream. When a node sees two start IDs
+for the same node name, it pings the older process and holds back the younger one's frames. A response proves that both
+are running, while no response means that the node simply restarted.
 
-One :class:`Instances` lasts as long as the process, as a part of its :class:`~replicad.core.monitor.Monitor`.
+:class:`Instances` is part of the :class:`~replicad.core.monitor.Monitor` and lives as long as the process.
 
-``peer`` is the name of a stream. A stream that this node has opened has the name of the other node, and begins with
-this node's PreVote and the reply to it. A stream that the other node has opened has another name.
+``peer`` identifies a stream. An outgoing stream is named after the remote node and starts with this node's PreVote and
+its reply. An incoming stream has a generated name.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ from replicad.core.local_log import LocalLog
 from replicad.core.messages import Ping, PreVote, PreVoteReply, Refused
 from replicad.core.settings import NEVER, CoreSettings
 
-PING_HEARTBEATS = 2  # how long the older process has to answer
-ANOTHER_INSTANCE = "another_instance"  # the reason of the refusal, and the log event
+PING_HEARTBEATS = 2  # time allowed for the older process to respond
+ANOTHER_INSTANCE = "another_instance"  # both the rejection reason and the log event name
 SECOND_INSTANCE = "another instance is running"  # the hang-up reason for the younger process's streams
 
 
@@ -31,16 +31,16 @@ class _Process:
     node: str
     start_id: int
     started_at: float = field(compare=False)  # on this node's clock
-    log_id: int | None = field(compare=False)  # None if it had no records
+    log_id: int | None = field(compare=False)  # None if its log was empty
 
     def conflicts_with(self, other: _Process) -> bool:
-        """Return whether both claim to be the same node. With different logs, they only share a name."""
+        """Return whether both processes claim to be the same node. If their logs differ, they merely share a name."""
         same_log = self.log_id == other.log_id or None in (self.log_id, other.log_id)
         return same_log and self.node == other.node and self.start_id != other.start_id
 
 
 class _Conflict(NamedTuple):
-    """Two processes of one node. The older one has until ``deadline`` to show that it still runs."""
+    """Two processes for the same node. The older one has until ``deadline`` to show that it is still running."""
 
     older: _Process
     younger: _Process
@@ -48,13 +48,13 @@ class _Conflict(NamedTuple):
 
 
 class Instances:
-    """Tracks the processes of peers. It refuses one only if an older one of the same node then answers a ping."""
+    """Tracks peer processes. A process is rejected only if an older instance of its node responds to a ping."""
 
     def __init__(self) -> None:
         self._processes: dict[str, _Process] = {}  # by stream
-        self._conflicts: dict[int, _Conflict] = {}  # by the number of the ping
-        self._held: dict[str, list[Event]] = {}  # by stream: the frames of a younger process, during a conflict
-        self._closing: set[str] = set()  # streams that were hung up, whose last frames are dropped
+        self._conflicts: dict[int, _Conflict] = {}  # by ping number
+        self._held: dict[str, list[Event]] = {}  # by stream: a younger process's frames, held during a conflict
+        self._closing: set[str] = set()  # closed streams whose remaining frames are discarded
         self._pings = 0  # the number of the latest ping
 
     def wake_at(self) -> float:
@@ -62,24 +62,24 @@ class Instances:
         return min(conflict.deadline for conflict in self._conflicts.values()) if self._conflicts else NEVER
 
     def node_of(self, peer: str) -> str:
-        """Return the name of the node behind a stream; "" until its first frame is accepted."""
+        """Return the name of a stream's remote node, or "" until its first frame is accepted."""
         return self._processes[peer].node if peer in self._processes else ""
 
     def is_called_by(self, node: str) -> bool:
-        """Return whether that node has opened a stream to this one."""
+        """Return whether there is an incoming stream from ``node``."""
         return any(process.node == node and peer != node for peer, process in self._processes.items())
 
     def close_all(self, reason: str) -> list[Effect]:
-        """Hang up all streams on which a node has introduced itself, and drop their further frames."""
+        """Close all streams whose remote node has identified itself, and discard their remaining frames."""
         return self._close(list(self._processes), reason)
 
     def step(self, event: Event, settings: CoreSettings, log: LocalLog, now: float) -> tuple[list[Effect], list[Event]]:
-        """Return the effects to perform first, and the events for the machine."""
+        """Return the effects to perform first and the events to pass on to the state machine."""
         effects: list[Effect] = []
         events = [event]
         if isinstance(event, FrameArrived):
             if not self._conflicts and event.peer in self._processes and not isinstance(event.frame, (Ping, Refused)):
-                return effects, events  # almost all frames
+                return effects, events  # the common case
             if event.peer not in self._closing:
                 effects = self._frame(event, settings, log, now)
             if event.peer in self._closing or isinstance(event.frame, Ping):
@@ -89,7 +89,7 @@ class Instances:
                 events = []
         elif isinstance(event, (PeerUp, PeerDown)):
             self._forget(event.peer)
-            if isinstance(event, PeerUp) and event.peer in settings.workers:  # introduce this process
+            if isinstance(event, PeerUp) and event.peer in settings.workers:  # identify this process
                 effects = [Send(event.peer, election_rules.pre_vote(settings, log, now))]
         if self._conflicts or self._held:
             effects += self._expire(now)
@@ -99,13 +99,13 @@ class Instances:
         return effects, events
 
     def _frame(self, event: FrameArrived, settings: CoreSettings, log: LocalLog, now: float) -> list[Effect]:
-        """Handle the frames that concern instances: an introduction, a ping, its answer, and the order to stop."""
+        """Handle the frames used for instance detection: introductions, pings, ping responses and stop requests."""
         peer = event.peer
         frame = event.frame
         if peer not in self._processes:
             if process := _identify(event, settings, log, now):
                 return self._register(peer, process, deadline=now + PING_HEARTBEATS * settings.heartbeat_s)
-            if peer not in settings.workers:  # a caller that was not accepted must not be able to stop this node
+            if peer not in settings.workers:  # a rejected caller must not be able to stop this node
                 return []
         if isinstance(frame, Refused) and frame.reason == ANOTHER_INSTANCE:
             return [Stop(ANOTHER_INSTANCE, frame.text)]
@@ -114,11 +114,11 @@ class Instances:
         if not frame.is_answer:
             return [Send(peer, Ping(frame.number, is_answer=True))]
         conflict = self._conflicts.pop(frame.number, None)
-        return self._refuse(conflict, settings.node, now) if conflict else []
+        return self._reject(conflict, settings.node, now) if conflict else []
 
     def _register(self, peer: str, process: _Process, *, deadline: float) -> list[Effect]:
         """Record the process behind a stream. If another process has the same node name, ping the older one."""
-        # A process can have two streams. The dict removes the repetition and, unlike a set, keeps the order.
+        # A process can have two streams. Deduplicate with a dict, which unlike a set preserves order.
         others = dict.fromkeys(other for other in self._processes.values() if other.conflicts_with(process))
         self._processes[peer] = process
         effects: list[Effect] = []
@@ -129,8 +129,8 @@ class Instances:
             effects += [Send(stream, Ping(self._pings)) for stream in self._streams(older)]
         return effects
 
-    def _refuse(self, conflict: _Conflict, node: str, now: float) -> list[Effect]:
-        """Tell the younger process to stop, now that the older one has answered. ``node`` is this node's name."""
+    def _reject(self, conflict: _Conflict, node: str, now: float) -> list[Effect]:
+        """Tell the younger process to stop, since the older one responded. ``node`` is the local node's name."""
         older = conflict.older
         streams = self._streams(conflict.younger)
         if not streams:
@@ -138,15 +138,15 @@ class Instances:
         text = (
             f"{node} is connected to another instance of {older.node}, which started {now - older.started_at:.0f} s ago"
         )
-        note = f"two instances of {older.node} are running; the younger one is told to stop"
+        log_text = f"two instances of {older.node} are running; stopping the newer one"
         return [
-            LogEvent("error", ANOTHER_INSTANCE, note, {"peer": older.node}),
+            LogEvent("error", ANOTHER_INSTANCE, log_text, {"peer": older.node}),
             *(Send(stream, Refused(ANOTHER_INSTANCE, text, promised_epoch=0)) for stream in streams),
             *self._close(streams, SECOND_INSTANCE),
         ]
 
     def _expire(self, now: float) -> list[Effect]:
-        """End the conflicts whose older process is gone or silent."""
+        """Resolve the conflicts in which the older process has disconnected or failed to respond."""
         effects: list[Effect] = []
         for number, conflict in list(self._conflicts.items()):
             streams = self._streams(conflict.older)
@@ -156,14 +156,14 @@ class Instances:
         return effects
 
     def _may_be_copy(self, peer: str) -> bool:
-        """Return whether the stream belongs to the younger process of an undecided conflict."""
+        """Return whether the stream belongs to the younger process in an unresolved conflict."""
         return any(conflict.younger == self._processes.get(peer) for conflict in self._conflicts.values())
 
     def _streams(self, process: _Process) -> list[str]:
         return [peer for peer, owner in self._processes.items() if owner == process]
 
     def _close(self, streams: list[str], reason: str) -> list[Effect]:
-        """Hang up these streams, and drop their frames that are held or still arrive."""
+        """Close these streams and discard their frames, whether held or still in flight."""
         for peer in streams:
             self._forget(peer)
         self._closing.update(streams)
@@ -176,11 +176,11 @@ class Instances:
 
 
 def _identify(event: FrameArrived, settings: CoreSettings, log: LocalLog, now: float) -> _Process | None:
-    """Return the process that introduces itself with this frame; None if it is no introduction of a known node."""
+    """Return the process that this frame introduces, or None if it is not an introduction from a known node."""
     frame = event.frame
     if not isinstance(frame, PreVote | PreVoteReply):
         return None
-    is_accepted_caller = isinstance(frame, PreVote) and election_rules.caller_refusal(settings, log, frame) is None
+    is_accepted_caller = isinstance(frame, PreVote) and election_rules.caller_rejection(settings, log, frame) is None
     is_called_node = frame.node == event.peer
     if not (is_accepted_caller or is_called_node):
         return None

@@ -1,11 +1,10 @@
-"""A node's view of its own log: how much is appended, on disk and committed, and its newest batches.
+"""The in-memory view of a node's log: its appended, stored and committed sizes, and its newest batches.
 
     0 ...... begin ...... commit_size ...... stored_size ...... tip
-      dropped      on a majority       on this disk      only in memory
+      deleted      on a majority       on this disk      only in memory
 
-A *root* is the hash of the Merkle tree over all records below some size. Each epoch, the term of one master, begins
-with a record that names its voters. This module holds only what is in memory; the machines keep it in step with the
-disk.
+Every epoch starts with an *epoch record* that lists its voters. The state machines are responsible for keeping this
+view consistent with the disk.
 """
 
 from __future__ import annotations
@@ -19,21 +18,21 @@ from replicad.log.state import EpochRecord, Membership, StoreState
 from replicad.log.tree import EMPTY_ROOT, Tree
 from replicad.log.voters import EpochLists, VoterList, lists_in_force, parse_lists
 
-NO_EPOCH_OFFSET = -1  # the log has no epoch record; it compares as less than every size
+NO_EPOCH_OFFSET = -1  # the log contains no epoch record; less than any size
 
 
 class RecentBatches:
-    """The newest batches in memory, so that workers that are in sync need no reads from disk.
+    """A cache of the newest batches, so that in-sync workers can be served without disk reads.
 
     1. Batches are consecutive and end at the log's tip.
-    2. A batch is dropped only when it is on disk and more than ``limit_bytes`` of bodies are held.
+    2. A batch is evicted only if it is on disk and the cached bodies exceed ``limit_bytes``.
     """
 
     __slots__ = ("_batches", "_by_offset", "_limit_bytes", "size_bytes")
 
     def __init__(self, limit_bytes: int) -> None:
         self._limit_bytes = limit_bytes
-        self.size_bytes = 0  # of the bodies held
+        self.size_bytes = 0  # total size of the cached bodies
         self._batches: deque[Batch] = deque()
         self._by_offset: dict[int, Batch] = {}
 
@@ -43,7 +42,7 @@ class RecentBatches:
         self.size_bytes += len(batch.body)
 
     def trim(self, *, stored_size: int) -> Batch | None:
-        """Drop the oldest batches on disk until the rest is within the limit. Return the last one that was dropped."""
+        """Evict the oldest stored batches until the cache fits its limit, and return the last one evicted."""
         oldest = None
         while self.size_bytes > self._limit_bytes and self._batches[0].end <= stored_size:
             oldest = self._batches.popleft()
@@ -55,7 +54,7 @@ class RecentBatches:
         return self._by_offset.get(offset)
 
     def root_at(self, size: int) -> bytes | None:
-        """Return the tree's root at ``size`` if one of these batches ends there."""
+        """Return the root at ``size`` if a cached batch ends there."""
         for batch in reversed(self._batches):
             if batch.end == size:
                 return batch.root
@@ -71,24 +70,24 @@ class RecentBatches:
 class LocalLog:
     """The local log: begin <= commit_size <= stored_size <= tip; the first two never decrease."""
 
-    tree: Tree  # over all appended records, on disk or not
+    tree: Tree  # covers all appended records, including any not yet on disk
     stored_size: int
     commit_size: int
-    last_epoch: int  # of the last appended record; 0 for an empty log
+    last_epoch: int  # epoch of the last appended record; 0 for an empty log
     recent: RecentBatches
-    epoch_offset: int = NO_EPOCH_OFFSET  # of the last epoch's first record
-    lists: EpochLists | None = None  # the lists of voters in that record
-    membership: Membership = Membership()  # as it is on disk
-    begin: int = 0  # the oldest offset that is kept
-    pending_root_reads: int = 0  # outstanding ReadRoot effects: the log must not be truncated meanwhile
-    _root_before_recent: bytes = field(init=False)  # the root at the size where ``recent`` begins
+    epoch_offset: int = NO_EPOCH_OFFSET  # offset of the last epoch record
+    lists: EpochLists | None = None  # the voter lists in that record
+    membership: Membership = Membership()  # as stored on disk
+    begin: int = 0  # the start offset
+    pending_root_reads: int = 0  # outstanding ReadRoot effects, which block truncation
+    _root_before_recent: bytes = field(init=False)  # the root just before the first batch in ``recent``
 
     def __post_init__(self) -> None:
         self._root_before_recent = self.tree.root()
 
     @classmethod
     def restore(cls, start: StoreState, cache_bytes: int) -> LocalLog:
-        """Return the view of the log on disk. It will keep ``cache_bytes`` of its newest batches in memory."""
+        """Build the view from the stored state, with a batch cache of ``cache_bytes``."""
         epoch_offset, lists = _parse_epoch_record(start.epoch_record)
         return cls(
             tree=start.tree,
@@ -104,17 +103,17 @@ class LocalLog:
 
     @property
     def tip(self) -> int:
-        """The number of appended records, on disk or not."""
+        """The number of appended records, including any not yet on disk."""
         return self.tree.size
 
     @property
     def stored_root(self) -> bytes:
-        """The tree's root at ``stored_size``. It needs no disk, so a node whose disk hangs can still report it."""
+        """The root at ``stored_size``. It comes from memory, so it is available even if the disk hangs."""
         return self.known_root(self.stored_size) or self._root_before_recent
 
     @property
     def history(self) -> str:
-        """The random name that changes whenever committed records may be lost; "" if the last epoch has none."""
+        """The name of the log's current history, or "" if the last epoch does not specify one."""
         return self.lists.history if self.lists else ""
 
     def appended(self, append: Append, tree: Tree) -> None:
@@ -127,7 +126,7 @@ class LocalLog:
         self.recent.add(append.batch)
 
     def stored(self, size: int) -> None:
-        """Note that all records below ``size`` are on disk."""
+        """Mark all records below ``size`` as stored on disk."""
         invariant(
             self.stored_size <= size <= self.tip, f"stored size {size} is not between {self.stored_size} and {self.tip}"
         )
@@ -136,17 +135,17 @@ class LocalLog:
             self._root_before_recent = dropped.root
 
     def commit(self, size: int) -> None:
-        """Note that all records below ``size`` are committed."""
+        """Mark all records below ``size`` as committed."""
         invariant(size <= self.stored_size, f"commit size {size} exceeds the {self.stored_size} records on disk")
         self.commit_size = max(self.commit_size, size)
 
     def dropped(self, begin: int) -> None:
-        """Note that retention has dropped the records below ``begin``."""
-        invariant(begin <= self.commit_size, f"the log begins at {begin}, above its commit size {self.commit_size}")
+        """Advance the start offset after retention has deleted the records below ``begin``."""
+        invariant(begin <= self.commit_size, f"start offset {begin} exceeds commit size {self.commit_size}")
         self.begin = max(self.begin, begin)
 
     def reset(self, tree: Tree, last_epoch: int, epoch_record: EpochRecord | None) -> None:
-        """Set the log to what is on disk, after a truncation or a failed write."""
+        """Reset the view to match the disk after a truncation or a failed write."""
         invariant(
             tree.size >= self.commit_size, f"the log ends at {tree.size}, below its commit size {self.commit_size}"
         )
@@ -158,10 +157,10 @@ class LocalLog:
         self._root_before_recent = tree.root()
 
     def lists_in_force(self, configured: VoterList) -> tuple[VoterList, ...]:
-        """Return the lists of voters in which a new master with this log needs a quorum.
+        """Return the voter lists in which a new master with this log must win a majority.
 
-        After a change of the voters, the former ones may have committed records that the new ones lack. So they count
-        until an epoch record with the new list is committed.
+        After a membership change, the former voters may have committed records that the new voters are missing, so the
+        former list stays in force until an epoch record with the new list is committed.
         """
         return lists_in_force(self.lists, committed=self.epoch_offset < self.commit_size, configured=configured)
 
@@ -173,11 +172,14 @@ class LocalLog:
 
 
 def _parse_epoch_record(record: EpochRecord | None) -> tuple[int, EpochLists | None]:
-    """Return the record's offset and lists. Raises CorruptionError: the record was checked before it was stored."""
+    """Return the record's offset and voter lists.
+
+    The record was validated before it was stored, so a parse failure raises CorruptionError.
+    """
     if record is None:
         return NO_EPOCH_OFFSET, None
     try:
         return record.offset, parse_lists(record.payload)
     except ValueError as exc:
-        text = f"the epoch record at offset {record.offset} is damaged: its lists of voters are invalid: {exc}"
+        text = f"the epoch record at offset {record.offset} is corrupt: invalid voter lists: {exc}"
         raise CorruptionError(text) from exc

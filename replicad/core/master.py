@@ -1,31 +1,27 @@
-"""The master's machine: it gives posts their offsets, replicates them and answers them.
+"""The master state machine, which assigns offsets to posts, replicates them and acknowledges them.
 
-A master first opens its epoch (:mod:`replicad.core.opening`). Then a post passes these steps:
+A master first opens its epoch (:mod:`replicad.core.opening`). After that, each post goes through these steps:
 
-1. Admission (:mod:`replicad.core.admission`) detects duplicates, gives new messages their offsets and queues them.
-2. Queued messages become a batch, which goes to disk and to all workers at the same time. Posts that arrive while
-   batches are being written form the next batch (group commit). A batch also waits briefly for posts that have
-   begun to arrive.
-3. Workers acknowledge the size that they have on disk (:mod:`replicad.core.replication`). A post is answered when as
-   many voters as its write concern asks for have it.
+1. Admission (:mod:`replicad.core.admission`) detects duplicates, assigns offsets to new messages and queues them.
+2. Queued messages are sealed into a batch, which is written to disk and sent to all workers in parallel. Posts that
+   arrive during the write form the next batch (group commit). A batch also waits briefly for posts that are still being
+   received.
+3. Workers acknowledge the log size that they have on disk (:mod:`replicad.core.replication`). The master responds to a
+   post once its write concern is met.
 
-Two rules keep this safe:
+Safety rests on two rules:
 
-1. A post is answered only when it is on the disks of as many voters as asked for. This node is always one of them.
-2. The commit size is the size that W voters (a majority, this node included) have on disk, but only once it covers a
-   record of this epoch. Records of earlier epochs are committed along with that one (Raft, section 5.4.2).
+1. A post is acknowledged only after the requested number of voters, always including this node, have it on disk.
+2. The commit size is the size that a majority, including this node, has on disk, but only once that size covers a
+   record from the current epoch. Records from earlier epochs are committed along with it (Raft, section 5.4.2).
 
-The epoch ends, and this machine with it, in one of these ways:
+The epoch ends, and this state machine with it, when:
 
-* Another node has taken a higher epoch, perhaps because this master asked it to (:mod:`replicad.core.switchover`).
-* The master makes no progress (:mod:`replicad.core.watchdog`), or has a fault (:mod:`replicad.core.step_down`).
-* The master needs a new epoch itself, for example to change the voters.
+* another node claims a higher epoch, possibly at this master's request (:mod:`replicad.core.switchover`);
+* the master stops making progress (:mod:`replicad.core.watchdog`) or has a fault (:mod:`replicad.core.step_down`); or
+* the master itself needs a new epoch, for example to change the voters.
 
-A worker is *partial* from the creation or rollback of its disk until it is in sync, and counts in no majority. Then it
-is *whole*. The log's *tip* is its size with the records that are not on disk yet.
-
-Times are seconds on a monotonic clock; NEVER is a deadline that is not set. An *epoch* is the term of one master, and a
-node that has *promised* one refuses all lower ones. A *size* is a number of records.
+Times are in seconds on a monotonic clock, and NEVER marks an unset deadline. Sizes are record counts.
 """
 
 from __future__ import annotations
@@ -103,15 +99,15 @@ from replicad.log.seal import Part, Sealer
 from replicad.log.state import StoreState
 from replicad.log.voters import HISTORY_BYTES, EpochLists, has_majority
 
-_REQUESTS = (Submit, Confirm, Switchover)  # each needs an answer
+_REQUESTS = (Submit, Confirm, Switchover)  # events that require a response
 
-# How long a refused client waits before it tries again.
+# Retry delays suggested to rejected clients.
 _RETRY_IN_SWITCHOVER_S = 0.02
 _RETRY_FOR_NEW_MASTER_S = 0.2
 
 
 class Master:
-    """The master's state machine, for one epoch."""
+    """The master state machine for a single epoch."""
 
     def __init__(
         self,
@@ -123,10 +119,10 @@ class Master:
         keyring: Keyring,
     ) -> None:
         self.settings = settings.with_voters(lead.voters)
-        # While most configured voters are partial, the epoch has the former voters, and these wait for the next one.
+        # While most configured voters are recovering, this epoch keeps the former voters and defers the new list.
         self._next_voters = settings.voter_list if settings.voter_list != lead.voters else ()
         self.state = State.OPENING
-        self.detail = "starting"  # the status text
+        self.detail = "starting"  # shown in the node's status
         self.epoch = max(start.promised_epoch, start.last_epoch, lead.above_epoch) + 1
         self.log = LocalLog.restore(start, settings.cache_bytes)
         self.posts = Posts(
@@ -149,18 +145,18 @@ class Master:
         self._writes = PendingWrites()
         self._watchdog = Watchdog(self._replication, self._writes)
         self._read_index = ReadIndex()
-        self._step_down_policy = StepDownPolicy(lead.gave_way_at)
+        self._step_down_policy = StepDownPolicy(lead.stepped_down_at)
         self._switchover: OngoingSwitchover | None = None
         self._observed = Observed()
-        self._is_disk_full = False  # by the runtime's latest check, which may come before a write fails
+        self._is_disk_full = False  # from the runtime's latest check, which may detect it before a write fails
         self._has_ended = False
 
         self._now = 0.0
         self._wall_ms = 0
-        self._gather_until = NEVER  # the next batch waits for an expected post until then; NEVER if it does not wait
-        self._committed_at = 0.0  # when the commit size last rose, or all records were committed
-        self._commit_unsent_since = NEVER  # since when the workers have not been sent the current commit size
-        self._hand_over_at = NEVER  # when to try a switchover because the disk stays full
+        self._gather_until = NEVER  # deadline for an incoming post to join the next batch; NEVER if not waiting
+        self._committed_at = 0.0  # when the commit size last advanced or was equal to the tip
+        self._commit_unsent_since = NEVER  # since when a new commit size has been waiting to be sent
+        self._hand_over_at = NEVER  # when to attempt a switchover if the disk is still full
         self._handlers = self._handlers_by_event()
 
     def _handlers_by_event(self) -> dict[type, Callable[..., list[Effect]]]:
@@ -175,7 +171,7 @@ class Master:
             BatchesRead: self._replication.batches_read,
             BaseRead: self._replication.base_read,
             Dropped: self._dropped,
-            Expired: lambda _: [],  # only a worker takes a base
+            Expired: lambda _: [],  # only workers install a log base
             RootRead: lambda event: self._replication.root_read(event) + self._advance(),
             IdsFound: self._ids_found,
             ContentRead: self._content_read,
@@ -185,7 +181,7 @@ class Master:
             Reconfigured: self._reconfigured,
             Switchover: self._start_switchover,
             Promote: self._promote,
-            PromiseStored: lambda _: [],  # the opening handles this event and the next
+            PromiseStored: lambda _: [],  # Opening handles this event and the next
             TailDropped: lambda _: [],
             Unfit: self._set_unfit,
             Observed: self._observe,
@@ -193,7 +189,7 @@ class Master:
         }
 
     def start(self, *, now: float, wall_ms: int) -> list[Effect]:
-        """Return the first effects: promise a new epoch to this node."""
+        """Return the initial effects, which store this node's promise for its new epoch."""
         self._now = now
         self._wall_ms = wall_ms
         effects = self._opening.start(now) if self._opening else []
@@ -201,10 +197,10 @@ class Master:
         return effects
 
     def step(self, event: Event, *, now: float, wall_ms: int) -> list[Effect]:
-        """Return the effects of an event. ``now`` is monotonic, in seconds; ``wall_ms`` is the time for new records."""
+        """Handle an event and return its effects. ``now`` is monotonic seconds; ``wall_ms`` timestamps records."""
         self._now = now
         self._wall_ms = wall_ms
-        # Deadlines come before the event: a process that was paused must not trust frames from before the pause.
+        # Check deadlines first, because a process that was paused must not trust frames sent before the pause.
         if now >= self._watchdog.check_at:
             effects = self._check_deadlines(event)
             if effects:
@@ -215,14 +211,14 @@ class Master:
         if self._opening is not None:
             return effects + self._open(self._opening, event)
 
-        # Many kinds of events can make the following steps possible, so they are tried after each.
+        # Many kinds of event can unblock the following steps, so attempt them after every event.
         self._shrink_backlog()
         if self._gather_until <= now:
             self._gather_until = NEVER
         if self.posts.queued and self._gather_until == NEVER:
             self._build_batches(effects)
         if self.posts.queued and self.state is State.READ_ONLY:  # admitted before the disk was full
-            effects += self._refuse_queued(self._full_error())
+            effects += self._reject_queued(self._full_error())
         if self._switchover is not None:
             effects += self._advance_switchover(self._switchover)
         elif self._next_voters:
@@ -246,17 +242,17 @@ class Master:
     # --- opening -----------------------------------------------------------------------------------
 
     def _open(self, opening: Opening, event: Event) -> list[Effect]:
-        """Pass an event to the opening, and act on its result: start over, give up, wait, or accept posts."""
+        """Pass an event to ``opening``, then restart, give up, keep waiting or start accepting posts."""
         effects = opening.step(event, self._now)
         if self._writes.no_space:
             self.detail = f"waiting for free space on this node's disk: {self._writes.no_space}"
         else:
             self.detail = opening.detail
         if opening.must_restart:
-            return effects + self._step_down("a voter with a new or restored disk has reconnected", opening.lead)
+            return effects + self._step_down("a recovering voter has reconnected", opening.lead)
         if text := opening.cannot_fetch:
-            note = LogEvent("error", "leadership_abandoned", text, {"epoch": self.epoch})
-            return [*effects, note, *self._resign(text, gave_up=True)]
+            log_event = LogEvent("error", "leadership_abandoned", text, {"epoch": self.epoch})
+            return [*effects, log_event, *self._resign(text, gave_up=True)]
         if not opening.is_open:
             return effects
         self._opening = None
@@ -264,7 +260,7 @@ class Master:
         return effects + self._advance() + self._set_state(State.OPEN, f"epoch {self.epoch}")
 
     def _append_fetched(self, batch: Batch) -> StoreBatch:
-        """Check and append a batch that the opening has fetched from a worker. Raises PeerError."""
+        """Verify and append a batch fetched from a worker while opening the epoch. Raises PeerError."""
         log = self.log
         append, tree = check_batch(
             batch,
@@ -275,16 +271,16 @@ class Master:
         )
         if batch.epoch >= self.epoch:
             raise PeerError(
-                "epoch", f"fetched a batch of epoch {batch.epoch}, but epoch {self.epoch} has not begun yet"
+                "epoch", f"fetched a batch from epoch {batch.epoch}, but epoch {self.epoch} has not started yet"
             )
         log.appended(append, tree)
         self.posts.ids.fetched(append.ids)
         return StoreBatch(append, log.commit_size)
 
     def _append_first(self, lists: EpochLists) -> list[Effect]:
-        """Append the epoch's first record, which names its voters. Posts get the offsets after it.
+        """Append the epoch's first record, which lists its voters and precedes all its posts.
 
-        The opening calls this when it has all promises and the most recent log.
+        Opening calls this once it has the required promises and the most recent log.
         """
         payload = lists.encode()
         messages = Messages([epoch_record_id(self.epoch)], [payload], [], len(payload))
@@ -295,32 +291,32 @@ class Master:
     # --- posts -------------------------------------------------------------------------------------
 
     def _submit(self, event: Submit) -> list[Effect]:
-        """Refuse a client's post, or pass it to admission."""
-        error = self._refusal()
+        """Reject a client's post or pass it to admission."""
+        error = self._rejection()
         if error is None and event.nodes > self.settings.voters:
-            error = Unavailable(f"only {self.settings.voters} nodes have a vote until the new voters are in sync")
+            error = Unavailable(f"only {self.settings.voters} nodes can vote until the new voters are in sync")
         if error is not None:
             return [Respond(event.ticket, FrameResult(error=error))]
         self._gather_until = min(self._gather_until, event.more_until)
         return self.posts.submit(event, stored_size=self.log.stored_size, now=self._now)
 
     def _ids_found(self, event: IdsFound) -> list[Effect]:
-        """Continue a post's duplicate check. A duplicate of an old record may meet its write concern at once."""
+        """Resume a post's duplicate check. A duplicate of an old record may already meet its write concern."""
         effects = self.posts.ids_found(event.ticket, event.offsets, stored_size=self.log.stored_size)
-        return effects + self._answer_posts()
+        return effects + self._respond_to_posts()
 
     def _content_read(self, event: ContentRead) -> list[Effect]:
-        """Continue a post's duplicate check with the stored records that have its ids."""
+        """Resume a post's duplicate check with the stored records that match its IDs."""
         effects = self.posts.content_read(event.ticket, event.contents, stored_size=self.log.stored_size)
-        return effects + self._answer_posts()
+        return effects + self._respond_to_posts()
 
-    def _refusal(self) -> ServiceError | None:
-        """Return why posts are refused now, or None."""
+    def _rejection(self) -> ServiceError | None:
+        """Return the error with which posts are currently rejected, or None if they are accepted."""
         if self.state is State.OPEN:
             if self.settings.min_nodes == 1 or self.reachable >= self.settings.min_nodes:
                 return None
             return Unavailable(
-                f"only {self.reachable} voters are reachable, and min_nodes is {self.settings.min_nodes}"
+                f"only {self.reachable} voters are reachable, but min_nodes is {self.settings.min_nodes}"
             )
         if self.state is State.READ_ONLY:
             return self._full_error()
@@ -330,28 +326,28 @@ class Master:
             return Unavailable(
                 f"the master is opening epoch {self.epoch}: {self.detail}", retry_after_s=_RETRY_FOR_NEW_MASTER_S
             )
-        return Unavailable(f"this master is deposed: {self.detail}")
+        return Unavailable(f"this master has stepped down: {self.detail}")
 
     def _full_error(self) -> ServiceError:
         """Return the error for a post while this node's disk is full."""
         if self.successor:  # clients retry the post, so they see only a pause
             return Unavailable(
-                "the master's disk is full; another node takes over", retry_after_s=_RETRY_FOR_NEW_MASTER_S
+                "the master's disk is full; another node is taking over", retry_after_s=_RETRY_FOR_NEW_MASTER_S
             )
-        return StorageFull("the master's disk is full; it accepts posts again when there is free space")
+        return StorageFull("the master's disk is full; posts are rejected until space is freed")
 
-    # --- what the master can do now ----------------------------------------------------------------
+    # --- availability ------------------------------------------------------------------------------
 
     @property
     def reachable(self) -> int:
-        """The number of reachable voters, this node included."""
+        """The number of reachable voters, including this node."""
         return 1 + sum(worker.is_reachable for worker in self._replication.voting)
 
     @property
     def obstacle(self) -> Obstacle | None:
-        """Why a post with the default write concern cannot commit now; None if it can.
+        """Why a post with the default write concern cannot currently commit, or None if it can.
 
-        This is the only place that decides it. Status, probes and metrics report it, and heartbeats include it.
+        This is the single source of truth for status, probes, metrics and heartbeats.
         """
         settings = self.settings
         if self._is_disk_full or self.state is State.READ_ONLY:
@@ -369,46 +365,47 @@ class Master:
 
     @property
     def _storing_voters(self) -> int:
-        """The number of voters that store a new record before a post times out, this node included."""
+        """The number of voters, including this node, that can store a record before a post times out."""
         return 1 + sum(worker.is_storing for worker in self._replication.voting)
 
     @property
     def has_majority(self) -> bool:
-        """Whether the epoch is open, and a majority stores its records in time."""
+        """Whether the epoch is open and a majority is storing records without timing out."""
         return self.state not in (State.OPENING, State.DEPOSED) and self._storing_voters >= self.settings.commit_quorum
 
     @property
     def spare(self) -> int:
-        """How many more voters may fail before a default post cannot commit; negative if it cannot now."""
+        """The fault tolerance: how many more voters may fail. Negative if default posts already cannot commit."""
         settings = self.settings
         voting = self._replication.voting
         needed = max(settings.commit_quorum, settings.min_nodes, min(settings.default_nodes, settings.voters))
         if self._storing_voters < needed:
             return self._storing_voters - needed
-        # A worker that lags still helps to commit, but it is no spare: after a failure, posts would wait for it.
+        # A lagging worker still helps to commit, but adds no fault tolerance: after a failure, posts would have to wait
+        # for it.
         ready = [worker for worker in voting if worker.is_ready]
         if not settings.elects:
             return max(0, 1 + len(ready) - needed)
         observed = self._observed
         if self._next_voters or any(observed.differs(worker.name) for worker in voting):
-            return 0  # the next election has other rules than this epoch
+            return 0  # the next election will use different rules
         names = [worker.name for worker in ready]
         candidates = switchover.able_to_lead(settings, ready, observed)
         reaches = [1 + len(observed.reached_by(candidate.name, names)) for candidate in candidates]
         return survivable_failures(reaches, quorum=settings.commit_quorum, needed=needed)
 
     def lag_s(self, worker: Progress) -> float:
-        """Return for how long this master has had the oldest record that the worker has not acknowledged."""
+        """Return how long the worker's oldest unacknowledged record has been in this master's log."""
         return self._replication.lag_s(worker, self._now)
 
     # --- batches -----------------------------------------------------------------------------------
 
     def _shrink_backlog(self) -> None:
-        """Let authors post more, as their earlier records leave the backlog (:mod:`replicad.core.backlog`).
+        """Release records from the backlog so that their authors can post more (:mod:`replicad.core.backlog`).
 
-        A record leaves it when it is committed. If no commit is in sight, it leaves when it is stored here, so that
-        posts below a majority can go on. The workers' lag alone must not be enough for that: a writer could then cause
-        the lag, and run ahead without a limit.
+        Records are normally released when they commit. If commits are stuck, they are released once stored locally, so
+        that posts with a write concern below a majority can proceed. Worker lag alone must not trigger this, or a
+        writer could induce lag and then run ahead without limit.
         """
         log = self.log
         settings = self.settings
@@ -420,7 +417,7 @@ class Master:
         self.posts.backlog.committed(log.stored_size if is_stuck else log.commit_size, self._now)
 
     def _build_batches(self, effects: list[Effect]) -> None:
-        """Turn queued messages into batches while few enough wait for the disk. Add their effects to ``effects``."""
+        """Batch queued messages, up to the limit on unstored batches, and append the effects to ``effects``."""
         settings = self.settings
         while self.posts.queued and len(self._writes.batches) < settings.unstored_batches and self.state is State.OPEN:
             parts = self.posts.take(
@@ -429,19 +426,19 @@ class Master:
             effects += self._append(parts)
 
     def _append(self, parts: list[Part], lists: EpochLists | None = None) -> list[Effect]:
-        """Sign one batch, and send it to the disk and to the workers at the same time."""
+        """Sign a batch, then write it to disk and send it to the workers in parallel."""
         log = self.log
         append = self._sealer.seal(parts, tree=log.tree, epoch=self.epoch, time_ms=self._wall_ms, lists=lists)
         log.appended(append, log.tree)
         self._replication.appended(self._now)
         self._writes.add(append, self._now)
-        self._commit_unsent_since = NEVER  # this batch sends the commit size to the workers
+        self._commit_unsent_since = NEVER  # this batch carries the commit size to the workers
         return [StoreBatch(append, log.commit_size), *self._replication.feed()]
 
     # --- disk and commit ---------------------------------------------------------------------------
 
     def _stored(self, event: Stored) -> list[Effect]:
-        """Continue with all that has waited for this node's disk: duplicate checks, answers, and workers that lag."""
+        """Resume the work that was waiting for a local write: duplicate checks, responses and worker catch-up."""
         self.log.stored(event.size)
         effects: list[Effect] = []
         has_space_again = self._writes.stored(event.size, self._now)
@@ -456,41 +453,41 @@ class Master:
         return sum(stored_size >= size for stored_size in self._replication.sizes())
 
     def _advance(self) -> list[Effect]:
-        """Update the commit size of an open epoch, and answer the posts and reads that have waited for the workers."""
-        if self._opening is not None:  # rule 2: no majority has a record of this epoch yet
+        """Advance the commit size if the epoch is open, and respond to the posts and reads that are now satisfied."""
+        if self._opening is not None:  # rule 2: no record from this epoch has reached a majority yet
             return []
         sizes = self._replication.sizes()
-        size = sizes[self.settings.commit_quorum - 1]  # what a majority has on disk
+        size = sizes[self.settings.commit_quorum - 1]  # the size stored by a majority
         if size > self.log.commit_size:
             self.log.commit(size)
             self._committed_at = self._now
             self._commit_unsent_since = min(self._commit_unsent_since, self._now)
         effects = self.posts.reached(sizes) + self._replication.admit(self._now)
         if self._read_index:
-            effects += self._read_index.answered(self._replication.confirmed_probe())
+            effects += self._read_index.confirm(self._replication.confirmed_probe())
         return effects
 
-    def _answer_posts(self) -> list[Effect]:
-        """Answer the posts whose write concern is met."""
+    def _respond_to_posts(self) -> list[Effect]:
+        """Respond to the posts whose write concern is met."""
         return self.posts.reached(self._replication.sizes())
 
-    def _refuse_queued(self, error: ServiceError) -> list[Effect]:
-        """Refuse the queued messages. A post that has only duplicates left may then meet its write concern."""
-        return self.posts.refuse_queued(error, tip=self.log.tip) + self._answer_posts()
+    def _reject_queued(self, error: ServiceError) -> list[Effect]:
+        """Reject the queued messages. A post left with only duplicates may then meet its write concern."""
+        return self.posts.reject_queued(error, tip=self.log.tip) + self._respond_to_posts()
 
     def _dropped(self, event: Dropped) -> list[Effect]:
-        """Forget the records that retention has dropped. Their ids may be used again."""
+        """Forget the records that retention deleted, so that their IDs can be reused."""
         self.log.dropped(event.begin)
         self.posts.ids.dropped(event.begin)
         return []
 
     def _set_unfit(self, event: Unfit) -> list[Effect]:
-        """Record whether the disk is full. A damaged record is no reason to step down: the others are still served."""
+        """Record whether the disk is full. Corruption does not force a step-down: intact records are still served."""
         self._is_disk_full = event.no_space
         return []
 
     def _observe(self, event: Observed) -> list[Effect]:
-        """Take the nodes' latest reports about their own health."""
+        """Apply the nodes' latest health reports."""
         self._observed = event
         for worker in self.workers.values():
             worker.disk = event.disk_of(worker.name)
@@ -498,18 +495,18 @@ class Master:
         return []
 
     def _store_failed(self, event: StoreFailed) -> list[Effect]:
-        """Handle a full disk: keep the batches, which workers may already have; refuse queued posts; retry later."""
+        """Handle a full disk: reject queued posts, but keep the batches for a retry, since workers may have them."""
         if not self._writes.batches:
-            return []  # the opening has fetched these records
+            return []  # these records were fetched by Opening, which handles the failure
         self._writes.retry_at = self._now + self.settings.retry_store_s
         if self._writes.no_space:
-            return []  # a retry has failed, which changes nothing
+            return []  # a failed retry changes nothing
         self._writes.no_space = event.text
         self._hand_over_at = self._now + self.settings.failover_s
         if self.state is State.OPENING:
-            text = f"epoch {self.epoch} waits for free space on this node's disk: {event.text}"
+            text = f"epoch {self.epoch} is waiting for free space on this node's disk: {event.text}"
             return [LogEvent("error", "disk_full", text, {"epoch": self.epoch})]
-        effects = self._refuse_queued(self._full_error())
+        effects = self._reject_queued(self._full_error())
         if self.state is State.OPEN:
             effects += self._set_state(State.READ_ONLY, event.text)
         return effects
@@ -517,117 +514,118 @@ class Master:
     # --- other nodes -------------------------------------------------------------------------------
 
     def _frame(self, event: FrameArrived) -> list[Effect]:
-        """Handle a frame. The streams that this master has opened have the names of its workers."""
+        """Handle a frame. Outgoing streams are named after their workers; all other streams are incoming."""
         frame = event.frame
         worker = self.workers.get(event.peer)
         if worker is None:
             return self._incoming_frame(event.peer, frame) if isinstance(frame, PreVote | Prepare) else []
         if worker.phase is Phase.DOWN or isinstance(frame, PreVoteReply):
-            return []  # a late frame of an ended session, or the reply to the PreVote that begins each stream
+            return []  # a late frame from a closed session, or the reply to the stream's initial PreVote
         if isinstance(frame, Refused):
-            return self._refused(worker, frame)
+            return self._rejected(worker, frame)
         worker.heard(self._now)
         effects = self._replication.frame(worker, frame)  # type: ignore[arg-type]
-        if worker.lag is not Lag.IN_TIME:  # notice at once that it has caught up, not at the next tick
-            effects += self._replication.judge_lag(worker, self._now)
+        if worker.lag is not Lag.IN_TIME:  # detect that it has caught up without waiting for the next tick
+            effects += self._replication.update_lag(worker, self._now)
         return effects + self._advance()
 
-    def _refused(self, worker: Progress, frame: Refused) -> list[Effect]:
-        """Handle a worker's refusal: step down if the epoch is outdated, else start over with a new stream."""
+    def _rejected(self, worker: Progress, frame: Refused) -> list[Effect]:
+        """Handle a worker's rejection: step down if this epoch is outdated; otherwise reconnect."""
         worker.fault = frame.text
         worker.unfit = frame.reason == "full"
         fields: dict[str, object] = {"peer": worker.name, "reason": frame.reason}
-        effects: list[Effect] = [LogEvent("warning", "refused", f"{worker.name} refuses: {frame.text}", fields)]
+        effects: list[Effect] = [LogEvent("warning", "refused", f"rejected by {worker.name}: {frame.text}", fields)]
         if frame.reason == "epoch" and frame.promised_epoch >= self.epoch:
             return effects + self._superseded(frame.promised_epoch, frame.promised_to)
         if self._switchover is not None and self._switchover.to == worker.name:
-            effects += self._end_switchover(self._switchover, f"{worker.name} refuses: {frame.text}")
+            effects += self._end_switchover(self._switchover, f"rejected by {worker.name}: {frame.text}")
         return [*effects, Hangup(worker.name, frame.reason)]
 
     def _incoming_frame(self, peer: str, frame: PreVote | Prepare) -> list[Effect]:
-        """Answer a node that looks for a master (PreVote) or wants to be one (Prepare), on a stream of its own."""
+        """Respond on an incoming stream to a node that is looking for a master (PreVote) or campaigning (Prepare)."""
         settings = self.settings
         node = settings.node
-        if refusal := election_rules.caller_refusal(settings, self.log, frame):
-            return [Send(peer, refusal), Hangup(peer, refusal.reason)]
+        if rejection := election_rules.caller_rejection(settings, self.log, frame):
+            return [Send(peer, rejection), Hangup(peer, rejection.reason)]
         if isinstance(frame, PreVote):
-            self.workers[frame.node].asked(self._now)
+            self.workers[frame.node].pre_vote_arrived(self._now)
             reply = election_rules.pre_vote_reply(settings, self.log, self._now, epoch=self.epoch, promised_to=node)
-            # The target of a switchover campaigns when it hears that this node no longer claims to lead.
+            # The switchover target campaigns once it sees that this node no longer claims leadership.
             is_target = (
                 self._switchover is not None and self._switchover.is_requested and self._switchover.to == frame.node
             )
             leads = self._opening is None and not is_target
             return [Send(peer, replace(reply, leads=leads, asked_ms=frame.uptime_ms))]
-        if fault := election_rules.epoch_refusal(frame, epoch=self.epoch, promised_to=node):
+        if fault := election_rules.epoch_rejection(frame, epoch=self.epoch, promised_to=node):
             return [Send(peer, Refused("epoch", fault, self.epoch, node)), Hangup(peer, "epoch")]
-        # Only a worker can promise. The new master connects again, and then finds one here.
+        # Only a worker can promise. Step down, so that this node is a worker when the new master reconnects.
         return [Hangup(peer, "busy"), *self._superseded(frame.epoch, frame.master)]
 
     # --- the end of an epoch -----------------------------------------------------------------------
 
     def _check_deadlines(self, event: Event) -> list[Effect]:
-        """Step down if a deadline has passed, so that another node can lead. ``event`` is then refused."""
+        """If a deadline has passed, reject ``event`` and step down so that another node can take over."""
         missed = self._watchdog.check(self._opening, self._now, detail=self.detail)
         if missed is None:
             return []
-        note = LogEvent("warning", missed.event, missed.text, {"epoch": self.epoch})
+        log_event = LogEvent("warning", missed.event, missed.text, {"epoch": self.epoch})
         effects = self._resign(missed.text, gave_up=missed.gave_up)
-        follow = effects.pop()  # it must stay the last effect
+        follow = effects.pop()  # must remain the last effect
         if isinstance(event, _REQUESTS):
-            effects += self._handlers[type(event)](event)  # in the state DEPOSED, the handler answers with an error
+            effects += self._handlers[type(event)](event)  # now DEPOSED, so the handler responds with an error
         elif isinstance(event, FrameArrived) and isinstance(event.frame, Prepare):
-            effects.append(Hangup(event.peer, "busy"))  # the new master connects again, and then finds a worker
-        return [note, *effects, follow]
+            effects.append(Hangup(event.peer, "busy"))  # the new master will reconnect and find a worker
+        return [log_event, *effects, follow]
 
     def _superseded(self, epoch: int, master: str) -> list[Effect]:
-        """Step down: a node has promised ``epoch``, which is not below this master's, to ``master``.
+        """Step down because a node has promised ``epoch``, which is at least this master's, to ``master``.
 
-        If no other node can be leading that epoch, this node promises it to itself, and may campaign above it.
+        If no other node can be the master of that epoch, this node promises it to itself and may then campaign for a
+        higher one.
         """
         if epoch > self.epoch and master not in ("", self.settings.node):
-            text = f"epoch {epoch}, above this master's epoch {self.epoch}, is promised to {master}"
+            text = f"this master's epoch {self.epoch} is superseded: epoch {epoch} is promised to {master}"
             return self._step_down(text, Follow(epoch, master, text))
         text = f"a node has promised epoch {epoch} and cannot accept this master's epoch {self.epoch}"
         return self._step_down(text, Follow(epoch, self.settings.node, text))
 
     @property
     def has_whole_majority(self) -> bool:
-        """Whether the epoch is open, and a majority of the voters is not known to be partial."""
+        """Whether the epoch is open and, as far as this node knows, a majority of voters is recovered."""
         whole = 1 + sum(not worker.partial for worker in self._replication.voting)
         return self.state is not State.OPENING and whole >= self.settings.commit_quorum
 
     def _promote(self, event: Promote) -> list[Effect]:
-        """Handle an operator's promotion of a node that is the master already.
+        """Handle an operator's promotion of a node that is already the master.
 
-        It matters only if so many voters have lost their disks that this master cannot go on, and the operator accepts
-        data loss. That needs a new epoch.
+        This has an effect only if too many voters have lost their disks for the master to continue and the operator
+        accepts data loss, which requires a new epoch.
         """
         is_accepted_already = self._opening is not None and self._opening.lead.accept_data_loss
         if not event.accept_data_loss or self.has_whole_majority or is_accepted_already:
             return []
         voters = self._next_voters or self.settings.voter_list
-        return self._step_down("an operator accepts data loss", Lead(self.epoch, voters, accept_data_loss=True))
+        return self._step_down("an operator accepted data loss", Lead(self.epoch, voters, accept_data_loss=True))
 
     def _take_next_voters(self) -> list[Effect]:
-        """Open a new epoch with the configured voters, once a majority of them is whole."""
+        """Open a new epoch with the configured voters once a majority of them has recovered."""
         ready = [self.settings.node, *(worker.name for worker in self.workers.values() if worker.is_ready)]
         if not has_majority(self._next_voters, ready) or self.state is not State.OPEN:
             return []
         return self._step_down("the new voters are in sync", Lead(self.epoch, self._next_voters))
 
     def _resign(self, text: str, *, gave_up: bool) -> list[Effect]:
-        """Become a worker, though no other node has a higher epoch yet. With ``gave_up``, rank last in the election."""
+        """Become a worker without having been superseded. With ``gave_up``, rank last in the next election."""
         return self._step_down(text, Follow(self.epoch, self.settings.node, text, gave_up))
 
     def _step_down(self, text: str, role_change: Follow | Lead) -> list[Effect]:
-        """End this machine and answer all posts. The outcome of those that are in a batch is unknown.
+        """Terminate this state machine and fail all pending posts. Posts already batched have an unknown outcome.
 
         ``role_change`` is the last effect. The runtime then starts a Worker for Follow, or a new Master for Lead.
         """
         state = State.DEPOSED if isinstance(role_change, Follow) else State.OPENING
-        effects = self.posts.refuse_queued(Unavailable(text), tip=self.log.tip)
-        effects += self.posts.abandon(OutcomeUnknown(f"{text}; ask for the outcome of the id"))
+        effects = self.posts.reject_queued(Unavailable(text), tip=self.log.tip)
+        effects += self.posts.abandon(OutcomeUnknown(f"{text}; look up the post's outcome by ID"))
         effects += self._read_index.abandon(text)
         if self._switchover is not None:
             next_master = role_change.master if isinstance(role_change, Follow) else ""
@@ -636,80 +634,81 @@ class Master:
         self._has_ended = True
         effects += self._set_state(state, text, level="warning")
         effects += [Hangup(worker.name, state.value) for worker in self.workers.values()]
-        return [*effects, replace(role_change, gave_way_at=self._step_down_policy.gave_way_at)]
+        return [*effects, replace(role_change, stepped_down_at=self._step_down_policy.stepped_down_at)]
 
     # --- switchover --------------------------------------------------------------------------------
 
     @property
     def successor(self) -> str:
-        """The worker that would take over if this master stopped now; "" for none."""
+        """The worker that would take over if this master stopped now, or "" if there is none."""
         is_open = self.state in (State.OPEN, State.READ_ONLY)
         return switchover.successor(self.settings, self._replication.voting, self._observed) if is_open else ""
 
     @property
     def switchover_target(self) -> str:
-        """The worker that a switchover without a target would choose now; "" for none."""
+        """The current default target for a switchover, or "" if there is none."""
         return self.successor or switchover.best(self.settings, self._replication.voting)
 
     def _hand_over(self) -> list[Effect]:
-        """Start a switchover because the disk stays full, if the other voters can continue without this one."""
+        """Start a switchover because the disk is still full, provided the other voters can run without this node."""
         self._hand_over_at = self._now + 2 * self.settings.failover_s  # the next attempt, if this one fails
         to = self.successor
         if not to:
             return []
-        text = f"switchover to {to}, because this node's disk is full"
-        note = LogEvent("warning", "automatic_switchover", text, {"peer": to})
-        return [note, *self._start_switchover(Switchover(NO_TICKET, to, self._now + self.settings.failover_s))]
+        text = f"switching over to {to} because this node's disk is full"
+        log_event = LogEvent("warning", "automatic_switchover", text, {"peer": to})
+        return [log_event, *self._start_switchover(Switchover(NO_TICKET, to, self._now + self.settings.failover_s))]
 
-    def _give_way(self) -> list[Effect]:
-        """Hand over or step down, if this master has a fault that another node does not have."""
+    def _step_down_if_faulty(self) -> list[Effect]:
+        """Hand over or step down if a change of master would resolve one of this node's faults."""
         decision = self._step_down_policy.decide(self.settings, self._replication.voting, self._observed, self._now)
         if decision is None:
             return []
         if decision.to:
-            text = f"{self.settings.node} gives way to {decision.to}, because {decision.why}"
+            text = f"{self.settings.node} is handing over to {decision.to} because {decision.why}"
             request = Switchover(NO_TICKET, decision.to, self._now + self.settings.failover_s)
-            effects = self._start_switchover(request, gives_way=True)
+            effects = self._start_switchover(request, is_for_fault=True)
         else:
-            text = f"{self.settings.node} gives way, because {decision.why}"
+            text = f"{self.settings.node} is stepping down because {decision.why}"
             effects = self._resign(text, gave_up=True)
         return [LogEvent("warning", "giving_way", text, {"epoch": self.epoch}), *effects]
 
-    def _start_switchover(self, event: Switchover, *, gives_way: bool = False) -> list[Effect]:
-        """Refuse posts from now on, until the target is the master or the switchover fails.
+    def _start_switchover(self, event: Switchover, *, is_for_fault: bool = False) -> list[Effect]:
+        """Start a switchover, rejecting posts until the target becomes master or the switchover fails.
 
-        :meth:`_advance_switchover` continues it. It succeeds in :meth:`_superseded`, when the target's higher epoch
-        arrives here.
+        :meth:`_advance_switchover` drives the remaining steps. The switchover succeeds in :meth:`_superseded`, when
+        this node learns of the target's higher epoch.
         """
         if self.state not in (State.OPEN, State.READ_ONLY):
-            error = Unavailable(f"{self.settings.node} is {self.state.value}, not open: {self.detail}")
+            error = Unavailable(f"{self.settings.node} is not an active master ({self.state.value}): {self.detail}")
             return [SwitchoverEnded(event.ticket, "", error)]
         to = switchover.choose(event.to or self.successor, self.settings, self._replication.voting, tip=self.log.tip)
         if isinstance(to, ServiceError):
             return [SwitchoverEnded(event.ticket, "", to)]
-        self._switchover = OngoingSwitchover(event.ticket, to, event.deadline, gives_way)
+        self._switchover = OngoingSwitchover(event.ticket, to, event.deadline, is_for_fault)
         return self._set_state(State.HANDING_OVER, f"switchover to {to} in progress")
 
     def _advance_switchover(self, ongoing: OngoingSwitchover) -> list[Effect]:
         """Take the next step of a switchover. Called after each event."""
         effects: list[Effect] = []
         if self.posts.queued:
-            effects += self._refuse_queued(Unavailable(self.detail, retry_after_s=_RETRY_IN_SWITCHOVER_S))
+            effects += self._reject_queued(Unavailable(self.detail, retry_after_s=_RETRY_IN_SWITCHOVER_S))
         worker = self.workers[ongoing.to]
         if why := ongoing.check(worker, self._now):
             return effects + self._end_switchover(ongoing, why)
-        if ongoing.is_requested or worker.acked_size != self.log.tip or self._must_answer_posts_first():
+        if ongoing.is_requested or worker.acked_size != self.log.tip or self._must_drain_posts():
             return effects
         effects.append(ongoing.request(worker, self.epoch))
-        if ongoing.gives_way and not self._observed.reached_by(ongoing.to, [self.settings.node]):
-            # The target cannot ask this node whether it still waits, and campaigns when nobody hears a master.
-            effects += self._resign(f"{ongoing.to} takes over, and cannot call this node", gave_up=True)
+        if ongoing.is_for_fault and not self._observed.reached_by(ongoing.to, [self.settings.node]):
+            # The target cannot reach this node for confirmation, so it will campaign only once no node is in contact
+            # with a master.
+            effects += self._resign(f"{ongoing.to} is taking over but cannot reach this node", gave_up=True)
         return effects
 
-    def _must_answer_posts_first(self) -> bool:
-        """Return whether a switchover waits for a commit, so that the posts in flight get their answers.
+    def _must_drain_posts(self) -> bool:
+        """Return whether the switchover should wait for in-flight posts to commit and be acknowledged.
 
-        It does not wait for a disk that is slow or full. The target has these records, and clients repeat the posts.
+        It does not wait for a slow or full disk, because the target already has the records and clients will retry.
         """
         if self._observed.disk_of(self.settings.node) in (DiskState.SLOW, DiskState.STALLED):
             return False
@@ -717,7 +716,7 @@ class Master:
         return self.log.commit_size != attainable_size
 
     def _end_switchover(self, ongoing: OngoingSwitchover, why: str) -> list[Effect]:
-        """End a failed switchover."""
+        """Abort a failed switchover and resume as master."""
         state = State.READ_ONLY if self._writes.no_space else State.OPEN
         self._switchover = None
         error = Unavailable(f"{why}; {self.settings.node} is still the master")
@@ -727,7 +726,7 @@ class Master:
     # --- time --------------------------------------------------------------------------------------
 
     def _tick(self, _: Tick) -> list[Effect]:
-        """Do whatever is due of the things that :meth:`wake_at` lists."""
+        """Run the timers listed in :meth:`wake_at` that are due."""
         now = self._now
         settings = self.settings
         effects = self.posts.expired(now, self._replication.sizes())
@@ -736,26 +735,27 @@ class Master:
             effects += self._writes.retry(self.log.commit_size)
         if now >= self._hand_over_at:
             effects += self._hand_over()
-        # Usually the next batch carries a new commit size. If none has come, heartbeats must, for the workers' readers.
+        # A new commit size normally travels with the next batch. If there is none, send it in a heartbeat so that
+        # readers on the workers see the records.
         announce = now >= self._commit_unsent_since + settings.announce_s
         if announce:
             self._commit_unsent_since = NEVER
         effects += self._replication.tick(now, announce=announce)
         if self.state is State.OPEN:
-            effects += self._give_way()
+            effects += self._step_down_if_faulty()
         return effects
 
     # --- linearizable reads ------------------------------------------------------------------------
 
     def _confirm(self, event: Confirm) -> list[Effect]:
-        """Send a probe to the workers, to confirm that this node is still the master.
+        """Probe the workers to confirm that this node is still the master.
 
-        When a majority has repeated the probe's number in its Acks, :meth:`_advance` answers the read.
+        :meth:`_advance` confirms the read once a majority has echoed the probe number in an Ack.
         """
         if self.state not in (State.OPEN, State.READ_ONLY):
-            return [Confirmed(event.ticket, self._refusal())]
+            return [Confirmed(event.ticket, self._rejection())]
         probes = self._replication.send_probe(self._now)
-        self._read_index.ask(event.ticket, probe=self._replication.probe, now=self._now)
+        self._read_index.add(event.ticket, probe=self._replication.probe, now=self._now)
         return probes + self._advance()
 
     # --- settings and state ------------------------------------------------------------------------
@@ -772,12 +772,12 @@ class Master:
         self._replication.reconfigure(self.settings)
         self._watchdog.reschedule(self._opening)
         if event.sealer is not None:
-            self._sealer = event.sealer  # for the next batches; the others keep their signatures
+            self._sealer = event.sealer  # applies to new batches; existing ones keep their signatures
         self.posts.waiting_frames = event.settings.waiting_frames
         return []
 
     def _set_state(self, state: State, detail: str, *, level: str = "info") -> list[Effect]:
-        """Change the state, and return the effects that tell the runtime and the log."""
+        """Change state and return the effects that report and log the change."""
         self.state = state
         self.detail = detail
         fields: dict[str, object] = {"epoch": self.epoch, "size": self.log.tip, "commit_size": self.log.commit_size}

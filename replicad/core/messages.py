@@ -1,15 +1,11 @@
-"""The frames that a master and its workers send each other.
+"""The frames exchanged between a master and its workers.
 
-Each class is one message of proto/replicad/wire/v1/replication.proto, which documents its fields.
-:mod:`replicad.wire.frames` encodes and decodes them. The names are those of the Paxos and Raft papers where they have
-one: Prepare and Promise (Paxos phase 1), PreVote, TimeoutNow.
+Each class corresponds to a message in proto/replicad/wire/v1/replication.proto, where the fields are documented.
+:mod:`replicad.wire.frames` encodes and decodes them. Names follow the Paxos and Raft papers where possible: Prepare and
+Promise (Paxos phase 1), PreVote and TimeoutNow.
 
-An *epoch* is the term of one master. A *size* is a number of records, and a *root* is the hash of the Merkle tree over
-that many. A *partial* node has a new or restored disk, and counts in no majority until it is *whole*.
-
-Retention drops the records below a log's *begin*, and keeps a *base* in their place. The *log id* is random for each
-new or restored log, and the *start id* for each process. ``asked_ms`` is the asking node's own uptime, which the answer
-repeats, so that this node can tell how old the answer is.
+Sizes are record counts. ``start_id`` is a random number that identifies a process. ``asked_ms`` is the requester's
+uptime, which the response echoes so that the requester can determine the age of the response.
 """
 
 from __future__ import annotations
@@ -23,17 +19,17 @@ from replicad.log.limits import FORMAT
 
 @dataclass(frozen=True, slots=True)
 class Prepare:
-    """A master asks a node to promise that it follows no epoch below this one."""
+    """A master's request that a node promise to reject all epochs below ``epoch``."""
 
     cluster: str
     master: str
     epoch: int
-    log_id: int = 0  # 0 in logs from before release 0.3
+    log_id: int = 0  # 0 for logs created before release 0.3
 
 
 @dataclass(frozen=True, slots=True)
 class RootQuery:
-    """The master asks for the worker's root at a size, to find where their logs part."""
+    """A request for the worker's root at ``size``, used to find where the two logs diverge."""
 
     size: int
 
@@ -47,7 +43,7 @@ class Truncate:
 
 @dataclass(frozen=True, slots=True)
 class InstallBase:
-    """The worker lacks records that the master has dropped, and must replace its log, starting with this batch."""
+    """Replaces the worker's log with a log base and first batch, because the records it needs were deleted."""
 
     base: Base
     batch: Batch
@@ -63,18 +59,18 @@ class AppendBatch:
 
 @dataclass(frozen=True, slots=True)
 class Heartbeat:
-    """The master's sign of life. The worker answers Ack."""
+    """The master's periodic liveness signal. The worker responds with Ack."""
 
     commit_size: int
-    probe: int  # the next Ack repeats this number
-    whole: bool = False  # the worker must store that it is no longer partial
+    probe: int  # echoed in the next Ack
+    whole: bool = False  # instructs the worker to mark itself as recovered on disk
     cannot_commit: bool = False
     out_of_sync: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class Fetch:
-    """A new master asks a worker for records that it lacks itself."""
+    """A new master's request for records that are missing from its own log."""
 
     from_offset: int
     max_bytes: int
@@ -82,7 +78,7 @@ class Fetch:
 
 @dataclass(frozen=True, slots=True)
 class PreVote:
-    """A node introduces its process, and asks for the state of another one. Nothing is promised or changed."""
+    """Identifies the sending process and requests the receiver's state, without changing that state."""
 
     cluster: str
     node: str
@@ -94,11 +90,11 @@ class PreVote:
 
 @dataclass(frozen=True, slots=True)
 class Ping:
-    """With number 0, a test of the link with the sender's health. With another, a test whether a process still runs."""
+    """A link check with the sender's health report if ``number`` is 0; otherwise a process liveness check."""
 
     number: int
     is_answer: bool = False
-    disk: str = ""  # a DiskState of health.py; "" if the disk works
+    disk: str = ""  # a health.DiskState; "" if the disk is healthy
     links_down: tuple[str, ...] = ()
     digests: tuple[str, ...] = ()
     time_ms: int = 0
@@ -106,7 +102,7 @@ class Ping:
     size: int = 0
     expired: bool = False
     client_ports_closed: tuple[str, ...] = ()
-    log_id: int = 0  # this and the next three fields are for stamps.py
+    log_id: int = 0  # this field and the next three are used by rollback.py
     stamp: int = 0
     receiver: str = ""
     receiver_stamp: int = 0
@@ -122,18 +118,18 @@ class TimeoutNow:
 
 @dataclass(frozen=True, slots=True)
 class PreVoteReply:
-    """A node's state, by which the asking node decides whether it tries to become the master."""
+    """A node's state, from which the requester decides whether to campaign."""
 
     node: str
     promised_epoch: int
-    promised_to: str  # "" for nobody, and for a worker's promise to itself
+    promised_to: str  # "" if there is no promise, or if a worker made it to itself
     last_epoch: int
     size: int
-    leads: bool = False  # it is an open master
-    granted: bool = False  # it is whole and hears no master
+    leads: bool = False  # the node is an active master
+    granted: bool = False  # the node is recovered and is not in contact with a master
     partial: bool = False
-    priority: int = 0  # 0 if it would not campaign by itself
-    gave_up: bool = False  # it ranks last, because of a fault or a failed epoch
+    priority: int = 0  # 0 if the node would not campaign automatically
+    gave_up: bool = False  # the node ranks last because of a fault or a failed epoch
     log_id: int = 0
     start_id: int = 0
     uptime_ms: int = 0
@@ -143,7 +139,7 @@ class PreVoteReply:
 
 @dataclass(frozen=True, slots=True)
 class Promise:
-    """The answer to Prepare: the promise is on disk, and so is the log that this describes."""
+    """The response to Prepare, sent once both the promise and the log described here are on disk."""
 
     node: str
     last_epoch: int
@@ -157,7 +153,7 @@ class Promise:
 
 @dataclass(frozen=True, slots=True)
 class RootAnswer:
-    """The answer to RootQuery."""
+    """The response to RootQuery."""
 
     size: int
     root: bytes
@@ -165,7 +161,7 @@ class RootAnswer:
 
 @dataclass(frozen=True, slots=True)
 class Truncated:
-    """The answer to Truncate and InstallBase: the worker's log ends at ``size``, and agrees with the master's."""
+    """The response to Truncate or InstallBase: the worker's log now ends at ``size`` and matches the master's."""
 
     size: int
 
@@ -177,12 +173,12 @@ class Ack:
     size: int
     probe: int
     partial: bool = False
-    unfit: bool = False  # it cannot become the master now
+    unfit: bool = False  # the worker is currently ineligible to become master
 
 
 @dataclass(frozen=True, slots=True)
 class Supply:
-    """The answer to Fetch. ``size`` is that of the worker's whole log."""
+    """The response to Fetch. ``size`` is the worker's log size."""
 
     batches: tuple[Batch, ...]
     size: int
@@ -190,15 +186,15 @@ class Supply:
 
 @dataclass(frozen=True, slots=True)
 class Refused:
-    """A node refuses a frame, and the stream ends. ``reason`` is for programs, and ``text`` for people."""
+    """Rejects a frame and terminates the stream. ``reason`` is machine-readable; ``text`` is for operators."""
 
     reason: str
     text: str
-    promised_epoch: int  # may be 0 if the refusal is not about epochs
+    promised_epoch: int  # may be 0 if the rejection is unrelated to epochs
     promised_to: str = ""
 
 
-# What the node that has opened a stream sends on it. A worker opens streams too, for its PreVotes and Pings.
+# Frames sent by the node that opened the stream. Workers also open streams, to send PreVotes and Pings.
 MasterFrame = (
     Prepare
     | RootQuery
@@ -212,5 +208,5 @@ MasterFrame = (
     | Ping
     | Refused
 )
-# What the called node answers.
+# Frames sent by the node that accepted the stream.
 WorkerFrame = Promise | RootAnswer | Truncated | Ack | Supply | Refused | PreVoteReply | Ping

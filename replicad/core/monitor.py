@@ -1,20 +1,20 @@
-"""Watch this node's disk and clock, and its links to the other nodes (docs/understand/adr/0040).
+"""Monitor this node's disk, clock and links to its peers (docs/understand/adr/0040).
 
-Nothing here depends on posts, so an idle cluster finds its faults too, and no client can cause one:
+The checks are independent of posts, so an idle cluster still detects faults and clients cannot trigger them:
 
-* The disk gets a small synced write outside the log (:mod:`replicad.core.disk_watch`).
-* Each other node gets a Ping on the stream that this node has opened. The first Ping of a stream, and every fourth,
-  fills a packet of any size, because some links pass only small packets.
-* The transport checks that each other node accepts new connections: most firewalls let established ones pass.
-* Each Ping and each answer carries the sender's :class:`Report`, its time, and digests of its settings.
-* They also carry the stamps by which a node notices that its disk went back in time (:mod:`replicad.core.rollback`).
+* The disk is probed with a small synced write outside the log (:mod:`replicad.core.disk_watch`).
+* Each peer is pinged on the outgoing stream. Because some links pass only small packets, the first Ping on a stream and
+  every fourth one after it are padded to fill a packet at any MTU.
+* The transport checks that each peer accepts new connections, since most firewalls let established ones through.
+* Pings and their responses carry the sender's :class:`Report`, wall clock time and settings digests.
+* They also carry the rollback counters (:mod:`replicad.core.rollback`).
 
-One :class:`Monitor` lasts as long as the process. The runtime passes each event through it to the machine (the Master
-or Worker), which also gets an :class:`Observed` when a report changes. The monitor does its periodic work in a *check*,
-once in ``CoreSettings.check_s`` (one second), and counts most times in checks.
+A single :class:`Monitor` lives as long as the process. The runtime passes every event through it to the state machine
+(Master or Worker), which also receives :class:`Observed` whenever a report changes. Periodic work runs in a *check*
+every ``CoreSettings.check_s`` (one second), and most durations are measured in checks.
 
-A stream that this node has opened has the name of the other node. A stream that another node has opened has a name of
-its own, and :class:`Instances` knows which node is behind it.
+An outgoing stream is named after the remote node. An incoming stream has a generated name, which :class:`Instances`
+maps to a node.
 """
 
 from __future__ import annotations
@@ -51,28 +51,28 @@ from replicad.core.rollback import RollbackDetector
 from replicad.core.settings import LONG_AGO, NEVER, CoreSettings
 from replicad.log.state import NO_STAMPS, Membership, Stamps
 
-LINK_PING = 0  # the number of the monitor's pings; Instances numbers its own from 1 on
+LINK_PING = 0  # the ping number used by the monitor; Instances numbers its pings from 1
 PADDING = bytes(9216)  # more than a jumbo frame
 PADDED_EVERY = 4  # pings
-SILENT_CHECKS = 1.5  # a link is not down before it has been silent for this long, however short suspect_s is
+SILENT_CHECKS = 1.5  # minimum silence before a link is considered down, even if suspect_s is shorter
 REPORT_CHECKS = 3  # a report is valid for this long
-SETTLE_CHECKS = 2  # nodes notice a restart or a reload at different moments: shorter differences are no problem
-KEPT_SIZES = 16  # of another node's log; it reports two at each check, so these cover more than behind_s
-JUMP_CHECKS = 600  # a node without another clock to compare with reports a jump for this long
+SETTLE_CHECKS = 2  # ignore briefer problems, because nodes notice a restart or reload at different times
+KEPT_SIZES = 16  # log size samples per peer; at two per check, they cover more than behind_s
+JUMP_CHECKS = 600  # how long a clock jump is reported if there is no peer clock to compare with
 
-_ROLLED_BACK = "this node was rolled back"  # the reason of a hang-up
+_ROLLED_BACK = "this node was rolled back"  # the Hangup reason
 
 
 class _ClockWatch:
-    """Notices jumps of the wall clock. Its *offset* from the monotonic clock changes only if someone sets it."""
+    """Detects wall clock jumps from the offset to the monotonic clock, which changes only if the time is set."""
 
     def __init__(self, *, now: float, wall_ms: int) -> None:
         self._offset_s = wall_ms / 1000 - now
-        self._accepted_offset_s = self._offset_s  # keeps the value from before a jump for JUMP_CHECKS
+        self._accepted_offset_s = self._offset_s  # retains the pre-jump value for JUMP_CHECKS
         self._jumped_at = LONG_AGO
 
     def check(self, settings: CoreSettings, *, now: float, wall_ms: int) -> list[Effect]:
-        """Return a line for the log if the clock has jumped since the last check."""
+        """Return a log event if the clock has jumped since the last check."""
         offset_s = wall_ms / 1000 - now
         jump_s = offset_s - self._offset_s
         self._offset_s = offset_s
@@ -84,9 +84,9 @@ class _ClockWatch:
         return []
 
     def recent_jump(self, settings: CoreSettings) -> str:
-        """Describe a recent jump; "" if there was none, or if the clock was set back to where it was.
+        """Describe a recent jump, or return "" if there was none or it has been reverted.
 
-        A node needs this only if it has no other node's clock to compare with.
+        This is needed only when there is no peer clock to compare with.
         """
         jump_s = self._offset_s - self._accepted_offset_s
         return _jump_text(jump_s) if abs(jump_s) >= settings.clock_jump_s else ""
@@ -99,28 +99,28 @@ class _ReportedSize(NamedTuple):
 
 @dataclass(slots=True)
 class _Peer:
-    """The link to another node, and what that node has reported."""
+    """The state of the link to a peer, and the peer's latest report."""
 
-    silent_since: float  # since when this node has waited for any frame, or for a stream; NEVER if it does not wait
+    silent_since: float  # when this node started waiting for a frame or a stream; NEVER if not waiting
     has_stream: bool = False
-    pings: int = 0  # how many were sent on this stream
-    is_down: bool = False  # it was silent for too long; only the answer to a ping ends that
-    is_closed: bool = False  # it accepts no new connection
-    is_closed_for_clients: bool = False  # never evidence against a master: clients may take other ways
-    report: Ping | None = None  # its latest ping or answer, while that is valid
+    pings: int = 0  # pings sent on the current stream
+    is_down: bool = False  # silent for too long; cleared only by a ping response
+    is_closed: bool = False  # the peer does not accept new connections
+    is_closed_for_clients: bool = False  # never causes a step-down, because clients may use other routes
+    report: Ping | None = None  # the latest ping or response, until it expires
     reported_at: float = 0.0
-    digests: tuple[str, ...] = ()  # of its latest report, however old that is
-    sizes: deque[_ReportedSize] = field(default_factory=lambda: deque(maxlen=KEPT_SIZES))  # of its log
-    ahead_s: float | None = None  # by how much its clock is certainly ahead of this node's; negative: behind
+    digests: tuple[str, ...] = ()  # from the latest report, even if it has expired
+    sizes: deque[_ReportedSize] = field(default_factory=lambda: deque(maxlen=KEPT_SIZES))  # recent log sizes
+    ahead_s: float | None = None  # the minimum by which the peer's clock is ahead; negative if behind
 
 
 class Monitor:
-    """Finds this node's ``problems``, and keeps ``observed`` up to date."""
+    """Detects this node's ``problems`` and keeps ``observed`` up to date."""
 
     def __init__(self, settings: CoreSettings, stamps: Stamps = NO_STAMPS, *, now: float, wall_ms: int) -> None:
         self.observed = Observed()
         self.problems: dict[str, Problem] = {}  # by reason
-        self._found_at: dict[str, float] = {}  # since when each problem exists, also one that has not settled yet
+        self._found_at: dict[str, float] = {}  # when each problem first appeared, even if not yet reported
         self._check_at = now + settings.check_s
 
         self._instances = Instances()
@@ -129,7 +129,7 @@ class Monitor:
         self._clock = _ClockWatch(now=now, wall_ms=wall_ms)
         self._peers = {name: _Peer(silent_since=now) for name in settings.workers}
         self._is_disk_full = False
-        self._has_expired = False  # this node's certificate
+        self._has_expired = False  # whether this node's certificate has expired
 
         # From the arguments of the latest step().
         self._settings = settings
@@ -143,18 +143,18 @@ class Monitor:
         return min(self._check_at, self._instances.wake_at())
 
     def is_called_by(self, node: str) -> bool:
-        """Return whether pings of that node arrive, which shows that it runs."""
+        """Return whether pings are arriving from ``node``, which shows that it is running."""
         return node in self.observed.reports and self._instances.is_called_by(node)
 
     def nodes_that_differ(self, group: str) -> list[str]:
-        """Return the nodes whose settings of this group were not this node's when they last reported."""
+        """Return the peers whose last reported settings for ``group`` differ from this node's."""
         own = _digest_of(self._settings.digests, group)
         return [name for name, peer in self._peers.items() if _digest_of(peer.digests, group) not in (own, None)]
 
     def is_behind(self, node: str, stored_size: int) -> bool:
-        """Return whether that node had more records ``behind_s`` ago than this one has now.
+        """Return whether ``node`` had more records ``behind_s`` ago than this node has now.
 
-        The master's heartbeats also report the lag, but they wait behind the batches that cause it.
+        The master's heartbeats also report lag, but they are queued behind the very batches that cause it.
         """
         if node not in self._peers:
             return False
@@ -167,26 +167,26 @@ class Monitor:
     def step(
         self, event: Event, settings: CoreSettings, log: LocalLog, *, now: float, wall_ms: int, has_master: bool = False
     ) -> tuple[list[Effect], list[Event]]:
-        """Look at an event before the machine does.
+        """Inspect an event before it reaches the state machine.
 
         Args:
-            event: Any event of the runtime.
-            settings: The machine's current settings.
-            log: The machine's log.
+            event: Any runtime event.
+            settings: The state machine's current settings.
+            log: The state machine's log.
             now: The monotonic time, in seconds.
-            wall_ms: The wall clock, in milliseconds since 1970.
-            has_master: Whether this node is an open master, or gets the log from a master.
+            wall_ms: The wall clock time, in milliseconds since 1970.
+            has_master: Whether this node is an active master or is replicating from a master.
 
         Returns:
-            The effects to perform first, and the events to pass to the machine then. These are usually just ``event``.
-            Pings and the results of probes end here.
+            The effects to perform first, and the events to pass on to the state machine (usually just ``event``). Pings
+            and probe results are consumed here.
         """
         self._settings = settings
         self._now = now
         self._wall_ms = wall_ms
         self._log_size = log.tip
         self._membership = log.membership
-        if now > self._check_at + settings.check_s / 2:  # a running process would have got its Tick by now
+        if now > self._check_at + settings.check_s / 2:  # the Tick is overdue, so the process was paused
             self._skip_pause(now - self._check_at)
 
         if isinstance(event, FrameArrived):
@@ -195,7 +195,7 @@ class Monitor:
                 return self._update(rollback or self._ping_arrived(event.peer, event.frame), [])
             peer = self._peers.get(event.peer)
             if peer is not None and peer.silent_since != NEVER:
-                peer.silent_since = now  # the link works; the ping may just be waiting behind batches
+                peer.silent_since = now  # the link works; the ping may just be queued behind batches
         elif isinstance(event, DiskProbed | PortChecked | CertificateChecked):
             self._take_result(event)
             return self._update([], [])
@@ -208,14 +208,15 @@ class Monitor:
         elif isinstance(event, Unfit):
             self._is_disk_full = event.no_space
             effects, observations = self._update(effects, [])
-            # Unfit comes first. Otherwise a worker could campaign on the new report before it knows that it must not.
+            # Deliver Unfit first, or the new report could make a worker campaign before it learns that it is
+            # ineligible.
             return effects, events + observations
         elif isinstance(event, Tick) and now >= self._check_at:
             return self._update(effects + self._check(), events)
         return effects, events
 
     def _take_result(self, event: DiskProbed | PortChecked | CertificateChecked) -> None:
-        """Record the result of a test that the runtime or the transport has made."""
+        """Record the result of a disk, port or certificate check."""
         match event:
             case DiskProbed():
                 self._disk.probed(event, self._now, self._settings)
@@ -227,7 +228,7 @@ class Monitor:
                 self._has_expired = event.has_expired
 
     def _skip_pause(self, paused_s: float) -> None:
-        """Do not count the time in which this process did not run against the disk or the links."""
+        """Avoid blaming the disk or the links for time during which this process was paused."""
         self._check_at = self._now
         self._disk.skip_pause(paused_s, self._now)
         for peer in self._peers.values():
@@ -236,7 +237,7 @@ class Monitor:
                 peer.silent_since = self._now
 
     def _check(self) -> list[Effect]:
-        """Do the periodic work: look at the disk, the clock and each link, and send the next pings."""
+        """Run the periodic check of the disk, clock and links, and send the next pings."""
         self._check_at = self._now + self._settings.check_s
         effects = self._disk.check(self._now, self._settings)
         effects += self._stamps.check(self._membership, is_disk_full=self._is_disk_full)
@@ -248,34 +249,34 @@ class Monitor:
                 effects.append(self._ping(name))
         return effects
 
-    # --- stamps ------------------------------------------------------------------------------------
+    # --- rollback detection ------------------------------------------------------------------------
 
     def _compare_stamps(self, stream: str, ping: Ping, *, has_master: bool) -> list[Effect]:
-        """Return the effects of a rollback if the ping shows one."""
-        # An answer overtakes the PreVoteReply that introduces its sender if that node holds back the PreVote, as in
-        # a role change. It must count all the same, because the Promise may be next.
+        """Check a ping for evidence of a rollback and return the resulting effects."""
+        # If the peer holds back the PreVote, as it does during a role change, its ping response overtakes the
+        # PreVoteReply that identifies it. The response must still be checked, because the Promise may come next.
         sender = self._instances.node_of(stream) or stream
-        if sender not in self._peers:  # a refused caller
+        if sender not in self._peers:  # a rejected caller
             return []
         effects = self._stamps.ping_arrived(
             sender, ping, self._membership, has_master=has_master, wall_ms=self._wall_ms
         )
         if not effects:
             return []
-        # With a stream, the other node forgets this one's promise and its vote.
+        # Closing a stream makes the peer forget this node's promise and vote.
         return self._instances.close_all(_ROLLED_BACK) + effects
 
     def _stamps_stored(self, event: StampsStored, log: LocalLog) -> list[Effect]:
         effects = self._stamps.written(event, log)
         if effects and isinstance(effects[-1], Follow):
-            # No machine has answered the streams that were opened meanwhile, so their callers must begin again.
+            # No state machine has served the streams opened in the meantime, so their callers must reconnect.
             return self._instances.close_all(_ROLLED_BACK) + effects
         return effects
 
     # --- links -------------------------------------------------------------------------------------
 
     def _check_link(self, name: str, peer: _Peer) -> list[Effect]:
-        """Forget an old report, and mark a silent link as down. If it stays silent, hang up to get a new stream."""
+        """Expire a stale report and mark a silent link as down. If the silence persists, force a reconnect."""
         settings = self._settings
         if self._now >= peer.reported_at + REPORT_CHECKS * settings.check_s:
             peer.report = None
@@ -289,20 +290,20 @@ class Monitor:
         return []
 
     def _stream_changed(self, name: str, *, is_up: bool) -> list[Effect]:
-        """Note that this node's stream to another one has begun or ended. A new stream gets a ping at once."""
+        """Record that an outgoing stream opened or closed. A new stream is pinged immediately."""
         peer = self._peers[name]
         peer.has_stream = is_up
         peer.pings = 0
         peer.is_closed = False
         peer.is_closed_for_clients = False
         if is_up and peer.is_down:
-            peer.silent_since = self._now  # or the next check would end the new stream for the silence of the old one
+            peer.silent_since = self._now  # otherwise the next check would close it for the old stream's silence
         else:
             peer.silent_since = min(peer.silent_since, self._now)
         return [self._ping(name)] if is_up else []
 
     def _ping(self, name: str) -> Effect:
-        """Send the next ping, and begin to wait for its answer unless this node waits already."""
+        """Send the next ping and start the response timer, unless it is already running."""
         peer = self._peers[name]
         padding = PADDING if peer.pings % PADDED_EVERY == 0 else b""
         peer.pings += 1
@@ -310,7 +311,7 @@ class Monitor:
         return Send(name, replace(self._own_ping(name), asked_ms=self._settings.uptime_ms(self._now), padding=padding))
 
     def _own_ping(self, to: str) -> Ping:
-        """Return what this node says to the node ``to``, both in a ping and in an answer."""
+        """Return the Ping fields for node ``to`` that are common to requests and responses."""
         report = self._own_report()
         closed_only_for_clients = tuple(
             name for name, peer in self._peers.items() if peer.is_closed_for_clients and not peer.is_closed
@@ -328,26 +329,26 @@ class Monitor:
         return self._stamps.stamped(ping, self._membership, to=to)
 
     def _own_report(self) -> Report:
-        """Return the part of this node's health by which the nodes choose a master."""
+        """Return the health information that peers use when choosing a master."""
         disk = DiskState.FULL if self._is_disk_full else self._disk.state
         return Report(disk.value, self._links_down(), self._has_expired)
 
     def _links_down(self) -> tuple[str, ...]:
-        """Return the nodes that this one cannot call: they are silent, or accept no new connection."""
+        """Return the peers that are unresponsive or do not accept new connections."""
         return tuple(name for name, peer in self._peers.items() if peer.is_down or peer.is_closed)
 
     def _ping_arrived(self, stream: str, ping: Ping) -> list[Effect]:
-        """Keep the sender's report. Answer a ping; learn from an answer that the link works."""
+        """Store the sender's report, then respond to a ping or, for a response, mark the link as up."""
         sender = self._instances.node_of(stream) or stream
         peer = self._peers.get(sender)
-        if peer is None:  # the stream of a node that was refused
+        if peer is None:  # the stream belongs to a rejected node
             return []
         peer.report = ping
         peer.digests = ping.digests
         peer.reported_at = self._now
         peer.sizes.append(_ReportedSize(self._now, ping.size))
         if not ping.is_answer:
-            # A caller with a wrong address in its config would take this node's stamps for those of another.
+            # A caller with a wrong address in its config would attribute these rollback counters to another node.
             receiver = sender if ping.receiver == self._settings.node else ""
             return [Send(stream, replace(self._own_ping(receiver), is_answer=True, asked_ms=ping.asked_ms))]
         is_outgoing = stream in self._peers
@@ -357,65 +358,65 @@ class Monitor:
         peer.ahead_s = self._clock_ahead_s(ping)
         return []
 
-    def _clock_ahead_s(self, answer: Ping) -> float:
-        """Return the smallest difference of the clocks that explains an answer; negative if its sender is behind.
+    def _clock_ahead_s(self, response: Ping) -> float:
+        """Return the smallest clock skew consistent with a ping response; negative if the sender is behind.
 
-        The sender has read its clock at some time during the round trip. So a correct clock can seem to be behind by
-        the length of that trip, but it cannot seem to be ahead.
+        The sender read its clock at some point during the round trip, so a correct clock can appear to be behind by up
+        to the round-trip time, but never ahead.
         """
-        ahead_ms = answer.time_ms - self._wall_ms
+        ahead_ms = response.time_ms - self._wall_ms
         if ahead_ms > 0:
             return ahead_ms / 1000
-        round_trip_ms = self._settings.uptime_ms(self._now) - answer.asked_ms
+        round_trip_ms = self._settings.uptime_ms(self._now) - response.asked_ms
         return min(0, ahead_ms + round_trip_ms) / 1000
 
     # --- problems ----------------------------------------------------------------------------------
 
     def _update(self, effects: list[Effect], events: list[Event]) -> tuple[list[Effect], list[Event]]:
-        """Add what follows from the latest findings: an event if a report has changed, and lines for the log."""
+        """Add an Observed event if any report changed, and log events for new and resolved problems."""
         reports = {name: self._report_of(ping) for name, ping in self._last_pings().items()}
         reports[self._settings.node] = self._own_report()
         if reports != self.observed.reports:
             self.observed = Observed(reports)
             events.insert(0, self.observed)
-        return effects + self._note_problems(), events
+        return effects + self._update_problems(), events
 
     def _report_of(self, ping: Ping) -> Report:
-        """Return what another node's ping says about it."""
+        """Extract a peer's health report from its ping."""
         other_digests = set(ping.digests).difference(self._settings.digests)
         differs = any(digest.partition("=")[0] in FAILOVER_GROUPS for digest in other_digests)
         return Report(ping.disk, ping.links_down, ping.expired, differs)
 
     def _last_pings(self) -> dict[str, Ping]:
-        """Return the latest ping or answer of each other node that has sent one recently."""
+        """Return each peer's latest unexpired ping or ping response."""
         return {name: peer.report for name, peer in self._peers.items() if peer.report}
 
-    def _note_problems(self) -> list[Effect]:
-        """Update ``problems``, and return a line for the log for each one that has ended or begun."""
+    def _update_problems(self) -> list[Effect]:
+        """Update ``problems`` and return a log event for each problem that appeared or was resolved."""
         current = list(self._find_problems())
         self._found_at = {problem.reason: self._found_at.get(problem.reason, self._now) for problem in current}
         former = self.problems
         self.problems = {problem.reason: problem for problem in current if self._has_settled(problem)}
 
-        notes: list[Effect] = []
+        log_events: list[Effect] = []
         for reason, problem in former.items():
             if reason not in self.problems:
-                notes.append(LogEvent("info", "problem_ended", f"no longer: {problem.text}", {"reason": reason}))
+                log_events.append(LogEvent("info", "problem_ended", f"resolved: {problem.text}", {"reason": reason}))
         for reason, problem in self.problems.items():
-            if reason not in former and reason != Reason.ROLLED_BACK:  # RollbackDetector logs that one, as an error
-                notes.append(LogEvent("warning", reason, f"{problem.text}; {problem.remedy}"))
-        return notes
+            if reason not in former and reason != Reason.ROLLED_BACK:  # RollbackDetector logs that as an error
+                log_events.append(LogEvent("warning", reason, f"{problem.text}; {problem.remedy}"))
+        return log_events
 
     def _has_settled(self, problem: Problem) -> bool:
         """Return whether a problem has lasted long enough to be reported."""
         if problem.reason in (Reason.DISK_SLOW, Reason.DISK_STALLED):
-            return True  # DiskWatch has waited already
+            return True  # DiskWatch has already applied a delay
         if problem.reason == Reason.ROLLED_BACK:
             return True
         return self._found_at[problem.reason] <= self._now - SETTLE_CHECKS * self._settings.check_s
 
     def _find_problems(self) -> Iterator[Problem]:
-        """Yield the problems that this node has at this moment, settled or not."""
+        """Yield all current problems, including any that are too recent to report."""
         settings = self._settings
         node = settings.node
         if text := self._stamps.rollback(self._membership):
@@ -423,21 +424,21 @@ class Monitor:
         disk = self._disk
         if disk.state is not DiskState.OK:
             reason = Reason.DISK_SLOW if disk.state is DiskState.SLOW else Reason.DISK_STALLED
-            remedy = f"check the disk of the data directory on {node}: journalctl -k, iostat -x 1"
+            remedy = f"check the data disk on {node}: journalctl -k, iostat -x 1"
             yield Problem(reason.value, f"its disk is {disk.state}: {disk.detail}", remedy)
         if self._has_expired:
-            remedy = "replicad-cli pki renew, and copy the new files to the nodes; check the clock, too"
-            text = "new connections fail: its certificate, or that of its CA, has expired"
+            remedy = "run replicad-cli pki renew and copy the new files to the nodes; also check the clock"
+            text = "new connections fail: its node or CA certificate has expired"
             yield Problem(Reason.CERTIFICATE_EXPIRED.value, text, remedy)
         if callers := self.observed.failed_callers(node, settings):
-            remedy = f"open the ports of {node} in the firewalls; replicad-cli doctor on {callers[0]} checks them"
-            yield Problem(Reason.NOT_CALLABLE.value, f"{', '.join(callers)} cannot call it", remedy)
+            remedy = f"open the firewall ports for {node}; to test them, run replicad-cli doctor on {callers[0]}"
+            yield Problem(Reason.NOT_CALLABLE.value, f"it is unreachable from {', '.join(callers)}", remedy)
         callers = [name for name, ping in self._last_pings().items() if node in ping.client_ports_closed]
         if callers:
-            text = f"its port for clients no longer accepts connections from {', '.join(callers)}"
-            remedy = f"check the firewalls of {node}; if only nodes are meant to be locked out, restart the other nodes"
+            text = f"its client port no longer accepts connections from {', '.join(callers)}"
+            remedy = f"check the firewall rules for {node}; if they intentionally block nodes, restart the other nodes"
             yield Problem(Reason.CLIENT_PORT_CLOSED.value, text, remedy)
-        # A node that nobody can call is down or has a problem of its own. That is not this node's problem.
+        # If no node can reach a peer, the fault lies with that peer, so do not report it here.
         unreachable = [name for name in self._links_down() if self._others_can_call(name)]
         if unreachable:
             remedy = (
@@ -447,27 +448,27 @@ class Monitor:
         if text := self._settings_problem():
             remedy = (
                 "copy the current config and tokens file to all nodes, then reload or restart them;"
-                " with Ansible, run the playbook deploy"
+                " with Ansible, run the deploy playbook"
             )
             yield Problem(Reason.SETTINGS_DIFFER.value, text, remedy)
         if text := self._clock_problem():
             yield Problem(Reason.CLOCK_DIFFERS.value, text, f"on the host with the wrong time: {SYNCHRONIZE}")
 
     def _others_can_call(self, name: str) -> bool:
-        """Return whether a third node can call that node, or, without a third node, whether it reports."""
+        """Return whether a third node can reach ``name`` or, if there is no third node, whether ``name`` reports."""
         third_nodes = [node for node in self.observed.reports if node not in (name, self._settings.node)]
         if not third_nodes:
             return name in self.observed.reports
         return any(self.observed.reached_by(node, [name]) for node in third_nodes)
 
     def _settings_problem(self) -> str:
-        """Describe the groups of settings in which this node differs from most others; "" if there are none."""
+        """Describe the setting groups in which this node differs from most peers, or return ""."""
         pings = self._last_pings()
         groups: list[str] = []
         nodes: set[str] = set()
         for digest in self._settings.digests:
             group, _, _ = digest.partition("=")
-            # A node of another release may not know this group.
+            # A peer running a different release may not report this group.
             comparable = [name for name, ping in pings.items() if _digest_of(ping.digests, group)]
             differing = [name for name in comparable if digest not in pings[name].digests]
             if _is_outvoted(differing, among=comparable):
@@ -475,12 +476,12 @@ class Monitor:
                 nodes.update(differing)
         if not groups:
             return ""
-        return f"its settings differ from those of {', '.join(sorted(nodes))}: {', '.join(groups)}"
+        return f"its settings do not match {', '.join(sorted(nodes))}: {', '.join(groups)}"
 
     def _clock_problem(self) -> str:
-        """Describe how this node's clock differs from most others; "" if it does not."""
+        """Describe the skew if this node's clock disagrees with most peers, or return ""."""
         ahead_s = {name: peer.ahead_s for name, peer in self._peers.items() if peer.ahead_s is not None}
-        if not ahead_s:  # without another clock, a jump is the only sign of a wrong time
+        if not ahead_s:  # with no peer clock, a jump is the only sign that the time is wrong
             return self._clock.recent_jump(self._settings)
         differing = [name for name in ahead_s if abs(ahead_s[name]) > MAX_SKEW_S]
         if not _is_outvoted(differing, among=ahead_s):
@@ -494,15 +495,15 @@ def _digest_of(digests: Collection[str], group: str) -> str | None:
 
 
 def _is_outvoted(differing: Collection[str], *, among: Collection[str]) -> bool:
-    """Return whether this node differs from more than half of the other nodes, which are ``among``.
+    """Return whether this node differs from more than half of the peers in ``among``.
 
-    Both sides see a difference. By this rule, a side that is the majority does not report it.
+    Both sides of a mismatch can see it, and this rule keeps the majority side from reporting it.
     """
     return 2 * len(differing) > len(among)
 
 
 def skew_text(ahead_s: float) -> str:
-    """Return how a clock relates to another one that is ``ahead_s`` ahead of it: "2.5 s behind"."""
+    """Describe the local clock relative to one that is ``ahead_s`` ahead, for example "2.5 s behind"."""
     return f"{abs(ahead_s):.1f} s {'behind' if ahead_s > 0 else 'ahead of'}"
 
 

@@ -1,7 +1,7 @@
-"""The master's batches on their way to its own disk, and what happens to them if that disk is full.
+"""Track the master's outstanding batch writes and retry them if the disk is full.
 
-The workers get a batch at the same time as the disk. So the master cannot take a batch back if its own write fails. It
-keeps the batch, and repeats the write until there is space.
+A batch is sent to the workers while it is being written locally, so the master cannot retract it if the write fails.
+Instead, it keeps the batch and retries until space is available.
 """
 
 from __future__ import annotations
@@ -17,25 +17,22 @@ from replicad.log.batch import Append
 
 
 class PendingWrites:
-    """The batches that are appended to the log in memory, and not on disk yet."""
+    """The batches that have been appended in memory but are not yet on disk."""
 
     def __init__(self) -> None:
-        self.batches: deque[Append] = deque()  # in the order of the log
-        self.progress_at = 0.0  # when the current write began
-        self.no_space = ""  # the disk's error, from a failed write until all batches are stored
-        self.retry_at = NEVER  # when to repeat the failed writes
+        self.batches: deque[Append] = deque()  # in log order
+        self.progress_at = 0.0  # when the current write started
+        self.no_space = ""  # the disk-full error; cleared once all batches are stored
+        self.retry_at = NEVER  # when to retry the failed writes
 
     def add(self, append: Append, now: float) -> None:
-        """Note a batch that goes to the disk.
-
-        If it queues behind a write that hangs, that write's time keeps counting.
-        """
+        """Track a new batch. The timer is not reset if an earlier write is pending, since that write may be hung."""
         if not self.batches:
             self.progress_at = now
         self.batches.append(append)
 
     def stored(self, size: int, now: float) -> bool:
-        """Forget the batches below ``size``. Return whether this ends a lack of space."""
+        """Remove the batches below ``size`` and return whether this clears a disk-full condition."""
         self.progress_at = now
         while self.batches and self.batches[0].batch.end <= size:
             self.batches.popleft()
@@ -46,10 +43,10 @@ class PendingWrites:
         return True
 
     def retry(self, commit_size: int) -> list[Effect]:
-        """Write all batches again: after a failure, the runtime has dropped the later ones too."""
+        """Resubmit all batches, because the runtime also discards the writes queued behind a failed one."""
         self.retry_at = NEVER
         return [StoreBatch(append, commit_size) for append in self.batches]
 
     def waited_s(self, now: float) -> float:
-        """Return for how long the current write has been in progress; 0.0 if there is none."""
+        """Return how long the current write has been pending, or 0.0 if there is none."""
         return now - self.progress_at if self.batches else 0.0

@@ -1,7 +1,7 @@
-"""A worker's poll of the other nodes: it sends them PreVotes, and keeps their replies while these are fresh.
+"""Poll a worker's peers with PreVotes and keep their replies until they expire.
 
-A PreVote asks a node for its state, above all whether it still hears a master. It changes nothing on that node.
-:mod:`replicad.core.election` decides when to ask, and what follows from the replies.
+A PreVote is a read-only query of a node's state, chiefly whether it is still in contact with a master.
+:mod:`replicad.core.election` decides when to poll and acts on the replies.
 """
 
 from __future__ import annotations
@@ -24,86 +24,86 @@ class _KeptReply(NamedTuple):
 
 
 class Poll:
-    """The streams that this node has opened to the others, and the latest reply or refusal of each node."""
+    """This node's outgoing streams and each peer's latest reply or rejection."""
 
     def __init__(self) -> None:
         self._connected: set[str] = set()
-        self._unanswered_since: dict[str, float] = {}
+        self._awaiting_reply_since: dict[str, float] = {}
         self._replies: dict[str, _KeptReply] = {}
-        self._refusals: dict[str, Refused] = {}  # each outlasts its stream, until that node replies
+        self._rejections: dict[str, Refused] = {}  # kept after the stream closes, until the peer replies
 
     def up(self, peer: str) -> None:
-        """Note that a stream to this node is open, so that it gets the next PreVote."""
+        """Include a newly connected peer in the next poll."""
         self._connected.add(peer)
 
     def down(self, peer: str) -> None:
-        """Forget a stream and its reply: the node may be dead, and must not count for a majority."""
+        """Forget a stream and its reply, because the peer may be dead and must not count toward a majority."""
         self._connected.discard(peer)
-        self._unanswered_since.pop(peer, None)
+        self._awaiting_reply_since.pop(peer, None)
         self._replies.pop(peer, None)
 
-    def ask(self, pre_vote: PreVote, now: float, *, timeout_s: float) -> list[Effect]:
-        """Send a PreVote on each stream. First end those without a reply: a broken connection may go unnoticed."""
+    def send_pre_votes(self, pre_vote: PreVote, now: float, *, timeout_s: float) -> list[Effect]:
+        """Close unresponsive streams, which may have broken silently, and send a PreVote on the rest."""
         effects: list[Effect] = []
-        for peer, since in list(self._unanswered_since.items()):
+        for peer, since in list(self._awaiting_reply_since.items()):
             if now >= since + timeout_s:
                 self.down(peer)
                 effects.append(Hangup(peer, "silent"))
         for peer in sorted(self._connected):
-            self._unanswered_since.setdefault(peer, now)
+            self._awaiting_reply_since.setdefault(peer, now)
             effects.append(Send(peer, pre_vote))
         return effects
 
     # --- replies -----------------------------------------------------------------------------------
 
-    def answered(self, peer: str) -> None:
-        """Note that a node answers and accepts this one, even if its reply is too old to keep."""
-        self._unanswered_since.pop(peer, None)
-        self._refusals.pop(peer, None)
+    def responded(self, peer: str) -> None:
+        """Record that a peer is responding and accepts this node, even if its reply is too old to keep."""
+        self._awaiting_reply_since.pop(peer, None)
+        self._rejections.pop(peer, None)
 
     def keep(self, reply: PreVoteReply, settings: CoreSettings, now: float) -> None:
-        """Count a reply for a short time."""
+        """Store a reply with a short expiry time."""
         asked_at = settings.started_at + reply.asked_ms / 1000
         # The second limit is for a reply that was delayed in the network, or while this process was paused.
         valid_until = min(now + REPLY_VALID_HEARTBEATS * settings.heartbeat_s, asked_at + settings.failover_s)
         self._replies[reply.node] = _KeptReply(reply, valid_until)
 
     def forget_replies(self) -> None:
-        """Drop all replies: a promotion or switchover must be decided by what the nodes say after its request."""
+        """Discard all replies, because a promotion or switchover must rely only on replies that follow the request."""
         self._replies.clear()
 
     def fresh_replies(self, now: float) -> Replies:
-        """Return the replies that still count."""
+        """Return the replies that have not expired."""
         return {node: kept.reply for node, kept in self._replies.items() if now <= kept.valid_until}
 
     def latest_replies(self) -> list[PreVoteReply]:
-        """Return the latest reply on each stream, however old it is."""
+        """Return the latest reply on each stream, even if it has expired."""
         return [kept.reply for kept in self._replies.values()]
 
-    # --- refusals ----------------------------------------------------------------------------------
+    # --- rejections --------------------------------------------------------------------------------
 
-    def refused(self, peer: str, refusal: Refused) -> None:
-        """Stop asking a node that has refused this one, and keep its reason for the status."""
+    def rejected(self, peer: str, rejection: Refused) -> None:
+        """Stop polling a peer that rejected this node, and keep the reason for the status output."""
         self.down(peer)
-        self._refusals[peer] = refusal
+        self._rejections[peer] = rejection
 
     def is_unknown_to(self, peer: str) -> bool:
-        """Return whether that node has refused this one because its config does not list it."""
-        return peer in self._refusals and self._refusals[peer].reason == "unknown"
+        """Return whether ``peer`` rejected this node for being absent from its config."""
+        return peer in self._rejections and self._rejections[peer].reason == "unknown"
 
-    def refusal_texts(self, *, has_records: bool) -> list[str]:
-        """Describe the refusals for the status.
+    def rejection_messages(self, *, has_records: bool) -> list[str]:
+        """Describe the rejections for the status output.
 
-        If the others do not know a node without records, it is "not listed yet". One with records may have been
-        removed, so it shows their own words.
+        An empty node that its peers do not recognize is reported as not listed yet. A node with records may have been
+        removed instead, so its peers' messages are shown verbatim.
         """
         texts = []
         not_listing = []
-        for peer in sorted(self._refusals):
+        for peer in sorted(self._rejections):
             if self.is_unknown_to(peer) and not has_records:
                 not_listing.append(peer)
             else:
-                texts.append(f"{peer} refuses: {self._refusals[peer].text}")
+                texts.append(f"rejected by {peer}: {self._rejections[peer].text}")
         if not_listing:
             texts.append(voters_text.not_listed(not_listing))
         return texts

@@ -1,22 +1,19 @@
-"""The master's view of one worker: the phase of its session, and which batches it gets next.
+"""The master's view of one worker: its session phase and the next batches to send.
 
-This is the "progress" of etcd's raft library, with its probe and replicate states. New batches are sent without waiting
-for the acknowledgement of earlier ones, up to a window of unacknowledged bytes. They come from memory, or from disk for
-a worker that is far behind.
+This corresponds to Progress in etcd's raft library, with its probe and replicate states. Batches are pipelined up to a
+window of unacknowledged bytes. They are served from memory, or from disk if the worker is far behind.
 
 | phase       | waits for              | next phase                                                       |
 |-------------|------------------------|------------------------------------------------------------------|
 | DOWN        | a stream               | PREPARING                                                        |
-| PREPARING   | Promise                | PROBING if the epoch has begun, else HELD                        |
+| PREPARING   | Promise                | PROBING if the epoch has started, otherwise HELD                 |
 | HELD        | the start of the epoch | PROBING                                                          |
-| PROBING     | roots of both logs     | REPLICATING if the worker's log is a shorter prefix of this one, |
-|             |                        | else TRUNCATING, also for a worker that gets a base              |
+| PROBING     | roots of both logs     | REPLICATING if the worker's log is a proper prefix of this one,  |
+|             |                        | otherwise TRUNCATING (also used to install a log base)           |
 | TRUNCATING  | Truncated              | REPLICATING                                                      |
 | REPLICATING | Ack                    | -                                                                |
 
-A *session* lasts as long as one stream. The *root* of the Merkle tree at a size identifies all records below it. The
-log's *tip* is its size with the records that are not on disk yet. Retention drops the records below its *begin*, and
-keeps a *base* in their place. :mod:`replicad.core.replication` explains *partial*, *whole* and *probe*.
+See :mod:`replicad.core.replication` for sessions, probes and recovering workers.
 """
 
 from __future__ import annotations
@@ -34,8 +31,8 @@ from replicad.core.messages import Ack, AppendBatch, Heartbeat, InstallBase, Pro
 from replicad.errors import InvariantError
 from replicad.log.batch import Batch
 
-# A reason to hang up. The next session starts from the new begin.
-DROPPED = "retention has dropped records that the stream needs"
+# A Hangup reason. The next session will use the new start offset.
+DROPPED = "retention deleted records needed for replication"
 
 
 class Phase(Enum):
@@ -49,13 +46,13 @@ class Phase(Enum):
 
 class Health(StrEnum):
     HEALTHY = "HEALTHY"
-    DEGRADED = "DEGRADED"  # it answers, but does not store new records in time
+    DEGRADED = "DEGRADED"  # responsive, but too slow to store new records
     SUSPECTED = "SUSPECTED"
     UNHEALTHY = "UNHEALTHY"
 
 
 class Lag(Enum):
-    """How long a worker has lacked its oldest missing record, against the limits in CoreSettings."""
+    """The age of a worker's oldest missing record, classified by the thresholds in CoreSettings."""
 
     IN_TIME = "in time"
     BEHIND = "behind"
@@ -67,86 +64,86 @@ class Progress:
     """The replication state of one worker.
 
     1. The worker has the first ``acked_size`` records of this master's log on disk.
-    2. ``window`` holds (end, bytes) of each batch that was sent and not acknowledged, in order.
-    3. ``fault`` is kept while the worker reconnects, until it acknowledges a batch or cannot be reached any more.
+    2. ``window`` holds (end, bytes) for each sent but unacknowledged batch, in order.
+    3. ``fault`` persists across reconnects until the worker acknowledges a batch or becomes unreachable.
     """
 
     name: str
-    window_bytes: int  # no further batch is sent while this much is unacknowledged
-    read_bytes: int  # the most to read from disk at a time
+    window_bytes: int  # sending pauses while this many bytes are unacknowledged
+    read_bytes: int  # maximum size of one disk read
     phase: Phase = Phase.DOWN
-    session: int = 0  # a rising number; answers from the disk for an earlier session are dropped
-    health: Health = Health.UNHEALTHY  # by its answers alone, so never DEGRADED
+    session: int = 0  # increases monotonically; disk reads for earlier sessions are discarded
+    health: Health = Health.UNHEALTHY  # based only on responsiveness, so never DEGRADED
     detail: str = "never reached"  # why there is no session
-    fault: str = ""  # why the worker cannot replicate, though it is reachable
+    fault: str = ""  # why the worker cannot replicate despite being reachable
     acked_size: int = 0
-    probe_acked: int = 0  # the latest probe that it has answered
-    next_offset: int = 0  # of the next batch to send
+    probe_acked: int = 0  # the latest probe that the worker acknowledged
+    next_offset: int = 0  # first offset of the next batch to send
     commit_sent: int = 0  # the latest commit size that was sent
     partial: bool = False
-    whole_size: int = 0  # to become whole, a partial worker must have this many records
-    whole_probe: int = 0  # and a majority must have answered this probe
-    declared_whole: bool = False  # in this session
-    unfit: bool = False  # it cannot become the master now
-    disk: str = DiskState.OK  # as the worker reports it
-    expired: bool = False  # its certificate, as it reports
-    lag: Lag = Lag.IN_TIME  # kept while the worker reconnects
+    whole_size: int = 0  # recovery requires the worker to reach this size
+    whole_probe: int = 0  # recovery also requires a majority to acknowledge this probe
+    declared_whole: bool = False  # declared recovered in this session
+    unfit: bool = False  # currently ineligible to become master
+    disk: str = DiskState.OK  # as reported by the worker
+    expired: bool = False  # the worker reports an expired certificate
+    lag: Lag = Lag.IN_TIME  # persists across reconnects
     connected_at: float = 0.0
-    last_heard: float = 0.0  # on a stream that this master opened
-    asked_at: float = 0.0  # when it last sent a PreVote, on a stream that it opened
+    last_heard: float = 0.0  # time of the last frame on the outgoing stream
+    pre_vote_at: float = 0.0  # time of the last PreVote on the incoming stream
     last_sent: float = 0.0  # the time of the last heartbeat
-    promise: Promise | None = None  # of this session
+    promise: Promise | None = None  # received in this session
     window: deque[tuple[int, int]] = field(default_factory=deque)
-    in_flight_bytes: int = 0  # the sum over the window
+    in_flight_bytes: int = 0  # total bytes in the window
     reading: bool = False  # a ReadBatches is outstanding
-    search: RootSearch | None = None  # in the phase PROBING
+    search: RootSearch | None = None  # set in the PROBING phase
 
     @property
     def counted_size(self) -> int:
-        """The size that counts for write concerns and commits."""
+        """The size that counts toward write concerns and commits."""
         return 0 if self.partial else self.acked_size
 
     @property
     def heard_at(self) -> float:
-        """When a voting worker was last heard. PreVotes count too, because an Ack can be delayed behind batches."""
-        return 0.0 if self.partial else max(self.last_heard, self.asked_at)
+        """When this voter was last heard from. PreVotes count too, because Acks can be delayed behind batches."""
+        return 0.0 if self.partial else max(self.last_heard, self.pre_vote_at)
 
     @property
     def is_reachable(self) -> bool:
-        """Whether this worker gets the log, and its acknowledgements count."""
+        """Whether this worker is replicating and its acknowledgments count."""
         return self.phase is Phase.REPLICATING and self.health is not Health.UNHEALTHY and not self.partial
 
     @property
     def is_storing(self) -> bool:
         """Whether this worker acknowledges a new record before a post times out."""
         is_stalled = self.lag is Lag.STALLED or self.disk in (DiskState.STALLED, DiskState.FULL)
-        # A worker that refuses batches reconnects repeatedly; its fault stays set meanwhile.
+        # A worker that rejects batches keeps reconnecting, and its fault remains set throughout.
         return self.is_reachable and self.health is Health.HEALTHY and not (self.fault or is_stalled)
 
     @property
     def is_degraded(self) -> bool:
-        """Whether this worker lags, or reports a fault of its disk."""
+        """Whether this worker is lagging or reports a disk fault."""
         return self.lag is not Lag.IN_TIME or bool(self.disk)
 
     @property
     def is_ready(self) -> bool:
-        """Whether this worker is in sync: it can replace another node at once, also the master."""
+        """Whether this worker is in sync and could immediately replace any node, including the master."""
         return self.is_storing and not (self.is_degraded or self.unfit or self.expired)
 
     @property
     def shown_health(self) -> Health:
-        """The health in a status."""
+        """The health shown in status output."""
         return Health.DEGRADED if self.health is Health.HEALTHY and self.is_degraded else self.health
 
     def lag_records(self, size: int) -> int | None:
-        """Return how many of ``size`` records the worker lacks; None until this master has compared their logs."""
+        """Return how many of ``size`` records the worker is missing, or None until the logs have been compared."""
         is_known = self.acked_size or self.phase is Phase.REPLICATING
         return max(0, size - self.acked_size) if is_known else None
 
     # --- the session -------------------------------------------------------------------------------
 
     def up(self, now: float) -> None:
-        """Start a session: a stream is up."""
+        """Start a session on a new stream."""
         self.phase = Phase.PREPARING
         self.session += 1
         self.health = Health.HEALTHY
@@ -164,7 +161,7 @@ class Progress:
 
     def down(self, reason: str) -> None:
         """End the session, or record a failed connection attempt. ``acked_size`` stays: the worker keeps its disk."""
-        if self.phase is Phase.DOWN:  # it cannot even be reached now, so what it has said before is outdated
+        if self.phase is Phase.DOWN:  # now unreachable, so its earlier reports are stale
             self.fault = ""
             self.unfit = False
         self.promise = None
@@ -176,51 +173,51 @@ class Progress:
         self.in_flight_bytes = 0
 
     def hang_up(self, reason: str) -> Effect:
-        """End the session from this side. The transport then connects again."""
+        """Close the session from the master's side. The transport will reconnect."""
         self.down(reason)
         return Hangup(self.name, reason)
 
-    def asked(self, now: float) -> None:
-        """Record a PreVote. It counts only if the worker gets the log, or refuses it because its disk is full.
+    def pre_vote_arrived(self, now: float) -> None:
+        """Count a PreVote as contact, but only if the worker is connected or is rejecting batches for lack of space.
 
-        A master steps down if it hears no majority (watchdog.py). The PreVotes of a worker that it cannot reach must
-        not prevent that.
+        A master steps down when it loses contact with a majority (watchdog.py), and PreVotes from a worker that it
+        cannot reach must not prevent that.
         """
         if self.phase is not Phase.DOWN or self.unfit:
-            self.asked_at = now
+            self.pre_vote_at = now
 
     def heard(self, now: float) -> None:
-        """Note a frame from the worker, which shows that it lives."""
+        """Mark the worker as alive after receiving a frame."""
         self.last_heard = now
         self.health = Health.HEALTHY
 
     # --- the common prefix -------------------------------------------------------------------------
 
     def begin_search(self, log: LocalLog) -> list[Effect]:
-        """Find the last size at which both logs agree, starting from the largest size that both have.
+        """Start searching for the common prefix, beginning at the size of the shorter log.
 
-        The answers arrive in :meth:`own_root_read` and :meth:`peer_root_arrived`; for ReadBase, in :meth:`base_read`.
+        Results arrive in :meth:`own_root_read` and :meth:`peer_root_arrived`, or in :meth:`base_read` for ReadBase.
         """
         promise = self.promise
         if promise is None:
             raise InvariantError("no Promise before the search")
         self.phase = Phase.PROBING
-        if promise.size < log.begin:  # the records that it needs next are dropped here
+        if promise.size < log.begin:  # this node has deleted the records that the worker needs next
             return [ReadBase(self.name, self.session)]
-        if promise.begin > log.stored_size:  # it has dropped, and so committed, records that this master never had
+        if promise.begin > log.stored_size:  # it deleted, and thus committed, records that this master never had
             return self._fork()
         high = min(promise.size, log.tip)
         if high > log.stored_size:
-            # Roots beyond the stored size cannot be read from disk yet. So the search may start there only if memory
-            # shows that its first comparison ends it.
+            # Roots beyond the stored size cannot be read from disk yet, so the search may start there only if a cached
+            # root shows that the first comparison will succeed.
             is_known_prefix = high == promise.size and log.known_root(high) == promise.root
             if not is_known_prefix:
                 high = log.stored_size
         self.search = RootSearch(self.name, self.session, promise, low=max(promise.commit_size, log.begin), high=high)
-        return self.search.ask(log) + self._end_search(log)
+        return self.search.request_roots(log) + self._end_search(log)
 
     def own_root_read(self, size: int, root: bytes, log: LocalLog) -> list[Effect]:
-        """Continue the search with a root from this node's disk. It is empty if retention was faster."""
+        """Continue the search with a root from the local disk, which is empty if retention deleted the records."""
         if not root:
             return [self.hang_up(DROPPED)]
         if self.search is None:
@@ -234,9 +231,9 @@ class Progress:
         return self.search.peer_root(size, root, log) + self._end_search(log)
 
     def _end_search(self, log: LocalLog) -> list[Effect]:
-        """If the search has a result, tell the worker how to make its log a prefix of this one.
+        """If the search has finished, tell the worker how to make its log a prefix of the master's.
 
-        The worker handles Truncate in replica.py, and its answer leads to :meth:`truncated`.
+        The worker handles Truncate in replica.py, and its response is passed to :meth:`truncated`.
         """
         search = self.search
         if search is None or search.agreed is None or self.promise is None:
@@ -244,45 +241,45 @@ class Progress:
         agreed = search.agreed
         self.search = None
         if agreed < search.low and self.promise.commit_size < search.low:
-            # The logs part somewhere among the records that are dropped here, so only the base can replace them.
+            # The logs diverge below this node's start offset, so the worker needs the log base.
             return [ReadBase(self.name, self.session)]
         if agreed < self.promise.commit_size:
             return self._fork()
         surplus = self.promise.size - agreed
         if not surplus and agreed < log.tip:
-            return self.truncated(agreed, log)  # the next batch shows the worker that the logs agree
+            return self.truncated(agreed, log)  # the next batch proves to the worker that the logs match
         self.phase = Phase.TRUNCATING
         self.next_offset = agreed
-        if not surplus:  # there is no batch to show it, so a Truncate that removes nothing does
+        if not surplus:  # with no batch to send, a no-op Truncate confirms the match
             return [Send(self.name, Truncate(agreed))]
-        text = f"{self.name} has {surplus} records that are not known to be committed; it moves them to quarantine"
+        text = f"asking {self.name} to quarantine {surplus} records that are not known to be committed"
         fields = {"peer": self.name, "size": agreed, "peer_size": self.promise.size}
         return [LogEvent("warning", "truncation_requested", text, fields), Send(self.name, Truncate(agreed))]
 
     def base_read(self, frame: InstallBase) -> list[Effect]:
-        """Send the base to a worker that lacks records below it. It gives up all that it has."""
+        """Send the log base to a worker that is missing deleted records. The worker discards its entire log."""
         self.phase = Phase.TRUNCATING
         self.acked_size = 0
         self.next_offset = frame.batch.end
-        text = f"{self.name} lacks records that are dropped here; it gets the log from offset {frame.base.begin} on"
+        text = f"{self.name} is missing records that this node deleted; sending the log from offset {frame.base.begin}"
         return [LogEvent("info", "base_sent", text, {"peer": self.name}), Send(self.name, frame)]
 
     def _fork(self) -> list[Effect]:
-        """Refuse a worker that has other committed records. Only an operator can choose between the two logs."""
+        """Reject a worker whose committed records differ. Only an operator can choose between the two logs."""
         committed = self.promise.commit_size if self.promise else 0
         self.fault = fork_text(self.name, committed)
-        note = LogEvent("error", "fork", self.fault, {"peer": self.name})
-        return [note, Send(self.name, Refused("fork", self.fault, promised_epoch=0)), Hangup(self.name, "fork")]
+        log_event = LogEvent("error", "fork", self.fault, {"peer": self.name})
+        return [log_event, Send(self.name, Refused("fork", self.fault, promised_epoch=0)), Hangup(self.name, "fork")]
 
     def truncated(self, size: int, log: LocalLog) -> list[Effect]:
-        """Start to replicate: the worker's log ends at ``size``, and both logs agree up to there."""
+        """Start replicating, now that the worker's log is a prefix of the master's with ``size`` records."""
         self.phase = Phase.REPLICATING
         self.acked_size = size
         self.next_offset = size
         behind = log.tip - size
-        text = f"{self.name} replicates, {behind} records behind"
-        note = LogEvent("info", "worker_replicating", text, {"peer": self.name, "size": size})
-        return [note, *self.feed(log)]
+        text = f"{self.name} is replicating, {behind} records behind"
+        log_event = LogEvent("info", "worker_replicating", text, {"peer": self.name, "size": size})
+        return [log_event, *self.feed(log)]
 
     # --- batches -----------------------------------------------------------------------------------
 
@@ -303,7 +300,7 @@ class Progress:
         return effects
 
     def batches_read(self, batches: Sequence[Batch], log: LocalLog) -> list[Effect]:
-        """Send batches that were read from disk. There are none if retention was faster."""
+        """Send batches read from disk. ``batches`` is empty if retention deleted them first."""
         if not batches:
             return [self.hang_up(DROPPED)]
         self.reading = False
@@ -343,9 +340,9 @@ class Progress:
             self.in_flight_bytes -= size_bytes
 
     def heartbeat(self, log: LocalLog, *, probe: int, now: float, cannot_commit: bool = False) -> Effect:
-        """Send a sign of life, with the commit size and what the master thinks of this worker."""
+        """Send a heartbeat with the commit size and the master's view of this worker's state."""
         self.last_sent = now
-        self.commit_sent = log.commit_size if self.phase is Phase.REPLICATING else 0  # else the logs may still differ
+        self.commit_sent = log.commit_size if self.phase is Phase.REPLICATING else 0  # the logs may differ until then
         whole = self.declared_whole and self.partial
         beat = Heartbeat(self.commit_sent, probe, whole, cannot_commit, out_of_sync=self.lag is not Lag.IN_TIME)
         return Send(self.name, beat)

@@ -1,7 +1,7 @@
-"""Duplicate detection in memory, so that almost no post needs a read from disk.
+"""In-memory duplicate detection, which lets almost all posts avoid a disk read.
 
-The master must know whether a posted id is in the log already. A *ticket* is the number of a post. ``stored_size`` is
-the number of records on disk, which are all that the index there knows.
+The master must determine whether each posted ID is already in the log. The ID index covers only the ``stored_size``
+records that are on disk.
 """
 
 from __future__ import annotations
@@ -13,14 +13,14 @@ from replicad.log.record import RESERVED_ID_PREFIX
 
 
 class RecentIds:
-    """The ids of the newest records with their offsets, and the greatest id among all older records.
+    """The IDs and offsets of the newest records, plus the greatest ID among all older records.
 
-    An id that is greater, in string order, than every older id cannot be among them. The client library's ids are
-    UUIDv7, which increase with time. So only late, user-chosen or retried ids need the index on disk. Reserved ids,
-    those of replicad's own records, need it too: they are greater than every UUID, so the greatest id leaves them out.
+    An ID that sorts after every older ID cannot be one of them. The client library generates UUIDv7 IDs, which increase
+    over time, so only late, user-chosen or retried IDs require an index lookup. So do the IDs reserved for replicad's
+    own records, which sort after every UUID and are therefore excluded from the greatest ID.
 
-    1. Every id in the log or admitted to it is in ``_offsets``, or is reserved, or is not greater than ``_floor``.
-    2. Between :meth:`hold` and :meth:`release` no id is dropped that the answer from disk may not include.
+    1. Every stored or admitted ID is in ``_offsets``, is reserved, or is at most ``_floor``.
+    2. Between :meth:`hold` and :meth:`release`, no ID is evicted that the disk lookup might miss.
     """
 
     __slots__ = ("_floor", "_held", "_limit", "_offsets")
@@ -28,75 +28,75 @@ class RecentIds:
     def __init__(self, *, limit: int, greatest_id: str) -> None:
         self._limit = limit
         self._offsets: dict[str, int] = {}  # in order of admission
-        self._floor = greatest_id  # the greatest id that only the disk knows
+        self._floor = greatest_id  # the greatest ID that is only on disk
         self._held: dict[int, int] = {}  # by ticket: the size on disk when the index was queried
 
     def all_new(self, ids: Sequence[str]) -> bool:
-        """Return whether memory alone shows that no id is in the log and that they all differ.
+        """Return whether the IDs are distinct and known to be new without a disk lookup.
 
-        The ids of one post are all reserved, or none is.
+        A post never mixes reserved and ordinary IDs.
         """
         if ids[0].startswith(RESERVED_ID_PREFIX):
             return False
         return min(ids) > self._floor and self._offsets.keys().isdisjoint(ids) and len(set(ids)) == len(ids)
 
     def get(self, message_id: str) -> int | None:
-        """Return the offset of an id that is in memory."""
+        """Return the offset of an ID, or None if it is not cached."""
         return self._offsets.get(message_id)
 
     def offsets_of(self, ids: Sequence[str]) -> dict[str, int]:
-        """Return the offsets of those ids that are in memory."""
+        """Return the offset of each ID that is cached."""
         return {message_id: self._offsets[message_id] for message_id in filter(self._offsets.__contains__, ids)}
 
     def may_be_older(self, message_id: str) -> bool:
-        """Return whether an id that is not in memory may be in the index on disk."""
+        """Return whether an uncached ID might be in the ID index."""
         return message_id <= self._floor or message_id.startswith(RESERVED_ID_PREFIX)
 
     def add(self, ids: Sequence[str], first_offset: int) -> None:
-        """Remember new ids, which have consecutive offsets."""
+        """Cache new IDs with consecutive offsets starting at ``first_offset``."""
         self._offsets.update(zip(ids, range(first_offset, first_offset + len(ids)), strict=True))
 
     def fetched(self, ids: Sequence[str]) -> None:
-        """Record ids that an opening master fetched from a worker: only the disk has their offsets."""
+        """Account for IDs fetched from a worker while opening the epoch. Their offsets are not cached."""
         self._raise_floor(ids)
 
     def _raise_floor(self, ids: Sequence[str]) -> None:
-        """Make sure that these ids, which are not kept in memory, are looked up on disk."""
+        """Ensure that these uncached IDs will be looked up on disk."""
         greatest = max(ids, default="")
-        if greatest.startswith(RESERVED_ID_PREFIX):  # this is rare, so the usual case tests no other id
+        if greatest.startswith(RESERVED_ID_PREFIX):  # rare, so the common path avoids testing every ID
             ordinary = [message_id for message_id in ids if not message_id.startswith(RESERVED_ID_PREFIX)]
             greatest = max(ordinary, default="")
         self._floor = max(self._floor, greatest)
 
     def remove(self, ids: Sequence[str]) -> None:
-        """Remove ids whose messages were refused after their admission."""
+        """Remove the IDs of messages that were rejected after admission."""
         for message_id in ids:
             del self._offsets[message_id]
 
     def dropped(self, begin: int) -> None:
-        """Forget the ids of the records below ``begin``, which retention has deleted. They may be posted again."""
+        """Forget the IDs of the deleted records below ``begin``, so that they can be reused."""
         self._offsets = {message_id: offset for message_id, offset in self._offsets.items() if offset >= begin}
 
     def hold(self, ticket: int, *, stored_size: int) -> None:
-        """Keep the ids from offset ``stored_size`` on: the answer from disk for this ticket may not include them.
+        """Pin the IDs from offset ``stored_size`` onward, because this ticket's disk lookup may miss them.
 
-        Suppose that a look-up of id X begins with 100 records on disk, and another post then stores X at offset 100.
-        The disk may answer "not found". If memory had forgotten X by then, X would be stored twice.
+        Suppose a lookup of ID X starts with 100 records on disk, and another post then stores X at offset 100. The
+        lookup may return "not found". If X had been evicted by then, it would be stored twice.
         """
         self._held[ticket] = stored_size
 
     def is_held(self, ticket: int) -> bool:
-        """Return whether the post is still in its duplicate check, and so has no offsets yet."""
+        """Return whether the post's duplicate check is still running, in which case it has no offsets yet."""
         return ticket in self._held
 
     def release(self, ticket: int) -> None:
-        """End a :meth:`hold`, because the post's duplicate check is over."""
+        """Release a :meth:`hold` once the post's duplicate check has finished."""
         self._held.pop(ticket, None)
 
     def trim(self, *, stored_size: int) -> None:
-        """Drop the oldest ids beyond the limit, if every pending and future look-up on disk will find them."""
+        """Evict the oldest IDs over the limit, provided that all pending and future disk lookups will find them."""
         excess = len(self._offsets) - self._limit
-        if excess <= self._limit // 4:  # drop in bulk, which is cheaper than one by one
+        if excess <= self._limit // 4:  # evicting in bulk is cheaper
             return
         known_size = min(self._held.values(), default=stored_size)
         oldest = [message_id for message_id, offset in islice(self._offsets.items(), excess) if offset < known_size]

@@ -1,24 +1,20 @@
-"""A worker's copy of the log, and what its master may do with it.
+"""A worker's copy of the log and the operations that a master may perform on it.
 
-A *session* begins when the worker accepts a master's Prepare (:mod:`replicad.core.worker`), and lasts as long as that
-stream. In it, the master first finds the last size at which both logs agree, by asking for roots of the Merkle tree
-(RootQuery). If the worker has more records than that, the master sends Truncate. Then it sends batches. A new master
-may also fetch records that it lacks itself.
+A *session* starts when the worker accepts a master's Prepare (:mod:`replicad.core.worker`) and lasts as long as that
+stream. The master first finds the common prefix of the two logs with RootQuery, sends Truncate if the worker has
+records beyond it, and then sends batches. A new master may also fetch records that it is missing.
 
-The worker checks each request against these rules, because a frame may be late, repeated or forged:
+Because frames may be delayed, duplicated or forged, the worker enforces these rules on every request:
 
 1. The commit size never exceeds the size on disk.
-2. Until the worker knows that its log is a prefix of the master's (the logs *agree*), it acknowledges nothing and does
-   not advance the commit size. It knows after Truncate, or after a batch whose signed root matches its own tree.
-3. From then on no record is truncated in that epoch, whatever the master asks for.
-4. The exception is a worker that lacks records which the master's retention has dropped. It gets the master's *base*,
-   which stands for the dropped records, and gives up its own log. Records that are not known to be committed go to
-   quarantine, and the others must have expired by its own clock.
+2. The worker neither acknowledges records nor advances its commit size until it knows that its log is a prefix of the
+   master's (the logs *agree*). This is established by Truncate, or by a batch whose signed root matches the local tree.
+3. Once the logs agree, no record is truncated in that epoch, regardless of what the master requests.
+4. As an exception, a worker that is missing records which the master has deleted replaces its log with the master's log
+   base. Records not known to be committed are quarantined, and all others must have expired according to the worker's
+   own clock.
 
-A method that refuses a request raises PeerError and leaves the log unchanged. The worker then ends the session.
-
-The log's *tip* is its size with the records that are not on disk yet, and its *begin* is its oldest kept offset. The
-*quarantine* keeps a copy of truncated records for the operator.
+To reject a request, a method raises PeerError and leaves the log unchanged. The worker then closes the session.
 """
 
 from __future__ import annotations
@@ -61,58 +57,58 @@ from replicad.log.batch import Batch
 from replicad.log.check import check_batch
 from replicad.log.keyring import Keyring
 
-# A master numbers its sessions, to recognize late answers of the disk. A worker needs no number, because each of its
-# sessions has a stream with a new name.
+# A master numbers its sessions to recognize stale disk reads. A worker does not need to, because each of its sessions
+# has a unique stream name.
 _UNNUMBERED = 0
 
 
 @dataclass(slots=True)
 class MasterSession:
-    """The latest session with a master. It is kept after its end, until the next one replaces it."""
+    """The most recent session with a master, retained after it closes until the next one replaces it."""
 
-    stream: str  # the name of the master's stream; "" if it has ended, or no master has connected yet
+    stream: str  # the name of the master's stream; "" if it is closed or no master has connected yet
     master: str
     epoch: int
-    promise_sent: bool = False  # the master's requests count only from then on
-    master_commit_size: int = 0  # the highest that the master has sent
-    probe: int = 0  # the highest number that a heartbeat has carried; each Ack repeats it
-    truncate_to: int | None = None  # the size that the master has asked for, until the disk has done it
-    base: StoreBase | None = None  # the base that the master has sent, until it is on disk
-    keeps_up: bool = True  # by the latest heartbeat, this node stores new records in time
-    has_caught_up: bool = False  # this node has had all committed records at some time in this session
+    promise_sent: bool = False  # the master's requests are ignored until this is set
+    master_commit_size: int = 0  # the highest commit size received
+    probe: int = 0  # the highest probe number received; echoed in every Ack
+    truncate_to: int | None = None  # the target size of a pending truncation
+    base: StoreBase | None = None  # a received log base that is not yet on disk
+    keeps_up: bool = True  # the latest heartbeat did not report this node as lagging
+    has_caught_up: bool = False  # this node had all committed records at some point in this session
 
 
 class Replica:
-    """Applies the master's requests to the log. The disk may finish a request when its session has already ended."""
+    """Applies the master's requests to the log. A disk operation may complete after its session has closed."""
 
     def __init__(self, settings: CoreSettings, log: LocalLog, keyring: Keyring, session: MasterSession) -> None:
         self.settings = settings
         self.keyring = keyring
         self.session = session
-        self.is_truncating = False  # a DropTail or StoreBase is in progress, perhaps of an earlier session
+        self.is_truncating = False  # a DropTail or StoreBase is in progress, possibly from an earlier session
         self._log = log
         self._agreed_epoch = 0  # the latest epoch in which the logs were known to agree
         self._expired_size: int | None = None  # records below it have expired; None until the runtime has computed it
 
     @property
     def agrees(self) -> bool:
-        """Whether this log is known to be a prefix of the master's. That outlasts a session, but not an epoch."""
+        """Whether this log is known to be a prefix of the master's. Persists across sessions within an epoch."""
         return self._agreed_epoch == self.session.epoch
 
     @property
     def _is_busy(self) -> bool:
-        """Whether the disk still works on a request that a truncation would disturb."""
+        """Whether a disk operation that would conflict with a truncation is in progress."""
         return bool(self.is_truncating or self._log.pending_root_reads or self._log.stored_size < self._log.tip)
 
     # --- batches -----------------------------------------------------------------------------------
 
     def append(self, frame: AppendBatch) -> list[Effect]:
-        """Check the next batch and send it to the disk. The worker acknowledges it only when it is stored."""
+        """Verify the next batch and start writing it. The worker acknowledges it only once it is stored."""
         batch = frame.batch
         session = self.session
         log = self._log
         if self.is_truncating:
-            raise PeerError("align", "the master sent records before the truncation that it asked for was done")
+            raise PeerError("align", "the master sent records before the requested truncation completed")
         self._check_epoch(batch)
         append, tree = check_batch(
             batch, tree=log.tree, last_epoch=log.last_epoch, cluster=self.settings.cluster, keyring=self.keyring
@@ -127,7 +123,7 @@ class Replica:
         session = self.session
         if batch.epoch > session.epoch:
             raise PeerError("epoch", f"the batch has epoch {batch.epoch}, but the master has epoch {session.epoch}")
-        # Batches of earlier epochs keep the signatures of their own masters.
+        # Batches from earlier epochs keep their original master's signature.
         if batch.epoch == session.epoch and batch.signer != session.master:
             raise PeerError(
                 "signer",
@@ -135,9 +131,9 @@ class Replica:
             )
 
     def advance_commit(self, master_commit_size: int = 0) -> None:
-        """Commit what the master has committed, as far as it is on disk here.
+        """Advance the commit size toward the master's, up to the size stored locally.
 
-        Call it without an argument if the master has sent nothing new, but more may be committed here by now.
+        Omit the argument when the master's commit size is unchanged but the local state has advanced.
         """
         session = self.session
         session.master_commit_size = max(session.master_commit_size, master_commit_size)
@@ -150,36 +146,36 @@ class Replica:
     # --- reads for the master ----------------------------------------------------------------------
 
     def root_query(self, query: RootQuery) -> list[Effect]:
-        """Ask the disk for a root that the master wants to compare with its own."""
+        """Start reading a root that the master wants to compare with its own."""
         stored_size = self._log.stored_size
         if self.is_truncating or query.size > stored_size:
-            text = f"the master asks for the root at size {query.size}, but the log on disk ends at {stored_size}"
+            text = f"the master requested the root at size {query.size}, but the log on disk ends at {stored_size}"
             raise PeerError("size", text)
         self._log.pending_root_reads += 1
         return [ReadRoot(self.session.stream, _UNNUMBERED, query.size)]
 
     def root_read(self, event: RootRead) -> list[Effect]:
-        """Pass a root from the disk to the master, if the session that has asked for it still exists."""
+        """Send a root read from disk to the master, if the requesting session is still open."""
         self._log.pending_root_reads -= 1
         if event.peer != self.session.stream:
             return []
-        if not event.root:  # empty: retention has dropped these records; the next Promise reports the new begin
+        if not event.root:  # retention deleted the records; the next Promise reports the new start offset
             return [Hangup(event.peer, DROPPED)]
         return [Send(event.peer, RootAnswer(event.size, event.root))]
 
     def fetch(self, fetch: Fetch) -> list[Effect]:
-        """Ask the disk for records that a new master lacks.
+        """Start reading the records that a new master is missing. The result arrives in :meth:`batches_read`.
 
-        A master fetches only while it opens its epoch, and truncates its workers only after that. A truncation of an
-        earlier session has ended too, because the worker sends no Promise during one. A faulty master's Fetch needs
-        none of the guards of :meth:`root_query` either: a read of batches beyond the log's end returns none, while a
-        read of a root there would stop the node. The disk answers in :meth:`batches_read`.
+        This cannot race with a truncation. A master fetches only while opening its epoch and truncates its workers only
+        afterward, and the worker sends no Promise while an earlier session's truncation is running. Nor does a faulty
+        master call for the guards in :meth:`root_query`: reading batches past the end of the log returns nothing,
+        whereas reading a root there would stop the node.
         """
         max_bytes = min(fetch.max_bytes, self.settings.read_bytes)
         return [ReadBatches(self.session.stream, _UNNUMBERED, fetch.from_offset, self._log.stored_size, max_bytes)]
 
     def batches_read(self, event: BatchesRead) -> list[Effect]:
-        """Pass batches from the disk to the master, if the session that has asked for them still exists."""
+        """Send batches read from disk to the master, if the requesting session is still open."""
         if event.peer != self.session.stream:
             return []
         return [Send(event.peer, Supply(tuple(event.batches), self._log.stored_size))]
@@ -187,27 +183,27 @@ class Replica:
     # --- truncation --------------------------------------------------------------------------------
 
     def truncate(self, truncate: Truncate) -> list[Effect]:
-        """Move records that the master does not have to quarantine. Stop the node if one of them is committed here.
+        """Quarantine the records that are not in the master's log, or stop the node if any of them is committed.
 
-        The disk answers DropTail in :meth:`tail_dropped`.
+        The result of DropTail arrives in :meth:`tail_dropped`.
         """
         log = self._log
         master = self.session.master
         epoch = self.session.epoch
         if self._is_busy or (self.agrees and truncate.size < log.tip):
             raise PeerError(
-                "align", "the master asks for a truncation twice, or while other requests or writes are in progress"
+                "align", "the master requested a truncation twice, or while other requests or writes were in progress"
             )
         invariant(
             truncate.size >= log.commit_size,
-            f"master {master} of epoch {epoch} asks this node to truncate its log to {truncate.size} records,"
+            f"master {master} of epoch {epoch} asked this node to truncate its log to {truncate.size} records,"
             f" but {log.commit_size} are committed here",
         )
         if truncate.size > log.tip:
             raise PeerError(
-                "size", f"the master asks for a truncation to {truncate.size} records, but the log has {log.tip}"
+                "size", f"the master requested a truncation to {truncate.size} records, but the log has {log.tip}"
             )
-        if truncate.size == log.tip:  # this is how a master without a batch to send says that the logs agree
+        if truncate.size == log.tip:  # a master with no batch to send signals agreement this way
             return self._confirm_agreement()
         self.session.truncate_to = truncate.size
         self.is_truncating = True
@@ -215,12 +211,12 @@ class Replica:
         return [DropTail(truncate.size, reason)]
 
     def tail_dropped(self, event: TailDropped) -> list[Effect]:
-        """Adopt the shorter log. Tell the master if it has asked for that in this session."""
+        """Adopt the truncated log, and notify the master if it requested the truncation in this session."""
         log = self._log
         session = self.session
         dropped = log.tip - event.tree.size
         log.reset(event.tree, event.last_epoch, event.epoch_record)
-        text = f"moved {dropped} records that are not known to be committed to quarantine, from offset {log.tip} on"
+        text = f"quarantined {dropped} records that are not known to be committed, starting at offset {log.tip}"
         effects: list[Effect] = [LogEvent("warning", "quarantined", text, {"size": log.tip, "epoch": session.epoch})]
         if session.stream and session.truncate_to == log.tip:
             effects += self._confirm_agreement()
@@ -229,7 +225,7 @@ class Replica:
         return effects
 
     def _confirm_agreement(self) -> list[Effect]:
-        """Note that the logs agree now, and tell the master that it can send batches."""
+        """Record that the logs agree and tell the master that it can send batches."""
         self._agreed_epoch = self.session.epoch
         self.advance_commit()
         return [Send(self.session.stream, Truncated(self._log.tip))]
@@ -237,20 +233,20 @@ class Replica:
     # --- retention ---------------------------------------------------------------------------------
 
     def dropped(self, event: Dropped) -> list[Effect]:
-        """Note that retention has dropped the oldest records. :meth:`tail_dropped` is about the newest ones."""
+        """Record that retention deleted the oldest records. For truncation, see :meth:`tail_dropped`."""
         self._log.dropped(event.begin)
         return []
 
     def expired(self, event: Expired) -> list[Effect]:
-        """Note how many records this node's own retention allows it to give up for a base (rule 4)."""
+        """Record how many records have expired locally and may therefore be discarded for a log base (rule 4)."""
         self._expired_size = event.size
         return []
 
     def install_base(self, frame: InstallBase) -> list[Effect]:
-        """Check the master's base, and begin to replace this log by it.
+        """Verify the master's log base and start replacing the local log with it.
 
-        Its batch must have a valid signature of a configured node, and a root that covers the base. It is the oldest
-        kept batch, so an earlier master may have signed it.
+        The accompanying batch must have a valid signature from a configured node and a root that covers the base. As
+        the oldest retained batch, it may have been signed by an earlier master.
         """
         log = self._log
         base = frame.base
@@ -258,53 +254,53 @@ class Replica:
         append, _ = check_base(base, frame.batch, cluster=self.settings.cluster, keyring=self.keyring)
         needs_no_base = log.commit_size >= base.begin or (self.agrees and log.tip >= base.begin)
         if self._is_busy or needs_no_base:
-            raise PeerError("align", f"the master sent a base for offset {base.begin} twice, or at a wrong time")
-        if log.commit_size and self._expired_size is None:  # the master connects again, and repeats the request
-            return [Hangup(self.session.stream, "this node does not know yet which of its records have expired")]
+            raise PeerError("align", f"the master sent a duplicate or unexpected log base for offset {base.begin}")
+        if log.commit_size and self._expired_size is None:  # the master will reconnect and retry
+            return [Hangup(self.session.stream, "this node has not yet determined which records have expired")]
         return self.replace_log(StoreBase(base, append))
 
     def replace_log(self, store_base: StoreBase) -> list[Effect]:
-        """Take the next step towards the base: move uncommitted records to quarantine, or else store the base.
+        """Quarantine any uncommitted records or, if there are none, store the log base.
 
-        The master has no roots for the records here, so only the checks in this method protect them.
+        The master has no roots to compare the local records with, so only the checks in this method protect them.
 
-        If there are uncommitted records, this runs twice. The first call returns DropTail. When the disk has done that,
-        ``Worker._tail_dropped`` in worker.py finds ``session.base`` and calls again, unless the session has ended. That
-        call returns StoreBase, which the disk answers in :meth:`base_stored`.
+        If there are uncommitted records, this method runs twice. The first call returns DropTail. When that completes,
+        ``Worker._tail_dropped`` sees ``session.base`` and calls again, unless the session has closed. The second call
+        returns StoreBase, whose result arrives in :meth:`base_stored`.
         """
         log = self._log
         base = store_base.base
         session = self.session
-        session.base = None  # set again after the checks, so that a base which the second call refuses is not kept
-        lacking = f"this node lacks records below offset {base.begin}, which {session.master} has dropped"
+        session.base = None  # restored after the checks, so that a base rejected by the second call is discarded
+        missing = f"this node is missing records below offset {base.begin}, which {session.master} has deleted"
         reset = f"`replicad-cli reset --follow {session.master}`"
         if log.commit_size > (self._expired_size or 0):
-            why = f"its own {log.commit_size} records have not all expired by its retention.keep and its clock"
-            raise PeerError("retention", f"{lacking}, and {why}: correct these, or run {reset} here")
-        # A log's history is a random name, which changes whenever committed records may have been lost. It is in the
-        # first record of the last epoch, at `epoch_offset`, and counts only if that record is committed. It is "" if
-        # the log is empty, or older than histories. `base.retain` is the record that has allowed the master to drop
-        # records, and has the history at the master's begin.
+            why = f"its own {log.commit_size} records have not all expired according to its retention.keep and clock"
+            raise PeerError("retention", f"{missing}, and {why}: fix the setting or the clock, or run {reset} here")
+        # A different history means that committed records may have been lost. The local history comes from the epoch
+        # record at `epoch_offset` and counts only if that record is committed. It is "" if the log is empty or predates
+        # histories. `base.retain` is the retention record that authorized the deletion, and it holds the history at the
+        # master's start offset.
         is_history_committed = log.epoch_offset < log.commit_size
         if is_history_committed and log.history not in ("", base.retain.history):
-            why = "data loss was accepted since, so only this node may have some of its records"
-            raise PeerError("retention", f"{lacking}, and {why}: run {reset} here")
+            why = "data loss has since been accepted, so this node may hold the only copy of some records"
+            raise PeerError("retention", f"{missing}, and {why}: run {reset} here")
         session.base = store_base
         self.is_truncating = True
-        self._agreed_epoch = 0  # no epoch has this number: the logs agree again only when the base is stored
+        self._agreed_epoch = 0  # not a valid epoch: the logs do not agree again until the base is stored
         if log.commit_size < log.tip:
-            return [DropTail(log.commit_size, lacking)]
+            return [DropTail(log.commit_size, missing)]
         return [store_base]
 
     def base_stored(self, event: BaseStored) -> list[Effect]:
-        """Adopt the log that begins with the base. Tell the master if it has sent that base in this session."""
+        """Adopt the log that starts at the new base, and notify the master if it sent the base in this session."""
         log = self._log
         state = event.state
         session = self.session
         log.reset(state.tree, state.last_epoch, state.epoch_record)
         log.commit(state.commit_size)
         log.dropped(state.begin)
-        text = f"this node's log now begins at offset {log.begin}, as that of {session.master} does"
+        text = f"this node's log now starts at offset {log.begin}, matching {session.master}"
         effects: list[Effect] = [LogEvent("info", "base_stored", text, {"size": log.tip})]
         if session.stream and session.base is not None:
             effects += self._confirm_agreement()

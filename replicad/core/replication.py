@@ -1,14 +1,12 @@
-"""A master's sessions with all its workers: promises, acknowledgements, heartbeats and probes.
+"""A master's sessions with its workers: promises, acknowledgments, heartbeats and probes.
 
-A worker with a new or restored disk is *partial*: it may have acknowledged records and promised epochs that it no
-longer knows of. It gets the log, and counts in no majority until the master tells it that it is *whole*
+A worker with a new or restored disk may have forgotten records that it acknowledged and epochs that it promised. It
+receives the log, but does not count toward a majority until the master declares it recovered
 (docs/understand/adr/0030).
 
-A *session* is the time of one stream to a worker; :mod:`replicad.core.progress` has its phases. A *probe* is a rising
-number that heartbeats carry and each Ack repeats. An Ack with that number proves that the worker still followed this
+A *session* spans one stream to a worker; :mod:`replicad.core.progress` describes its phases. A *probe* is an increasing
+number that is sent in heartbeats and echoed in every Ack. The echo proves that the worker was still following this
 master after the probe was sent.
-
-Prepare asks a worker to *promise* the epoch, this master's term: it then refuses the masters of all lower ones.
 """
 
 from __future__ import annotations
@@ -29,7 +27,7 @@ class Replication:
     """The sessions with all workers. No Prepare is sent before the master's own promise is on disk."""
 
     def __init__(self, settings: CoreSettings, log: LocalLog, epoch: int, *, can_commit: Callable[[], bool]) -> None:
-        """``can_commit`` returns whether the master can commit posts now. Heartbeats tell the workers."""
+        """``can_commit`` returns whether the master can currently commit posts, which heartbeats report to workers."""
         self.settings = settings
         self.log = log
         self.epoch = epoch
@@ -38,7 +36,7 @@ class Replication:
         self.voting = [worker for worker in self.workers.values() if worker.name not in settings.non_voters]
         self.is_promised = False  # whether the master's own promise is on disk
         self.probe = 0  # the number of the latest probe; each heartbeat includes it
-        self._growth = SizeHistory()
+        self._size_history = SizeHistory()
 
     def reconfigure(self, settings: CoreSettings) -> None:
         self.settings = settings
@@ -46,14 +44,13 @@ class Replication:
             worker.window_bytes = settings.window_bytes
             worker.read_bytes = settings.read_bytes
 
-    # --- what the voters have confirmed ------------------------------------------------------------
+    # --- quorum state ------------------------------------------------------------------------------
 
     def sizes(self) -> list[int]:
-        """Return a list whose item ``n - 1`` is the size that at least n voters have on disk.
+        """Return a list in which item ``n - 1`` is the size that at least n voters have on disk.
 
-        This node must always be one of them, so no size is above its own.
-
-        With 10 records here, and 12 and 7 on the workers, the result is [10, 10, 7].
+        Those voters must include this node, so every size is capped at the local one. For example, with 10 records
+        locally and 12 and 7 on the workers, the result is [10, 10, 7].
         """
         stored_size = self.log.stored_size
         worker_sizes = [min(stored_size, worker.counted_size) for worker in self.voting]
@@ -61,16 +58,17 @@ class Replication:
         return [stored_size, *worker_sizes]
 
     def confirmed_probe(self) -> int:
-        """Return the latest probe that a majority has answered. When it was sent, no later epoch had begun.
+        """Return the latest probe acknowledged by a majority.
 
-        A later epoch needs promises of a majority, and a node that has given one no longer answers this master.
+        No later epoch can have started before that probe was sent, because an epoch requires promises from a majority,
+        and a node that has made such a promise no longer responds to this master.
         """
         worker_probes = [0 if worker.partial else worker.probe_acked for worker in self.voting]
         latest_first = [self.probe, *sorted(worker_probes, reverse=True)]
         return latest_first[self.settings.commit_quorum - 1]
 
     def majority_heard_at(self) -> float:
-        """Return when a majority was last heard, for a cluster of at least two voters."""
+        """Return when a majority was last heard from. Requires at least two voters."""
         latest_first = sorted((worker.heard_at for worker in self.voting), reverse=True)
         needed_workers = self.settings.commit_quorum - 1  # this node completes the majority
         return latest_first[needed_workers - 1]
@@ -78,15 +76,15 @@ class Replication:
     # --- progress ----------------------------------------------------------------------------------
 
     def appended(self, now: float) -> None:
-        """Note that the log has grown."""
-        self._growth.note(self.log.tip, now)
+        """Record the new log size for lag calculations."""
+        self._size_history.record(self.log.tip, now)
 
     def lag_s(self, worker: Progress, now: float) -> float:
-        """Return for how long this master has had the oldest record that the worker has not acknowledged."""
-        return self._growth.age_s(worker.acked_size, now)
+        """Return how long the worker's oldest unacknowledged record has been in this master's log."""
+        return self._size_history.age_s(worker.acked_size, now)
 
-    def judge_lag(self, worker: Progress, now: float) -> list[Effect]:
-        """Update ``worker.lag``. Log it if a worker that gets the log stalls, or is in time again."""
+    def update_lag(self, worker: Progress, now: float) -> list[Effect]:
+        """Update ``worker.lag``, and log when a replicating worker stalls or catches up."""
         was_stalled = worker.lag is Lag.STALLED
         lag_s = self.lag_s(worker, now)
         if lag_s < self.settings.behind_s:
@@ -100,7 +98,7 @@ class Replication:
             return []
         if was_stalled:
             return [LogEvent("info", "worker_caught_up", f"{worker.name} has caught up", {"peer": worker.name})]
-        text = f"{worker.name} is {lag_s:.0f} s behind, and counts for no majority; check its disk and its network"
+        text = f"{worker.name} is {lag_s:.0f} s behind and does not count toward a majority; check its disk and network"
         return [LogEvent("warning", "worker_behind", text, {"peer": worker.name, "size": worker.acked_size})]
 
     # --- sessions ----------------------------------------------------------------------------------
@@ -116,15 +114,15 @@ class Replication:
         settings = self.settings
         return Send(worker.name, Prepare(settings.cluster, settings.node, self.epoch, self.log.membership.log_id))
 
-    def began(self) -> list[Effect]:
-        """Start to compare logs with the workers that have promised, now that the epoch's first record is appended."""
+    def epoch_started(self) -> list[Effect]:
+        """Start comparing logs with the workers that have promised, once the epoch's first record is appended."""
         held = [worker for worker in self.workers.values() if worker.phase is Phase.HELD]
         return [effect for worker in held for effect in self._compare_logs(worker)]
 
     def _compare_logs(self, worker: Progress) -> list[Effect]:
-        """Begin to compare a worker's log with this one. For a partial worker, fix what it needs to become whole.
+        """Start comparing a worker's log with the master's, and set the recovery target if it is recovering.
 
-        Its lost disk may have acknowledged any record up to the present end of this log, so it must get all of them.
+        Before losing its disk, the worker may have acknowledged any record now in the log, so it must receive them all.
         """
         if worker.partial:
             self.probe += 1
@@ -133,28 +131,28 @@ class Replication:
         return worker.begin_search(self.log)
 
     def peer_up(self, event: PeerUp, now: float) -> list[Effect]:
-        """Begin a session on a new stream to a worker."""
+        """Start a session on a new stream to a worker."""
         worker = self.workers.get(event.peer)
         if worker is None:
-            return []  # another node opened this stream; its first frame shows why
+            return []  # an incoming stream, whose first frame will show its purpose
         worker.up(now)
         return [self._prepare(worker)] if self.is_promised else []
 
     def peer_down(self, event: PeerDown) -> list[Effect]:
-        """End a worker's session. Failed attempts to connect are not logged here."""
+        """End a worker's session. Failed connection attempts are not logged here."""
         worker = self.workers.get(event.peer)
         if worker is None:
             return []
         was_up = worker.phase is not Phase.DOWN
         worker.down(event.reason)
-        if event.reason == SECOND_INSTANCE:  # it was a clone of the node, and the original may lack these records
+        if event.reason == SECOND_INSTANCE:  # this was a clone, and the original may be missing these records
             worker.acked_size = 0
             worker.probe_acked = 0
-        text = f"lost {event.peer}: {event.reason}"
+        text = f"lost connection to {event.peer}: {event.reason}"
         return [LogEvent("warning", "peer_lost", text, {"peer": event.peer})] if was_up else []
 
     def frame(self, worker: Progress, frame: WorkerFrame) -> list[Effect]:
-        """Handle a worker's answer. One that belongs to an earlier phase is ignored."""
+        """Handle a worker's response, ignoring responses that belong to an earlier phase."""
         match frame:
             case Ack():
                 worker.acknowledged(frame)
@@ -170,13 +168,13 @@ class Replication:
     def _promise(self, worker: Progress, promise: Promise) -> list[Effect]:
         """Check and record a worker's promise to follow this master."""
         if promise.node != worker.name:
-            worker.fault = f"node {promise.node} answers at the address of {worker.name}; correct nodes in the config"
-            note = LogEvent("error", "wrong_peer_address", worker.fault, {"peer": worker.name})
-            return [note, Hangup(worker.name, "misplaced")]
-        if promise.format < FORMAT:  # it would refuse this epoch's records as malformed
+            worker.fault = f"node {promise.node} responded at the address of {worker.name}; fix `nodes` in the config"
+            log_event = LogEvent("error", "wrong_peer_address", worker.fault, {"peer": worker.name})
+            return [log_event, Hangup(worker.name, "misplaced")]
+        if promise.format < FORMAT:  # it would reject this epoch's records as malformed
             worker.fault = f"{worker.name} runs release 0.3 or older; upgrade it one release at a time"
-            note = LogEvent("error", "refused", worker.fault, {"peer": worker.name, "reason": "format"})
-            return [note, Hangup(worker.name, "format")]
+            log_event = LogEvent("error", "refused", worker.fault, {"peer": worker.name, "reason": "format"})
+            return [log_event, Hangup(worker.name, "format")]
         effects: list[Effect] = []
         has_lost_records = promise.size < worker.acked_size
         if has_lost_records:
@@ -184,23 +182,23 @@ class Replication:
                 f"{worker.name} has {promise.size} records, but it had acknowledged {worker.acked_size}: its data "
                 "directory was emptied or replaced by an older copy"
             )
-            level = "warning" if promise.partial else "error"  # only a partial node knows that it must not vote
+            level = "warning" if promise.partial else "error"  # only a recovering node knows not to vote
             effects.append(LogEvent(level, "worker_lost_records", text, {"peer": worker.name}))
         if has_lost_records or worker.partial or promise.partial:
-            worker.acked_size = 0  # the acknowledgements may be those of another disk
+            worker.acked_size = 0  # the acknowledgments may refer to a different disk
         worker.promise = promise
         worker.phase = Phase.HELD
         worker.partial = promise.partial
-        if self.log.last_epoch == self.epoch:  # until then, the opening may still change this log
+        if self.log.last_epoch == self.epoch:  # until then, Opening may still change the local log
             effects += self._compare_logs(worker)
         return effects
 
     def feed(self) -> list[Effect]:
-        """Send each worker the batches that it may get now."""
+        """Send each worker the batches that fit in its window."""
         return [effect for worker in self.workers.values() for effect in worker.feed(self.log)]
 
     def batches_read(self, event: BatchesRead) -> list[Effect]:
-        """Pass the disk's answer on, unless the session that has asked for it has ended. So do the next two methods."""
+        """Forward a disk read's result unless its session has ended. The next two methods do the same."""
         worker = self.workers[event.peer]
         return worker.batches_read(event.batches, self.log) if event.session == worker.session else []
 
@@ -213,10 +211,10 @@ class Replication:
         self.log.pending_root_reads -= 1
         return worker.own_root_read(event.size, event.root, self.log) if event.session == worker.session else []
 
-    # --- partial workers ---------------------------------------------------------------------------
+    # --- recovering workers ------------------------------------------------------------------------
 
     def admit(self, now: float) -> list[Effect]:
-        """Tell the partial workers that are in sync that they are whole. Only an open master calls this."""
+        """Declare the workers that have caught up as recovered. Only an active master calls this."""
         effects: list[Effect] = []
         for worker in self.workers.values():
             if worker.partial and worker.phase is Phase.REPLICATING and self._may_be_whole(worker):
@@ -229,11 +227,11 @@ class Replication:
             return False
         if len(self.voting) == 1 and self.voting[0] is worker:  # with two voters, neither can lead without the other
             return True
-        # The probe shows that this master is not an outdated one, which could lack committed records itself.
+        # The probe rules out that this master is stale and is itself missing committed records.
         return self.log.commit_size >= worker.whole_size and self.confirmed_probe() >= worker.whole_probe
 
     def declare_whole(self, worker: Progress, now: float) -> list[Effect]:
-        """Tell a worker at once that it is whole. It counts only when its Ack shows that it has stored that."""
+        """Notify a worker that it has recovered. It counts only once an Ack shows that it has persisted this."""
         if worker.declared_whole:
             return []
         worker.declared_whole = True
@@ -255,11 +253,11 @@ class Replication:
         return min(sent) + self.settings.heartbeat_s if sent else NEVER
 
     def tick(self, now: float, *, announce: bool) -> list[Effect]:
-        """Send heartbeats that are due, and end silent streams. With ``announce``, send the new commit size, too."""
+        """Send due heartbeats and close silent streams. With ``announce``, also send the new commit size."""
         settings = self.settings
         effects: list[Effect] = []
         for worker in self.workers.values():
-            effects += self.judge_lag(worker, now)
+            effects += self.update_lag(worker, now)
             if worker.phase is Phase.DOWN:
                 continue
             silent_s = now - max(worker.last_heard, worker.connected_at)
@@ -270,10 +268,10 @@ class Replication:
             if silent_s >= settings.suspect_s and worker.health is Health.HEALTHY:
                 worker.health = Health.SUSPECTED
                 effects.append(
-                    LogEvent("warning", "suspected", f"{worker.name} does not answer", {"peer": worker.name})
+                    LogEvent("warning", "suspected", f"{worker.name} is not responding", {"peer": worker.name})
                 )
             outdated = announce and worker.phase is Phase.REPLICATING and worker.commit_sent < self.log.commit_size
-            # This is the same sum as in wake_at(). A difference could round otherwise, and the tick would do nothing.
+            # Use the same sum as wake_at(). A subtraction could round differently and turn the tick into a no-op.
             if outdated or now >= worker.last_sent + settings.heartbeat_s:
                 effects.append(self._heartbeat(worker, now))
         return effects

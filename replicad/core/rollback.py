@@ -1,24 +1,27 @@
-"""Notice that this node's disk went back in time, as after the restore of a snapshot (docs/understand/adr/0057).
+"""Detect that this node's disk was rolled back, for example to a snapshot (docs/understand/adr/0057).
 
-Such a node has forgotten records and promises that it has acknowledged, and nothing on its disk shows that. So the
-other nodes remember for it. Each node has a *stamp*, a number that rises every few seconds; with a correct clock it is
-the time in ms. Each ping has the sender's stamp, and the highest one that the sender has heard from the receiver. A
-node that is told a stamp above its own was *rolled back*. It becomes *partial*, like a node with a new disk: it counts
-in no majority until a master has sent it the log.
+A rolled-back node has forgotten records and promises that it acknowledged. Nothing on its disk reveals this, so
+detection relies on its peers. Each node keeps a rollback counter (``stamp``) that increases every few seconds and,
+given a correct clock, equals the time in milliseconds. Every ping carries the sender's counter and the highest counter
+that the sender has seen from the receiver. If the latter exceeds the receiver's own counter, the receiver was rolled
+back and starts recovering, just like a node with a new disk.
 
-1. A stamp is sent only when it is on disk, and it never falls there. So a crash or a wrong clock causes no alarm.
-2. The stamp rises only with a ping that has shown no rollback, and only while the node is whole and has a master. So a
-   node cannot outrun its lost stamp while it waits alone, even if it resumes from a snapshot of its memory. And a disk
-   that was only not mounted keeps its vote, unless the node has counted without it.
-3. What another node remembers when it first calls this disk is *excused*: it is about a former disk of this node. So a
-   new, rebuilt or converted disk causes no alarm, even if that node returns much later. A node takes stamps only from
-   the answers on its own stream, of which it has one at a time. So none of a former disk can reach it after that call.
-4. The first ping of a stream comes before its Prepare, and the answer before the Promise. So a node that remembers
-   has told the other one before either of them promises anything to the other.
-5. A rollback ends the machine and all streams at once. The next machine starts when "partial" is on disk.
+1. A counter is sent only after it is persisted, and the stored value never decreases, so neither a crash nor a wrong
+   clock causes a false alarm.
+2. The counter advances only on a ping that shows no rollback, and only while the node is recovered and has a master. An
+   isolated node therefore cannot overtake its lost counter, even if it resumes from a memory snapshot. A disk that was
+   merely unmounted keeps its vote, unless the node has counted toward a majority without it.
+3. The counter that a peer remembers when it first contacts this disk is *excused*, because it refers to one of this
+   node's former disks. A new, rebuilt or converted disk therefore raises no alarm, even if that peer returns much
+   later. A peer records counters only from responses on its single outgoing stream, so no counter from a former disk
+   can reach it after that first contact.
+4. On every stream, the first ping precedes the Prepare, and its response precedes the Promise. Two nodes thus exchange
+   the counters that they remember before either promises anything to the other.
+5. A rollback immediately terminates the state machine and all streams. The next state machine starts once the
+   recovering state is on disk.
 
-A node that remembers tells only the restored node. If a majority is more than two nodes, both can promise to a third
-one that remembers nothing, before they have a link to each other. That election can lose records.
+Limitation: a peer reports a remembered counter only to the restored node. If a majority is more than two nodes, both
+can promise to a third node that remembers nothing before they connect to each other. Such an election can lose records.
 """
 
 from __future__ import annotations
@@ -33,41 +36,42 @@ from replicad.core.messages import Ping
 from replicad.log.limits import MAX_INT64
 from replicad.log.state import Membership, Stamps
 
-STORE_CHECKS = 2  # between two writes. A ping and the other node's write follow, so a rollback of 6 checks is noticed
+# The interval between writes. Allowing for a ping and the peer's own write, a rollback of 6 checks is detected.
+STORE_CHECKS = 2
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 class RollbackDetector:
-    """Keeps this node's stamps. It lasts as long as the process, and has at most one write under way."""
+    """Maintains the rollback counters for the life of the process, with at most one write in flight."""
 
     def __init__(self, node: str, stored: Stamps) -> None:
         self._node = node
         self._stored = stored
-        self._latest = stored  # for the next write
+        self._latest = stored  # the values for the next write
         self._writing: StoreStamps | None = None
         self._checks_to_wait = 0
-        self._must_become_partial = False  # no machine runs meanwhile
+        self._must_become_partial = False  # no state machine runs while this is set
 
     def rollback(self, membership: Membership) -> str:
-        """Describe the rollback from which this node has not recovered yet; "" if there is none."""
+        """Describe the rollback from which this node is still recovering, or return ""."""
         return self._latest.rollback if self._must_become_partial or membership.partial else ""
 
     def stamped(self, ping: Ping, membership: Membership, *, to: str) -> Ping:
-        """Return a ping or an answer for the node ``to``, with the stamps."""
+        """Add the rollback counters to a ping or ping response addressed to ``to``."""
         self._join_log(membership.log_id)
         heard = self._latest.heard.get(to, 0)
         return replace(ping, log_id=membership.log_id, stamp=self._stored.own, receiver=to, receiver_stamp=heard)
 
     def _join_log(self, log_id: int) -> None:
-        """Forget the nodes of another log. Those of this one may have the same names."""
+        """Forget the peers' counters when the log ID changes, because the new log's nodes may reuse their names."""
         if log_id != self._latest.log_id:
             self._latest = replace(self._latest, log_id=log_id, heard={})
 
     def ping_arrived(
         self, sender: str, ping: Ping, membership: Membership, *, has_master: bool, wall_ms: int
     ) -> list[Effect]:
-        """Take the stamps of another node. Return effects only if they show a rollback."""
+        """Process a peer's rollback counters. Returns effects only if they reveal a rollback."""
         if ping.receiver != self._node:  # the sender has a wrong address in its config
             return []
         self._join_log(membership.log_id)
@@ -78,39 +82,39 @@ class RollbackDetector:
         is_whole = not (membership.partial or self._must_become_partial)
         excused = self._latest.excused.get(sender)
         is_behind = excused is not None and ping.receiver_stamp > max(self._stored.own, excused)
-        if is_behind and (has_same_log or not is_whole):  # a partial node may be about to join the sender's log
-            # From now on this is like a new disk. Other nodes may remember even later stamps of the lost one.
+        if is_behind and (has_same_log or not is_whole):  # a recovering node may be about to join the sender's log
+            # Treat the disk as new from now on, because other peers may remember even higher counters.
             self._latest = replace(self._latest, excused={})
-            if is_whole:  # a partial node has no vote to lose
+            if is_whole:  # a recovering node has no vote to lose
                 return self._roll_back(sender, ping)
         if sender not in self._latest.excused and not ping.is_answer:
             self._excuse(sender, ping, wall_ms)
 
         if is_whole and has_master and has_same_log:
             passed = max([self._stored.own, *self._latest.excused.values()])
-            # A snapshot of the memory may hold an unread ping, which says nothing about the time since then.
+            # A memory snapshot may contain an unread ping, which proves nothing about the time after it was sent.
             checked_ms = min(wall_ms, ping.time_ms)
             own = max(self._latest.own, passed + 1, checked_ms)
-            # A faulty node can claim any stamp, and all nodes refuse a ping with one above this limit.
+            # A faulty peer can claim any counter, and all nodes reject pings whose counter exceeds this limit.
             self._latest = replace(self._latest, own=min(own, MAX_INT64))
         return []
 
     def _excuse(self, sender: str, ping: Ping, wall_ms: int) -> None:
-        # The time covers a sender that gets a former disk of its own back, which remembers more than its present one.
+        # Include the current time in case the sender reverts to an earlier disk that remembers a higher counter.
         excused = {**self._latest.excused, sender: max(ping.receiver_stamp, wall_ms)}
         self._latest = replace(self._latest, excused=excused)
-        self._checks_to_wait = 0  # until this is on disk, the sender could not show the rollback of a snapshot
+        self._checks_to_wait = 0  # the sender cannot reveal a rollback until this is on disk
 
     def _roll_back(self, sender: str, ping: Ping) -> list[Effect]:
-        """End the machine, and store that this node is partial."""
+        """Terminate the state machine and durably mark this node as recovering."""
         text = (
-            f"its disk was restored to {_time_text(self._stored.own)}, but {sender} has seen it run at "
-            f"{_time_text(ping.receiver_stamp)}: it has no vote until a master has sent it the log"
+            f"its disk was restored to {_time_text(self._stored.own)}, but {sender} saw it running at "
+            f"{_time_text(ping.receiver_stamp)}: it cannot vote until it has caught up with a master"
         )
         self._latest = replace(self._latest, rollback=text)
         self._must_become_partial = True
-        note = LogEvent("error", Reason.ROLLED_BACK.value, text, {"peer": sender})
-        return [note, RolledBack(text), *self._store()]
+        log_event = LogEvent("error", Reason.ROLLED_BACK.value, text, {"peer": sender})
+        return [log_event, RolledBack(text), *self._store()]
 
     def check(self, membership: Membership, *, is_disk_full: bool) -> list[Effect]:
         """Return the write that is due at this check, if any."""
@@ -118,7 +122,7 @@ class RollbackDetector:
         self._checks_to_wait = max(0, self._checks_to_wait - 1)
         if self._must_become_partial:
             return self._store()
-        # A full disk has room for a limited number of small writes. Elections need them for their promises.
+        # A full disk has room for only a few small writes, so save them for election promises.
         if is_disk_full or self._checks_to_wait or self._latest == self._stored:
             return []
         return self._store()
@@ -131,10 +135,10 @@ class RollbackDetector:
         return [self._writing]
 
     def written(self, event: StampsStored, log: LocalLog) -> list[Effect]:
-        """Take the result of a write. After that of a rollback, the last effect starts the next machine."""
+        """Handle a completed write. If it recorded a rollback, the last effect starts the next state machine."""
         write = self._writing
         self._writing = None
-        if write is None or event.no_space:  # a later check tries again
+        if write is None or event.no_space:  # retried at a later check
             return []
         self._stored = write.stamps
         if not write.makes_partial:
@@ -145,7 +149,7 @@ class RollbackDetector:
 
 
 def _time_text(stamp: int) -> str:
-    """Return the time that a stamp stands for if the node's clock has never been ahead."""
+    """Format a rollback counter as a time, which is accurate unless the node's clock has ever been ahead."""
     if not stamp:
         return "its first start"
     try:

@@ -8,14 +8,14 @@ from functools import cached_property
 
 from replicad.log.voters import VoterList, commit_quorum
 
-# Times in the core are seconds on a monotonic clock. These two stand for "no such time", and work with min() and max().
+# Times in the core are in seconds on a monotonic clock. These two sentinels work with min() and max().
 NEVER = float("inf")  # a deadline that is not set
-LONG_AGO = float("-inf")  # the last time of something that has not happened yet
+LONG_AGO = float("-inf")  # the last occurrence of something that has never happened
 
 BATCH_BYTES = 1 << 20  # a batch is closed at this payload size; larger batches only add delay
 BATCH_RECORDS = 8192  # a batch is closed at this many records; hashing it blocks each node for about 8 ms
-WAITING_FRAMES = 32_000  # posts that wait for their write concern; each makes a garbage collection take longer
-READ_BYTES = 1 << 20  # of records that are read from disk at a time
+WAITING_FRAMES = 32_000  # limit on posts awaiting their write concern; each one slows garbage collection
+READ_BYTES = 1 << 20  # record bytes per disk read
 
 
 @dataclass(frozen=True)
@@ -24,46 +24,46 @@ class CoreSettings:
 
     cluster: str
     node: str
-    workers: tuple[str, ...]  # every other node of the config
-    non_voters: frozenset[str] = frozenset()  # the nodes without a vote, possibly including this one
-    min_nodes: int = 1  # the master refuses posts while it reaches fewer voters, itself included
+    workers: tuple[str, ...]  # all other configured nodes
+    non_voters: frozenset[str] = frozenset()  # may include this node
+    min_nodes: int = 1  # the master rejects posts if fewer voters, including itself, are reachable
     default_nodes: int = 1  # the default write concern, as a number of voters
     batch_bytes: int = BATCH_BYTES
     batch_records: int = BATCH_RECORDS
-    window_bytes: int = 8 << 20  # of batches that one worker was sent and has not acknowledged
-    read_bytes: int = READ_BYTES  # read from disk at a time for a worker that lags
-    cache_bytes: int = 8 << 20  # of the newest batches, in memory; a worker within this lag needs no disk reads
-    recent_ids: int = 32_768  # ids in memory, about 200 bytes each
+    window_bytes: int = 8 << 20  # limit on unacknowledged batches per worker
+    read_bytes: int = READ_BYTES  # size of one disk read for a lagging worker
+    cache_bytes: int = 8 << 20  # batch cache size; workers within this lag are served without disk reads
+    recent_ids: int = 32_768  # number of cached IDs, about 200 bytes each
     waiting_frames: int = WAITING_FRAMES
     heartbeat_s: float = 0.5
     suspect_s: float = 2.0  # a node that is silent for this long is reported as suspected
-    unhealthy_s: float = 10.0  # a stream that is silent for this long is ended
-    failover_s: float = 1.5  # a master that is silent for this long has failed
+    unhealthy_s: float = 10.0  # a stream that is silent for this long is closed
+    failover_s: float = 1.5  # a master that is silent for this long is presumed dead
     automatic_failover: bool = False
-    priorities: Mapping[str, int] = field(default_factory=dict)  # by node; 1 for a node that is missing
+    priorities: Mapping[str, int] = field(default_factory=dict)  # by node; defaults to 1
     start_id: int = 1  # random for each process, and never 0
-    started_at: float = 0.0  # when the process started, on the clock of `now`
+    started_at: float = 0.0  # when the process started, on the same clock as `now`
     announce_s: float = 0.005  # a new commit size is sent in a heartbeat if no batch has carried it by then
     unstored_batches: int = 2  # one being written and one waiting; more would only make batches smaller
-    retry_store_s: float = 1.0  # after a full disk
-    check_s: float = 1.0  # between two checks of the disk and the links; the limits of health are multiples of it
-    clock_jump_s: float = 60.0  # a change of the wall clock by this much is reported as a jump
-    give_way_s: float = 60.0  # a master gives way at most once in this time
+    retry_store_s: float = 1.0  # delay before retrying a write on a full disk
+    check_s: float = 1.0  # interval between disk and link checks; health thresholds are multiples of it
+    clock_jump_s: float = 60.0  # minimum wall clock change that is reported as a jump
+    step_down_interval_s: float = 60.0  # minimum interval between step-downs caused by faults
     digests: tuple[str, ...] = ()  # NAME=DIGEST for each group of settings that must be equal on all nodes
 
     @property
     def behind_s(self) -> float:
-        """A worker that lags by this time is no spare voter: after a failure, posts would wait for it."""
+        """The lag at which a worker stops adding fault tolerance, since posts would wait for it after a failure."""
         return 2 * self.check_s
 
     @property
     def stalled_s(self) -> float:
-        """A node that needs this time to store a record counts for no majority. It is the default timeout of a post."""
+        """The write latency at which a node stops counting toward a majority. Equals the default post timeout."""
         return 5 * self.check_s
 
     @cached_property
     def voter_list(self) -> VoterList:
-        """The names of the nodes with a vote, sorted."""
+        """The sorted names of the voters."""
         return tuple(sorted({self.node, *self.workers} - self.non_voters))
 
     @property
@@ -73,12 +73,12 @@ class CoreSettings:
 
     @cached_property
     def voters(self) -> int:
-        """The number of nodes with a vote."""
+        """The number of voters."""
         return len(self.workers) + 1 - len(self.non_voters)
 
     @cached_property
     def commit_quorum(self) -> int:
-        """The number of voters that make a majority."""
+        """The number of voters that form a majority."""
         return commit_quorum(self.voters)
 
     @property
@@ -86,17 +86,17 @@ class CoreSettings:
         return self.priority_of(self.node)
 
     def priority_of(self, node: str) -> int:
-        """Return a node's priority. A higher one is preferred as master; with 0, a node leads only on request."""
+        """Return a node's election priority. Higher is preferred; with 0, it becomes master only on request."""
         return self.priorities.get(node, 1)
 
     def uptime_ms(self, now: float) -> int:
-        """Return how long this process has run. Frames carry this time, because ``now`` means nothing elsewhere."""
+        """Return the process uptime. Frames carry this value because ``now`` is meaningless on other nodes."""
         return int((now - self.started_at) * 1000)
 
     def with_voters(self, voters: VoterList) -> CoreSettings:
-        """Return these settings with other voters, which must be among the nodes.
+        """Return a copy of these settings with different voters, all of which must be configured nodes.
 
-        A master needs this while newly configured voters still catch up: its epoch then keeps the former ones.
+        A master uses this to keep the former voters for its epoch while newly configured ones catch up.
         """
         non_voters = frozenset((self.node, *self.workers)).difference(voters)
         return replace(self, non_voters=non_voters, min_nodes=min(self.min_nodes, len(voters)))

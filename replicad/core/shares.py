@@ -1,8 +1,8 @@
-"""The rule by which callers share whatever is limited, so that no caller can take all of it.
+"""Share a limited resource so that no single caller can exhaust it.
 
-A caller may take more while it holds less than three quarters of what the other callers leave. One caller thus leaves a
-quarter, two leave a sixteenth, and no number of callers needs to be known (Choudhury and Hahne, "Dynamic queue length
-thresholds for shared-memory packet switches", 1998).
+A caller may acquire more while it holds less than three quarters of the capacity not held by others. One caller thus
+leaves a quarter free and two leave a sixteenth, and the number of callers need not be known in advance (Choudhury and
+Hahne, "Dynamic queue length thresholds for shared-memory packet switches", 1998).
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ SHARE = 0.75
 
 
 class Shares:
-    """How much of one resource each caller holds."""
+    """Tracks how much of a resource each caller holds."""
 
     __slots__ = ("_held", "total")
 
@@ -23,20 +23,20 @@ class Shares:
         return self._held.get(caller, 0)
 
     def has_room(self, caller: str, limit: int) -> bool:
-        """Return whether the caller may take more, if all callers together may hold ``limit``."""
+        """Return whether the caller may acquire more, given a total capacity of ``limit``."""
         held = self._held.get(caller, 0)
         held_by_others = self.total - held
         return held < SHARE * (limit - held_by_others)
 
     def take(self, caller: str, amount: int = 1) -> None:
-        """Count an amount for the caller. This checks no limit; :meth:`has_room` does."""
+        """Charge ``amount`` to the caller unconditionally. Use :meth:`has_room` to check the limit."""
         self.total += amount
         held = self._held.get(caller, 0) + amount
         if held:
             self._held[caller] = held
         else:
-            self._held.pop(caller, None)  # callers that have left must not accumulate
+            self._held.pop(caller, None)  # do not accumulate entries for inactive callers
 
     def give(self, caller: str, amount: int = 1) -> None:
-        """Give back what the caller has taken."""
+        """Release an amount previously charged with :meth:`take`."""
         self.take(caller, -amount)

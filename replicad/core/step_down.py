@@ -1,15 +1,15 @@
-"""Decide when a master that still hears a majority gives way to another node (docs/understand/adr/0041).
+"""Decide when a faulty master should step down despite hearing from a majority (docs/understand/adr/0041).
 
-| evidence                                 | lasts for                  | the master                 |
-|------------------------------------------|----------------------------|----------------------------|
-| its disk is slow or full                 | two failover timeouts      | hands over to a successor  |
-| its certificate has expired              | two failover timeouts      | hands over to a successor  |
-| the other voters cannot call it          | two failover timeouts      | hands over to a successor  |
-| its pings reach no majority              | until a new stream has     | steps down                 |
-|                                          | failed too                 |                            |
+| evidence                          | must persist                       | action                   |
+|-----------------------------------|------------------------------------|--------------------------|
+| its disk is slow or full          | for two failover timeouts          | hand over to a successor |
+| its certificate has expired       | for two failover timeouts          | hand over to a successor |
+| the other voters cannot reach it  | for two failover timeouts          | hand over to a successor |
+| its pings do not reach a majority | until a new stream has also failed | step down                |
 
-All evidence comes from the :class:`~replicad.core.monitor.Monitor`, so no client can cause it. During the whole time,
-another node without a fault must be able to lead. A master gives way at most once in ``give_way_s``.
+All evidence comes from the :class:`~replicad.core.monitor.Monitor`, so clients cannot force a step-down. Another,
+healthy node must be able to take over throughout the period. A master steps down for a fault at most once per
+``step_down_interval_s``.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from replicad.core.settings import CoreSettings
 
 
 class Decision(NamedTuple):
-    """Why the master gives way, and to which worker; "" if it can only step down."""
+    """Why the master is stepping down, and its successor. ``to`` is "" if a handover is not possible."""
 
     why: str
     to: str
@@ -36,48 +36,48 @@ class _Evidence(NamedTuple):
 
 
 class StepDownPolicy:
-    """Times the evidence against one master."""
+    """Tracks how long each of the master's faults has persisted."""
 
-    def __init__(self, gave_way_at: float) -> None:
-        """``gave_way_at`` is when this process last gave way, in an earlier epoch."""
-        self.gave_way_at = gave_way_at
-        self._since: dict[str, float] = {}  # by kind of evidence: since when it has existed without a break
+    def __init__(self, stepped_down_at: float) -> None:
+        """``stepped_down_at`` is when this process last stepped down for a fault, in an earlier epoch."""
+        self.stepped_down_at = stepped_down_at
+        self._since: dict[str, float] = {}  # by kind: since when the fault has been continuously present
 
     def decide(
         self, settings: CoreSettings, voting: Sequence[Progress], observed: Observed, now: float
     ) -> Decision | None:
-        """Return a decision if the master must give way now. Call this at least once in ``check_s``."""
+        """Return a decision if the master must step down now. Call this at least every ``check_s``."""
         if not settings.elects:  # with manual failover, the master only reports its faults
             self._since = {}
             return None
         evidence_by_kind = _find_evidence(settings, voting, observed)
         self._since = {kind: self._since.get(kind, now) for kind in evidence_by_kind}
-        if now < self.gave_way_at + settings.give_way_s:
+        if now < self.stepped_down_at + settings.step_down_interval_s:
             return None
         for kind, evidence in evidence_by_kind.items():
             if now >= self._since[kind] + evidence.must_last_s:
-                self.gave_way_at = now
+                self.stepped_down_at = now
                 return evidence.decision
         return None
 
 
 def _find_evidence(settings: CoreSettings, voting: Sequence[Progress], observed: Observed) -> dict[str, _Evidence]:
-    """Return, by kind, what speaks against this master now and would be better with another one."""
+    """Return the master's current faults that a change of master would resolve, keyed by kind."""
     evidence = {}
     if fault := observed.fault_of(settings.node, settings):
         successor = switchover.successor(settings, voting, observed)
         if successor:
             evidence["fault"] = _Evidence(Decision(fault, successor), must_last_s=2 * settings.failover_s)
     if unreachable := _cut_off_from(settings, voting, observed):
-        # A ping can wait behind a client's large batch, but the first ping of a new stream cannot. So wait until the
-        # monitor has replaced the silent stream, and has had two checks for the new one.
+        # A ping can be queued behind a client's large batch, but the first ping on a new stream cannot. Wait until the
+        # monitor has replaced the silent stream and checked the new one twice.
         decision = Decision(f"its pings do not reach {', '.join(unreachable)}", to="")
         evidence["links"] = _Evidence(decision, must_last_s=settings.unhealthy_s + 2 * settings.check_s)
     return evidence
 
 
 def _cut_off_from(settings: CoreSettings, voting: Sequence[Progress], observed: Observed) -> list[str]:
-    """Return the voters that the master cannot call, if it has no majority without them, and another node has one."""
+    """Return the unreachable voters if they cost the master its majority while another node could form one."""
     names = [worker.name for worker in voting]
     reached = observed.reached_by(settings.node, names)
     if 1 + len(reached) >= settings.commit_quorum:

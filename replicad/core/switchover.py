@@ -1,14 +1,11 @@
-"""A planned switchover to another node, as the old master sees it (leadership transfer in Raft).
+"""The old master's side of a planned switchover (leadership transfer in Raft).
 
-The master refuses posts, waits until the target has its whole log, and sends it TimeoutNow. The target then opens a
-higher epoch. Until that epoch is promised, the old master keeps its own: if the target fails first, the old master
-accepts posts again.
+The master stops accepting posts, waits until the target has the entire log, and sends it TimeoutNow. The target then
+opens a higher epoch. The old master keeps its epoch until the new one is promised, so it can resume accepting posts if
+the target fails first.
 
-The functions here choose the target among ``voting``, the workers with a vote. A worker is *ready* if it is in sync and
-healthy. One with priority 0 in the config takes over only if an operator names it.
-
-An *epoch* is the term of one master. A *session* is the time of one stream from the master to a worker, so a new
-session number shows that the worker has reconnected.
+The functions in this module select the target from ``voting``, the workers that are voters. A worker is *ready* if it
+is in sync and healthy. A worker with priority 0 takes over only if an operator names it explicitly.
 """
 
 from __future__ import annotations
@@ -24,7 +21,7 @@ from replicad.core.ranking import MAX_LAG_RECORDS
 from replicad.core.settings import CoreSettings
 from replicad.errors import BadRequest, ServiceError, Unavailable
 
-NO_TICKET = 0  # for a switchover that the master starts by itself: no caller waits for its result
+NO_TICKET = 0  # marks an automatic switchover, for which no caller is waiting
 
 
 @dataclass(slots=True)
@@ -34,26 +31,26 @@ class OngoingSwitchover:
     ticket: int  # identifies the operator's request
     to: str  # the name of the target
     deadline: float
-    gives_way: bool = False  # the master has started it because of its own fault
+    is_for_fault: bool = False  # started by the master because of a local fault
     is_requested: bool = False  # TimeoutNow was sent to the target
-    session: int = 0  # the target's session in which it was sent
+    session: int = 0  # the session in which it was sent; a different number means that the target reconnected
 
     def request(self, target: Progress, epoch: int) -> Send:
         """Ask the target to take over from the master of ``epoch``.
 
-        ``Worker._timeout_now`` continues on the target. Here, :meth:`ended` follows when it has taken a higher epoch.
+        The target handles this in ``Worker._timeout_now``. Once it claims a higher epoch, :meth:`ended` is called.
         """
         self.is_requested = True
         self.session = target.session
         return Send(self.to, TimeoutNow(epoch))
 
     def check(self, target: Progress, now: float) -> str:
-        """Notice if the request must be repeated. Return why the switchover has failed; "" while it can succeed."""
+        """Check whether the request must be resent. Return why the switchover failed, or "" if it can succeed."""
         if self.is_requested and target.phase is Phase.REPLICATING and target.session != self.session:
-            self.is_requested = False  # it is back as a worker: TimeoutNow was lost, or its campaign failed
-        # After the request, the end of its session is no failure: a node hangs up when it campaigns.
+            self.is_requested = False  # it reconnected as a worker: TimeoutNow was lost or its campaign failed
+        # A disconnect after the request is expected, because a node closes its session when it campaigns.
         if not self.is_requested and target.phase is not Phase.REPLICATING:
-            return f"lost {self.to}: {target.detail}"
+            return f"lost connection to {self.to}: {target.detail}"
         if now < self.deadline:
             return ""
         if self.is_requested:
@@ -68,9 +65,9 @@ class OngoingSwitchover:
 
 
 def best(settings: CoreSettings, voting: Sequence[Progress]) -> str:
-    """Return the worker that is best suited as the next master; "" if none is ready, or all have priority 0.
+    """Return the worker best suited to be the next master, or "" if none is ready with a priority above 0.
 
-    As in an election, priority decides among the workers that have almost all records.
+    As in an election, the highest priority wins among the workers that are nearly up to date.
     """
     priority = {worker.name: settings.priority_of(worker.name) for worker in voting}
     willing = [worker for worker in voting if worker.is_ready and priority[worker.name]]
@@ -82,16 +79,16 @@ def best(settings: CoreSettings, voting: Sequence[Progress]) -> str:
 
 
 def successor(settings: CoreSettings, voting: Sequence[Progress], observed: Observed) -> str:
-    """Return the worker that takes over from a master that stops or gives way; "" if none can.
+    """Return the worker that should take over when the master stops or steps down, or "" if none can.
 
-    It must have no fault itself, and reach a majority of ready voters without that master.
+    The worker must be free of faults and able to reach a majority of ready voters without the old master.
     """
     ready = [worker for worker in voting if worker.is_ready]
     return best(settings, able_to_lead(settings, ready, observed)) if settings.elects else ""
 
 
 def able_to_lead(settings: CoreSettings, workers: Sequence[Progress], observed: Observed) -> list[Progress]:
-    """Return those of the workers that have no known fault, and make a majority with those that they can call."""
+    """Return the workers that have no known fault and can reach enough of ``workers`` to form a majority."""
     names = [worker.name for worker in workers]
     able = []
     for worker in workers:
@@ -108,14 +105,14 @@ def choose(to: str, settings: CoreSettings, voting: Sequence[Progress], *, tip: 
     ``to`` is the requested target, or "" for the :func:`best` worker. ``tip`` is the size of the master's log.
     """
     if not voting:
-        return BadRequest("no worker has a vote")
+        return BadRequest("there are no voting workers")
     candidates = [worker for worker in voting if not to or worker.name == to]
     if not candidates:
         names = ", ".join(worker.name for worker in voting)
-        return BadRequest(f"{to!r} is not a worker with a vote; use one of: {names}")
+        return BadRequest(f"{to!r} is not a voting worker; use one of: {names}")
     ready = [worker.name for worker in candidates if worker.is_ready]
     if not ready:
-        subject = f"{to} is not" if to else "no worker with a vote is"
+        subject = f"{to} is not" if to else "no voting worker is"
         why = "; ".join(
             f"{worker.name} is {worker.shown_health}, {tip - worker.acked_size} records behind: {_fault(worker)}"
             for worker in candidates
@@ -123,7 +120,7 @@ def choose(to: str, settings: CoreSettings, voting: Sequence[Progress], *, tip: 
         return Unavailable(f"{subject} connected and healthy ({why})")
     target = to or best(settings, voting)
     if not target:
-        return Unavailable(f"all healthy workers have priority 0; name one of: {', '.join(ready)}")
+        return Unavailable(f"all healthy workers have priority 0; specify one of: {', '.join(ready)}")
     return target
 
 
@@ -134,7 +131,7 @@ def _fault(worker: Progress) -> str:
     if worker.expired:
         return "its certificate has expired"
     if worker.unfit:
-        return "its disk is full or damaged, or it is stopping"
+        return "its disk is full or corrupt, or it is stopping"
     if worker.disk:
         return f"its disk is {worker.disk}"
-    return worker.fault or worker.detail or "it does not keep up"
+    return worker.fault or worker.detail or "it is lagging"

@@ -1,16 +1,13 @@
-"""Decide when a master must step down because it makes no progress (docs/understand/adr/0029).
+"""Decide when a master must step down for lack of progress (docs/understand/adr/0029).
 
-| cause    | the master has waited for                  | applies                      |
-|----------|--------------------------------------------|------------------------------|
-| OPENING  | the next step of opening its epoch         | always                       |
-| MAJORITY | a sign of life of a majority of the voters | only with automatic failover |
-| DISK     | a write to its own disk                    | only with automatic failover |
+| cause    | the master is waiting for          | applies                      |
+|----------|------------------------------------|------------------------------|
+| OPENING  | the next step in opening its epoch | always                       |
+| MAJORITY | contact with a majority of voters  | only with automatic failover |
+| DISK     | a write to its own disk            | only with automatic failover |
 
-Progress moves these deadlines with almost every event. So they are computed again only when the earliest known one has
-come (``check_at``).
-
-A new master *opens* its epoch (its term) by collecting the votes of a majority and the records that it lacks. Only then
-does it accept posts.
+Almost every event extends these deadlines, so they are recomputed only when the earliest known one (``check_at``) is
+reached.
 """
 
 from __future__ import annotations
@@ -35,13 +32,13 @@ class _Cause(Enum):
 class MissedDeadline(NamedTuple):
     """Why the master must step down."""
 
-    event: str  # the name for the node's own log
+    event: str  # the log event name
     text: str
-    gave_up: bool  # the fault may be this node's own, so the others go first in the next election
+    gave_up: bool  # this node may be at fault, so it ranks last in the next election
 
 
 class Watchdog:
-    """Keeps the deadlines of one master. ``opening`` is None in all methods once the epoch is open."""
+    """Tracks a master's deadlines. In all methods, ``opening`` is None once the epoch is open."""
 
     def __init__(self, replication: Replication, writes: PendingWrites) -> None:
         self._replication = replication
@@ -67,26 +64,26 @@ class Watchdog:
         if cause is _Cause.MAJORITY:
             heard_at = self._majority_heard_at()
             silent = ", ".join(worker.name for worker in self._replication.voting if worker.heard_at <= heard_at)
-            text = f"no majority of the voters for {now - heard_at:.1f} s; missing: {silent}"
+            text = f"no contact with a majority of voters for {now - heard_at:.1f} s; missing: {silent}"
             return MissedDeadline("no_majority", text, gave_up=opening is not None)
         if cause is _Cause.DISK:
-            text = f"a write to this node's disk has not finished for {self._writes.waited_s(now):.1f} s"
+            text = f"a write to this node's disk has been pending for {self._writes.waited_s(now):.1f} s"
         else:
             text = f"epoch {self._replication.epoch} did not open: {detail}"
         return MissedDeadline("leadership_abandoned", text, gave_up=True)
 
     def _deadlines(self, opening: Opening | None) -> dict[_Cause, float]:
-        """Return, for each cause that applies now, when the master must step down unless it makes progress."""
+        """Return the step-down deadline for each cause that currently applies."""
         settings = self._replication.settings
         deadlines = {_Cause.OPENING: opening.progress_at + settings.unhealthy_s if opening else NEVER}
-        # An opening that needs all voters may have only new ones, and these never count as heard.
+        # When all voters are required, they may all be recovering, and contact with such voters is never counted.
         if settings.elects and not (opening and opening.lead.needs_all):
-            # It ends one heartbeat early, before the other voters can have elected another master.
+            # Step down one heartbeat early, before the other voters can elect a new master.
             deadlines[_Cause.MAJORITY] = self._majority_heard_at() + settings.failover_s - settings.heartbeat_s
             if self._writes.batches and not self._writes.no_space:  # a full disk leads to a switchover instead
                 deadlines[_Cause.DISK] = self._writes.progress_at + HUNG_DISK_TIMEOUTS * settings.failover_s
         return deadlines
 
     def _majority_heard_at(self) -> float:
-        """Return when a majority was last heard. A new master counts from its own start."""
+        """Return when a majority was last heard from, or when this master started if that is later."""
         return max(self._replication.majority_heard_at(), self._started_at)

@@ -1,22 +1,20 @@
-"""The worker's machine: it follows one master, checks its batches, and acknowledges what is on disk.
+"""The worker state machine, which follows a master, verifies its batches and acknowledges them once stored.
 
-A *session* begins with the master's Prepare. The worker writes to disk that it promises the master's epoch (its term as
-master), and answers Promise, with the size and root of its log. The master then aligns that log with its own and sends
-batches (:mod:`replicad.core.replica`). The worker answers Ack with the size that it has on disk.
+A session starts with the master's Prepare. The worker persists its promise for the master's epoch and responds with
+Promise, which includes the size and root of its log. The master then aligns that log with its own and sends batches
+(:mod:`replicad.core.replica`), which the worker acknowledges with its stored size.
 
-1. A master with an epoch below the promised one is refused, and changes nothing.
-2. Promise is sent only when the promise, and the whole log that it describes, are on disk.
+1. A master whose epoch is below the promised one is rejected without any change of state.
+2. Promise is sent only after both the promise and the entire log that it describes are on disk.
 3. Ack(size) is sent only after all records below ``size`` are on disk.
 
-A node with a new or restored disk is *partial*: it may have forgotten records and promises. It counts in no majority
-until a master has sent it the log and declares it *whole*.
+A node with a new or restored disk may have forgotten records and promises, so it does not count toward a majority until
+a master has sent it the log and declared it recovered.
 
-After each event, the worker asks its :class:`Election` whether this node must become the master.
+After every event, the worker consults its :class:`Election` to decide whether to campaign. A node is *unfit* while it
+is ineligible to become master, for example because its disk is full.
 
-The log's *tip* is its size with the records that are not on disk yet. A *base* stands for the records that retention
-has dropped. A node is *unfit* while it must not become the master, for example with a full disk.
-
-In this file, a session whose ``stream`` is "" has ended, or has never begun.
+A session whose ``stream`` is "" is either closed or was never started.
 """
 
 from __future__ import annotations
@@ -87,11 +85,11 @@ from replicad.log.limits import FORMAT
 from replicad.log.results import FrameResult
 from replicad.log.state import Membership, StoreState
 
-_CACHE_BYTES = 0  # a worker sends its log to no other node
+_CACHE_BYTES = 0  # a worker does not replicate to other nodes
 
 
 class Worker:
-    """The worker's state machine. Each incoming stream is a separate peer; the last accepted Prepare selects one."""
+    """The worker state machine. It follows the incoming stream whose Prepare it accepted most recently."""
 
     def __init__(
         self,
@@ -101,7 +99,7 @@ class Worker:
         keyring: Keyring,
         follow: Follow | None = None,
     ) -> None:
-        """``follow`` is the effect with which this node stepped down as master; None at the start of the process."""
+        """``follow`` is the effect with which this node stepped down as master, or None at process startup."""
         self.settings = settings
         self.state = State.WAITING
         self._detail = follow.detail if follow else "no master has connected yet"
@@ -154,26 +152,26 @@ class Worker:
 
     @property
     def detail(self) -> str:
-        """The status text. Without a master, it says why this node does not campaign."""
+        """The status message. If there is no master, it explains why this node is not campaigning."""
         return "; ".join(text for text in (self._detail, self.election.obstacle) if text)
 
     def known_master(self, now: float) -> str:
-        """Return the name of the master while this node hears it, else ""."""
+        """Return the master's name, or "" if this node is not in contact with a master."""
         return self.election.master if self.election.hears_master(now) else ""
 
-    def gets_log(self, now: float) -> bool:
-        """Return whether a master sends this node its log. It is not enough that a master answers its pre-votes."""
+    def is_replicating(self, now: float) -> bool:
+        """Return whether this node is replicating from a master. Replies to pre-votes alone do not count."""
         has_session = self.state is State.FOLLOWING and bool(self._session.stream)
         return has_session and now < self.last_heard + self.settings.suspect_s
 
     def is_in_sync(self, now: float) -> bool:
-        """Return whether this node has the committed log, and stores new records in time."""
+        """Return whether this node has all committed records and is keeping up with new ones."""
         is_fit = not (self.log.membership.partial or self.election.unfit or self._observed.disk_of(self.settings.node))
-        return self.gets_log(now) and self._session.has_caught_up and self._session.keeps_up and is_fit
+        return self.is_replicating(now) and self._session.has_caught_up and self._session.keeps_up and is_fit
 
     @property
-    def can_call_master(self) -> bool:
-        """Whether this node's own stream to the master works. The log arrives on another one."""
+    def can_reach_master(self) -> bool:
+        """Whether the outgoing stream to the master works. Replication uses a separate, incoming stream."""
         return bool(self._observed.reached_by(self.settings.node, [self.master]))
 
     @property
@@ -181,22 +179,22 @@ class Worker:
         return self.election.observed
 
     def _observe(self, event: Observed) -> list[Effect]:
-        """Keep the nodes' latest reports about their health, by which the election ranks this node."""
+        """Store the latest health reports, which the election uses to rank this node."""
         self.election.observed = event
         return []
 
     def start(self, *, now: float, wall_ms: int) -> list[Effect]:
-        """Return the first effects. The only voter of a cluster campaigns at once."""
+        """Return the initial effects. A cluster's sole voter campaigns immediately."""
         del wall_ms  # only a master timestamps records
         self._now = now
         self.election.start(now, expects_master=bool(self._promise_holder))
         return self._elect()
 
     def step(self, event: Event, *, now: float, wall_ms: int) -> list[Effect]:
-        """Return the effects of an event. ``now`` is monotonic, in seconds."""
+        """Handle an event and return its effects. ``now`` is monotonic time in seconds."""
         del wall_ms
         self._now = now
-        if isinstance(event, RolledBack):  # the last event: no campaign may follow
+        if isinstance(event, RolledBack):  # the final event, which must not trigger a campaign
             return self._rolled_back(event)
         return self._handlers[type(event)](event) + self._elect()
 
@@ -208,7 +206,7 @@ class Worker:
     # --- the session -------------------------------------------------------------------------------
 
     def _frame(self, event: FrameArrived) -> list[Effect]:
-        """Handle a frame of any stream. One of the current session also shows that the master lives."""
+        """Handle a frame from any stream. Frames in the current session also show that the master is alive."""
         frame = event.frame
         handler = self._session_handlers.get(type(frame))
         if handler is None:
@@ -230,31 +228,31 @@ class Worker:
                 return self._prepare(peer, prepare)
             case PreVote() as pre_vote:
                 reply = self.election.own_reply(self._now, epoch=self.epoch, promised_to=self.master)
-                refusal = election_rules.caller_refusal(self.settings, self.log, pre_vote)
-                return [Send(peer, refusal or replace(reply, asked_ms=pre_vote.uptime_ms))]
-            case PreVoteReply() as reply if peer == reply.node:  # else another node answers at that address
+                rejection = election_rules.caller_rejection(self.settings, self.log, pre_vote)
+                return [Send(peer, rejection or replace(reply, asked_ms=pre_vote.uptime_ms))]
+            case PreVoteReply() as reply if peer == reply.node:  # otherwise a different node is at that address
                 self.election.replied(reply, self._now)
             case Refused("fork") if peer == self._session.stream:
                 return [Forked(self.master)]
-            case Refused() as refusal if peer in self.settings.workers:  # the answer to a PreVote of this node
-                self.election.poll.refused(peer, refusal)
-                return [Hangup(peer, refusal.text)]
+            case Refused() as rejection if peer in self.settings.workers:  # the response to this node's PreVote
+                self.election.poll.rejected(peer, rejection)
+                return [Hangup(peer, rejection.text)]
         return []
 
     def _prepare(self, peer: str, prepare: Prepare) -> list[Effect]:
-        """Accept a master and promise its epoch, or refuse it."""
-        if refusal := election_rules.caller_refusal(self.settings, self.log, prepare):
-            return self._refuse(peer, prepare.master, refusal.reason, refusal.text)
-        if fault := election_rules.epoch_refusal(prepare, epoch=self.epoch, promised_to=self.master):
-            return self._refuse(peer, prepare.master, "epoch", fault)
+        """Accept a master and promise its epoch, or reject it."""
+        if rejection := election_rules.caller_rejection(self.settings, self.log, prepare):
+            return self._reject(peer, prepare.master, rejection.reason, rejection.text)
+        if fault := election_rules.epoch_rejection(prepare, epoch=self.epoch, promised_to=self.master):
+            return self._reject(peer, prepare.master, "epoch", fault)
         effects = self._begin_session(peer, prepare)
         if prepare.epoch != self.epoch:
-            effects += self.election.drop_request(f"{prepare.master} has become the master meanwhile")
+            effects += self.election.drop_request(f"{prepare.master} became the master in the meantime")
         effects += self._store_promise(prepare)
         return effects + self._send_promise()
 
     def _begin_session(self, peer: str, prepare: Prepare) -> list[Effect]:
-        """Make this stream the master's, and end the one before it."""
+        """Start a session on this stream and close the previous master stream."""
         effects: list[Effect] = []
         if self._session.stream and self._session.stream != peer:
             effects.append(Hangup(self._session.stream, "replaced by a newer stream"))
@@ -266,11 +264,11 @@ class Worker:
         return effects
 
     def _store_promise(self, prepare: Prepare) -> list[Effect]:
-        """Write the promise to disk, unless the same master has only reconnected.
+        """Persist the promise, unless the same master has merely reconnected.
 
-        The disk answers in :meth:`_promise_stored`, which then sends the Promise.
+        :meth:`_promise_stored` sends the Promise once the write completes.
         """
-        # Only a node without records gets this far with another log id. It joins that log as a new member.
+        # Only an empty node gets this far with a different log ID. It joins the master's log as a new member.
         partial = self._membership.partial or self._membership.log_id != prepare.log_id
         membership = Membership(prepare.log_id, partial)
         if prepare.epoch == self.epoch and prepare.master == self.master and membership == self._membership:
@@ -280,39 +278,39 @@ class Worker:
         self._membership = membership
         effects: list[Effect] = [StorePromise(self.epoch, self.master, membership)]
         if partial:
-            text = "this node's disk is new or restored: it counts in no majority until it is in sync"
+            text = "this node's disk is new or restored: it does not count toward a majority until it is in sync"
             effects.append(LogEvent("info", "partial", text, {"peer": self.master, "epoch": self.epoch}))
         return effects
 
-    def _refuse(self, peer: str, master: str, reason: str, text: str) -> list[Effect]:
-        """Refuse a Prepare. The answer names this node's promise, so an outdated master learns of its successor."""
-        note = LogEvent("warning", "refused", f"refused a master: {text}", {"peer": master, "reason": reason})
-        return [note, Send(peer, Refused(reason, text, self.epoch, self._promise_holder)), Hangup(peer, reason)]
+    def _reject(self, peer: str, master: str, reason: str, text: str) -> list[Effect]:
+        """Reject a Prepare. The response includes this node's promise, so a stale master learns of its successor."""
+        log_event = LogEvent("warning", "refused", f"rejected a master: {text}", {"peer": master, "reason": reason})
+        return [log_event, Send(peer, Refused(reason, text, self.epoch, self._promise_holder)), Hangup(peer, reason)]
 
     def _promise_stored(self, event: PromiseStored) -> list[Effect]:
-        """Tell the master what is on disk now: the promise of its epoch, or that this node is whole."""
+        """Notify the master that the promise, or this node's recovered state, is now on disk."""
         self._epoch_on_disk = max(self._epoch_on_disk, event.epoch)
         has_become_whole = self.log.membership.partial and not event.membership.partial
         self.log.membership = event.membership
         if not has_become_whole:
             return self._send_promise()
-        note = LogEvent("info", "whole", "this node is in sync, and counts from now on", {"size": self.log.stored_size})
+        log_event = LogEvent("info", "whole", "this node has recovered and is in sync", {"size": self.log.stored_size})
         if self._session.stream and self._session.promise_sent:
-            return [note, self._ack()]
-        return [note, *self._send_promise()]
+            return [log_event, self._ack()]
+        return [log_event, *self._send_promise()]
 
     @property
     def _is_writing(self) -> bool:
-        """Whether the log or the promise in memory still differs from that on disk."""
+        """Whether the log or the promise has changes that are not yet on disk."""
         log = self.log
         if log.stored_size < log.tip or self._replica.is_truncating:
             return True
         return self._epoch_on_disk < self.epoch or log.membership != self._membership
 
     def _send_promise(self) -> list[Effect]:
-        """Send Promise once the promise and all earlier batches are on disk.
+        """Send Promise, once per session, as soon as the promise and all earlier batches are on disk.
 
-        Any write may be the last one that it waits for, so the handler of each calls this. A session gets one Promise.
+        Every write completion handler calls this, because any write may be the last one outstanding.
         """
         if self._is_writing or not self._session.stream or self._session.promise_sent:
             return []
@@ -338,13 +336,13 @@ class Worker:
         ]
 
     def _end_session(self, reason: str, text: str) -> list[Effect]:
-        """Refuse the master's last frame, which has changed nothing, and wait for a new stream."""
+        """Reject the master's last frame, which had no effect, and wait for a new stream."""
         peer = self._session.stream
         if not peer:
             return []
         self._session.stream = ""
         self.state = State.WAITING
-        self._detail = f"ended the stream of master {self.master}: {text}"
+        self._detail = f"closed the stream from master {self.master}: {text}"
         return [
             LogEvent("error", "refused", self._detail, {"peer": self.master, "reason": reason, "size": self.log.tip}),
             Send(peer, Refused(reason, text, self.epoch, self._promise_holder)),
@@ -353,7 +351,7 @@ class Worker:
         ]
 
     def _peer_up(self, event: PeerUp) -> list[Effect]:
-        """Use a stream that this node has opened for pre-votes. Only these streams have the names of nodes."""
+        """Register an outgoing stream for pre-votes. Only outgoing streams are named after nodes."""
         if event.peer in self.settings.workers:
             self.election.poll.up(event.peer)
         return []
@@ -366,19 +364,22 @@ class Worker:
         self._session.stream = ""
         self.election.lost_master(self._now)
         self.state = State.WAITING
-        self._detail = f"lost {self.master}: {event.reason}"
-        note = LogEvent("warning", "peer_lost", self._detail, {"peer": self.master, "epoch": self.epoch})
-        return [note, StateChanged(self.state, self._detail)]
+        self._detail = f"lost connection to {self.master}: {event.reason}"
+        log_event = LogEvent("warning", "peer_lost", self._detail, {"peer": self.master, "epoch": self.epoch})
+        return [log_event, StateChanged(self.state, self._detail)]
 
     def _tick(self, _: Tick) -> list[Effect]:
-        """End the session of a silent master: a broken connection may never report an error."""
+        """Close the session if the master is silent, because a broken connection may never report an error."""
         if not self._session.stream or self._now < self.last_heard + self.settings.unhealthy_s:
             return []
         reason = f"silent for {self._now - self.last_heard:.1f} s"
         return [Hangup(self._session.stream, reason), *self._peer_down(PeerDown(self._session.stream, reason))]
 
     def _rolled_back(self, event: RolledBack) -> list[Effect]:
-        """End the session and a requested campaign. The monitor has hung up, and starts the next machine."""
+        """Abandon the session and any requested campaign.
+
+        The monitor has already closed the streams and will start the next state machine.
+        """
         self._session.stream = ""
         self.state = State.WAITING
         self._detail = event.text
@@ -394,7 +395,7 @@ class Worker:
     # --- the log -----------------------------------------------------------------------------------
 
     def _heartbeat(self, frame: Heartbeat) -> list[Effect]:
-        """Take the master's news, and answer to show that this node still follows it."""
+        """Apply a heartbeat and acknowledge it to show that this node is still following the master."""
         self._session.probe = max(self._session.probe, frame.probe)
         self._session.keeps_up = not frame.out_of_sync
         self.master_can_commit = not frame.cannot_commit
@@ -405,13 +406,13 @@ class Worker:
         return [self._ack()]
 
     def _ack(self) -> Effect:
-        """Report the size on disk, or 0 while the records here may differ from the master's."""
+        """Acknowledge the stored size, or 0 while the local log may still differ from the master's."""
         size = self.log.stored_size if self._replica.agrees else 0
         ack = Ack(size, self._session.probe, self.log.membership.partial, bool(self.election.unfit))
         return Send(self._session.stream, ack)
 
     def _stored(self, event: Stored) -> list[Effect]:
-        """Acknowledge records. If they came from an earlier session, a new one's Promise may be waiting for them."""
+        """Acknowledge stored records, or send a Promise that was waiting for an earlier session's writes."""
         self.log.stored(event.size)
         if not self._session.stream or not self._session.promise_sent:
             return self._send_promise()
@@ -419,14 +420,14 @@ class Worker:
         return [self._ack()]
 
     def _store_failed(self, event: StoreFailed) -> list[Effect]:
-        """Reset the log to what is on disk, and end the session: the master sends the rest again in the next one."""
+        """Reset the log to match the disk and close the session. The master resends the rest after reconnecting."""
         self.log.reset(event.tree, event.last_epoch, event.epoch_record)
         if not self._session.promise_sent:  # the batch came from an earlier session
             return self._send_promise()
         return self._end_session("full", event.text)
 
     def _tail_dropped(self, event: TailDropped) -> list[Effect]:
-        """Continue with what has waited for a truncation: the master's base, or the Promise of a new session."""
+        """After a truncation, install the pending log base or send the new session's Promise."""
         effects = self._replica.tail_dropped(event)
         if not self._session.stream or self._session.base is None:
             return effects + self._send_promise()
@@ -436,24 +437,24 @@ class Worker:
             return effects + self._end_session(exc.reason, str(exc))
 
     def _base_stored(self, event: BaseStored) -> list[Effect]:
-        """Adopt the new log. A session that has begun during the write has waited for it with its Promise."""
+        """Adopt the new log and, if a session started during the write, send its delayed Promise."""
         return self._replica.base_stored(event) + self._send_promise()
 
     # --- becoming the master -----------------------------------------------------------------------
 
     def _elect(self) -> list[Effect]:
-        """Take part in the election. If this node campaigns, end the stream of the master that it followed."""
+        """Run the election logic, closing the former master's stream if this node campaigns."""
         election = self.election
         now = self._now
-        effects = election.ask(now)
+        effects = election.send_pre_votes(now)
         if election.request or not election.hears_master(now):
             effects += election.decide(now, epoch=self.epoch, promised_to=self.master, is_writing=self._is_writing)
         if effects and isinstance(effects[-1], Lead) and self._session.stream:
-            effects.insert(-1, Hangup(self._session.stream, "campaigns"))  # Lead must stay the last effect
+            effects.insert(-1, Hangup(self._session.stream, "campaigning"))  # Lead must remain the last effect
         return effects
 
     def _timeout_now(self, frame: TimeoutNow) -> list[Effect]:
-        """Campaign, as the master asks: this node has the master's whole log."""
+        """Campaign at the master's request, which implies that this node has the master's entire log."""
         if frame.epoch != self.epoch:
             return []
         if (error := self.promotion_error(accept_data_loss=False)) is not None:
@@ -466,7 +467,7 @@ class Worker:
         """Return why this node cannot be promoted to master; None if it can."""
         node = self.settings.node
         if node in self.settings.non_voters:
-            return BadRequest(f"{node} has no vote, and only a voter can be the master: see `nodes` in its config")
+            return BadRequest(f"{node} is not a voter, so it cannot become the master: see `nodes` in its config")
         why = self.election.unfit
         if not why and self.log.membership.partial:
             why = "its disk is new or restored, and it is not in sync yet"
@@ -475,20 +476,20 @@ class Worker:
         return None
 
     def _promote(self, event: Promote) -> list[Effect]:
-        """Pass an operator's promotion to the election, which first asks the other nodes."""
+        """Pass an operator's promotion to the election, which polls the other nodes first."""
         if (error := self.promotion_error(accept_data_loss=event.accept_data_loss)) is not None:
             return [LogEvent("warning", "cannot_become_master", error.message, {})]
         self.election.requested(event, self._now)
         return []
 
     def _set_unfit(self, event: Unfit) -> list[Effect]:
-        """Record whether this node may lead. Tell the master at once, because it chooses its successor by that."""
+        """Record whether this node is eligible, and notify the master immediately so it can choose a successor."""
         self.election.unfit = event.reason
         return [self._ack()] if self._session.stream and self._session.promise_sent else []
 
     @property
     def _promise_holder(self) -> str:
-        """The node to report as the holder of this node's promise; "" if it is this node, which has stepped down."""
+        """The node to report as holding this node's promise, or "" if this node held it and has stepped down."""
         return "" if self.master == self.settings.node else self.master
 
     def _no_master(self) -> Unavailable:

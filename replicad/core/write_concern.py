@@ -1,4 +1,4 @@
-"""Write concerns: on how many voters a post must be on disk before it is answered, and the posts that wait for it."""
+"""Parse write concerns and track the posts that are waiting for them to be met."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ from collections.abc import Iterable
 from replicad.errors import BadRequest
 from replicad.log.voters import commit_quorum
 
-_MAX_DIGITS = 4  # a client's text is not converted to a number if it is longer
+_MAX_DIGITS = 4  # longer client input is not parsed as a number
 _SPARE_ENTRIES = 1024  # a heap this small is not worth rebuilding
 
 
 def resolve(text: str, *, voters: int) -> int:
-    """Return the number of nodes for a write concern, in a cluster with so many voters.
+    """Return the number of nodes that a write concern requires in a cluster of ``voters`` voters.
 
-    ``text`` is a number, "majority" or "all". Raises BadRequest for anything else, and for more nodes than there are.
+    ``text`` must be "majority", "all" or a number no greater than ``voters``. Raises BadRequest otherwise.
     """
     if text == "majority":
         return commit_quorum(voters)
@@ -29,14 +29,14 @@ def resolve(text: str, *, voters: int) -> int:
 
 
 class Waiting:
-    """Tickets that wait until ``nodes`` voters have the log up to ``size`` on disk, or until their deadline.
+    """Post tickets waiting for ``nodes`` voters to store the log up to ``size``, or for their deadline.
 
-    1. Each ticket is returned once, by :meth:`reached` or by :meth:`expired`.
-    2. A ticket that waits for many nodes never delays one that waits for fewer.
+    1. Each ticket is returned once, by either :meth:`reached` or :meth:`expired`.
+    2. A ticket that requires many nodes never delays one that requires fewer.
 
-    A ticket is the number of a post. Each is in two heaps, one by size and one by deadline. An entry cannot be removed
-    cheaply from the middle of a heap. So a ticket that ends is only removed from ``_open``, and its entries are skipped
-    later. They are plain tuples, because each post creates two.
+    Each ticket is in two heaps, ordered by size and by deadline. Removing an entry from the middle of a heap is
+    expensive, so a finished ticket is removed only from ``_open`` and its heap entries are skipped later. The entries
+    are plain tuples because every post creates two.
     """
 
     __slots__ = ("_by_nodes", "_deadlines", "_open")
@@ -44,7 +44,7 @@ class Waiting:
     def __init__(self) -> None:
         self._by_nodes: dict[int, list[tuple[int, int]]] = {}  # for each write concern, a heap of (size, ticket)
         self._deadlines: list[tuple[float, int]] = []  # a heap of (deadline, ticket)
-        self._open: set[int] = set()  # the tickets that still wait
+        self._open: set[int] = set()  # tickets that are still waiting
 
     def __len__(self) -> int:
         return len(self._open)
@@ -55,7 +55,7 @@ class Waiting:
         heapq.heappush(self._deadlines, (deadline, ticket))
 
     def reached(self, sizes: Iterable[int]) -> list[int]:
-        """Remove and return the tickets that are met. ``sizes[n - 1]`` is the size that n voters have on disk."""
+        """Remove and return the satisfied tickets. ``sizes[n - 1]`` is the size that n voters have on disk."""
         met = []
         for nodes, size in enumerate(sizes, start=1):
             heap = self._by_nodes.get(nodes)
@@ -70,7 +70,7 @@ class Waiting:
         return met
 
     def expired(self, now: float, *, at_most: float = float("inf")) -> list[int]:
-        """Remove and return the tickets whose deadline has passed, the earliest first."""
+        """Remove and return the tickets whose deadline has passed, earliest first."""
         late: list[int] = []
         while self._deadlines and len(late) < at_most:
             deadline, ticket = self._deadlines[0]
@@ -84,7 +84,7 @@ class Waiting:
         return late
 
     def next_deadline(self) -> float:
-        """Return when the next ticket expires; infinity if none waits."""
+        """Return when the next ticket expires, or infinity if none is waiting."""
         while self._deadlines:
             deadline, ticket = self._deadlines[0]
             if ticket in self._open:
@@ -106,7 +106,7 @@ class Waiting:
         return left
 
     def _compact_heaps(self) -> None:
-        """Rebuild heaps in which most tickets are closed, so that memory stays in proportion to the open ones."""
+        """Rebuild heaps that are mostly stale, to keep memory use proportional to the number of waiting tickets."""
         max_entries = 2 * len(self._open) + _SPARE_ENTRIES
         if len(self._deadlines) > max_entries:
             self._deadlines = [(deadline, ticket) for deadline, ticket in self._deadlines if ticket in self._open]

@@ -1,1 +1,1 @@
-"""The daemon that systemd starts: start, reload, stop."""
+"""The node daemon run by systemd: startup, reload and shutdown."""

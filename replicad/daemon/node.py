@@ -1,7 +1,7 @@
-"""A running node: connects the runtime, the transport and the services, starts them, and stops them in order.
+"""Wire up a node's runtime, transport and services, and start and stop them in order.
 
-The *runtime* runs the node's state *machine*, a Worker or a Master, and calls back into this module for what the core
-cannot know: the next machine after a change of role, and what to do about a fatal error.
+The runtime drives the node's state machine, a Worker or a Master. It calls back into this module for tasks outside the
+core's scope: creating the next state machine after a role change, and handling fatal errors.
 """
 
 from __future__ import annotations
@@ -62,15 +62,15 @@ from replicad.transport.peers.dialer import Peers
 from replicad.transport.server import Server
 from replicad.wire.frames import encode_batch
 
-CHECK_S = 1.0  # between checks of the disk and the links
-SWITCHOVER_S = 2.0  # for the switchover of a master that stops
+CHECK_S = 1.0  # interval between disk and link checks
+SWITCHOVER_S = 2.0  # timeout for the switchover when a master shuts down
 STRONG_TOKEN_CHARS = 32
 
 _log = get_logger("replicad")
 
 
 class Node:
-    """The runtime and everything around it."""
+    """A running node, consisting of the runtime, the transport and the services."""
 
     def __init__(
         self,
@@ -83,19 +83,19 @@ class Node:
         config_file: str,
         reload_requested: asyncio.Event,
     ) -> None:
-        """``config_file`` is read again when ``reload_requested`` is set."""
+        """Set up the node. ``config_file`` is reloaded whenever ``reload_requested`` is set."""
         data_dir = Path(setup.config.data_dir)
         self._live = LiveConfig(setup.config, tuning)
         self._store = store
-        #: Gets the error that stops the node, or None at a signal.
+        #: Resolves to the error that stops the node, or to None if a signal stops it.
         self._ending: asyncio.Future[BaseException | None] = asyncio.get_running_loop().create_future()
-        self._damage = KnownCorruption(log=_log, changed=self._update_fitness)
+        self._corruption = KnownCorruption(log=_log, changed=self._update_fitness)
         self._runtime = Runtime(
             machine,
             store,
             probe_disk=DiskProbe(data_dir),
             fork=ForkMark(data_dir),
-            damaged=self._damage.found,
+            on_corruption=self._corruption.found,
             quarantine=self._quarantine,
             next_machine=self._next_machine,
             role_changed=self._on_role_change,
@@ -133,7 +133,7 @@ class Node:
             self._context,
             store=store,
             signer=setup.signer,
-            damage=self._damage,
+            corruption=self._corruption,
             gate=self._gate,
             forwarder=self._forwarder,
             peers=self._peers,
@@ -144,7 +144,7 @@ class Node:
     # --- start --------------------------------------------------------------------------------------------------------
 
     async def run(self) -> int:
-        """Start, wait for the end, and stop. Return the exit code."""
+        """Start the node, run it until shutdown, and return the exit code."""
         loop = asyncio.get_running_loop()
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self._end, None)
@@ -153,7 +153,8 @@ class Node:
         self._warn_without_tokens()
         _warn_of_short_token(self._live.config)
 
-        # These run to the very end: open posts need the other nodes, and systemd must hear of a long stop.
+        # These tasks keep running during shutdown, because in-flight posts depend on the other nodes and systemd must
+        # be notified if the shutdown is slow.
         lasting_tasks = [
             self._start_task(self._supervision.run()),
             self._start_task(listening.watch_file_descriptors(self._runtime.set_no_files)),
@@ -166,14 +167,14 @@ class Node:
         fault = await self._ending
         ready_without_master.cancel()
         await self._stop(fault, server, service_tasks)
-        await _cancel(lasting_tasks)  # after the runtime's end: the end of their streams must not be handled or logged
+        await _cancel(lasting_tasks)  # last, so that the runtime does not handle or log the closing of their streams
         _log.info("stopped", "", size=self._runtime.log.stored_size, commit_size=self._runtime.log.commit_size)
         if fault is None:
             return ExitCode.OK
         return fault.exit_code if isinstance(fault, ReplicadError) else ExitCode.FAILED
 
     async def _open_ports(self) -> Server:
-        """Begin to serve gRPC and the metrics. Raises BusyError, after it has closed everything."""
+        """Start serving gRPC and metrics. On failure, closes everything and raises BusyError."""
         services = self._services
         server = Server(self._live, services.methods(), gate=self._gate, forwarder=self._forwarder, tls=self._tls)
         try:
@@ -191,28 +192,31 @@ class Node:
         return task
 
     def _on_task_done(self, task: asyncio.Task[None]) -> None:
-        """Stop the node if a background task failed: it would do only half its work."""
+        """Stop the node if a background task has failed, rather than keep running partially broken."""
         if not task.cancelled() and (exc := task.exception()) is not None:
             self._fatal(exc)
 
     def _warn_without_tokens(self) -> None:
-        """Warn if no tokens are configured. Without TLS the node then accepts every client, and with TLS none."""
+        """Warn if no tokens are configured, in which case all clients are accepted (or, with TLS, rejected)."""
         if not self._gate.access.principals.is_open:
             return
         if self._tls is None:
             text = (
-                "no tokens_file and no AUTH_TOKEN: every program on this machine can post, read and replicate; "
-                "set one of them"
+                "neither tokens_file nor AUTH_TOKEN is set, so any program on this machine can post, read and "
+                "replicate; set one of them"
             )
             _log.warning("authentication_disabled", text)
         else:
-            text = "no tokens_file and no AUTH_TOKEN: every client is refused, even with a certificate; set one of them"
+            text = (
+                "neither tokens_file nor AUTH_TOKEN is set, so all clients are rejected, even with a certificate; "
+                "set one of them"
+            )
             _log.warning("no_client_credentials", text)
 
-    # --- while it runs ------------------------------------------------------------------------------------------------
+    # --- running ------------------------------------------------------------------------------------------------------
 
     async def _apply_config(self, config: Config, signer: signing_key.Signer) -> None:
-        """Put a reloaded config and signing key into use."""
+        """Apply a reloaded config and signing key."""
         had_tokens = not self._gate.access.principals.is_open
         set_up_logging(config.log.level, config.log.format, burst=self._live.tuning.log_burst)
         self._services.keys.use(signer)
@@ -226,13 +230,13 @@ class Node:
             await self._tls.reload()  # last, because it waits for the disk
 
     def _on_ca_removed(self) -> None:
-        """End the connections whose certificate is no longer trusted; those to workers one by one, so posts go on."""
+        """Close connections with untrusted certificates. Peers are redialed one at a time so that posts continue."""
         if self._tls is not None:
             self._gate.open_streams.end_untrusted(self._tls.trusts)
-        self._peers.redial("a CA was removed; a new connection checks the certificate again")
+        self._peers.redial("a CA was removed; reconnecting to verify the certificate")
 
     def _next_machine(self, effect: RoleChange, state: StoreState) -> Machine:
-        """Return the machine that replaces the one that requested ``effect``."""
+        """Create the state machine for the role that ``effect`` requests."""
         keyring = keyring_of(self._live.config)
         if isinstance(effect, Follow):
             return Worker(self._settings(), state, keyring=keyring, follow=effect)
@@ -240,26 +244,26 @@ class Node:
         return Master(self._settings(), state, effect, sealer=self._sealer(), keyring=keyring)
 
     def _settings(self) -> CoreSettings:
-        """Return the core's settings from the current config. What identifies this process stays."""
+        """Build the core settings from the current config, preserving this process's start ID and start time."""
         former = self._runtime.machine.settings
         return machine_settings(
             self._live.config, self._live.tuning, start_id=former.start_id, started_at=former.started_at
         )
 
     def _sealer(self) -> Sealer:
-        """Return what a master makes and signs its batches with."""
+        """Return the sealer that a master uses to build and sign batches."""
         config = self._live.config
         return Sealer(config.cluster, config.node, self._services.keys.signer.sign, os.urandom)
 
     def _on_role_change(self) -> None:
-        """Skip the waits between connection attempts: a node that campaigns needs the others' answers now."""
+        """Skip the reconnect backoff, because a candidate needs prompt responses from its peers."""
         self._peers.reconnect_all()
 
     def _on_rollback(self) -> None:
         self._services.audit.recorder.rolled_back()
 
     def _on_state_change(self, state: State, _detail: str) -> None:
-        """Tell the audit of the new state, and systemd that the node is ready once it leads or follows."""
+        """Notify the audit recorder, and signal readiness to systemd once the node is leading or following."""
         self._services.audit.recorder.state_changed(self._runtime.machine)
         if state in (State.OPEN, State.FOLLOWING) and not self._ending.done():
             self._supervision.ready()
@@ -267,14 +271,14 @@ class Node:
             self._peers.reconnect_all()
 
     def _update_fitness(self) -> None:
-        """Tell the core why this node must not become the master, or that it may."""
+        """Update the core with the reason, if any, why this node must not become master."""
         if self._ending.done():
             self._runtime.set_unfit("it is stopping")
         else:
-            self._runtime.set_unfit(self._damage.text or self._runtime.no_space)
+            self._runtime.set_unfit(self._corruption.text or self._runtime.no_space)
 
     def _quarantine(self, size: int, reason: str) -> None:
-        """Keep a signed copy of the records from offset ``size`` on, before they are truncated. This blocks."""
+        """Save a signed copy of the records from offset ``size`` onward before truncation. Blocks on disk I/O."""
         config = self._live.config
         write_quarantine(
             Path(config.data_dir),
@@ -298,27 +302,27 @@ class Node:
     # --- stop ---------------------------------------------------------------------------------------------------------
 
     def _end(self, fault: BaseException | None) -> None:
-        """Begin the stop. The first cause counts.
+        """Trigger shutdown. Only the first cause is recorded.
 
-        :meth:`run` waits for this, and then calls :meth:`_stop`. ``fault`` is None for a signal.
+        This wakes :meth:`run`, which then calls :meth:`_stop`. ``fault`` is None if a signal caused the shutdown.
         """
         if not self._ending.done():
             self._ending.set_result(fault)
 
     def _fatal(self, fault: BaseException) -> None:
-        """Report an error after which the node must not continue, and begin the stop."""
+        """Report a fatal error and trigger shutdown."""
         if isinstance(fault, CorruptionError):
             fault = with_remedy(fault)
-        if isinstance(fault, ExcludedError):  # the other nodes refuse this one
+        if isinstance(fault, ExcludedError):  # the other nodes reject this node
             event = fault.event
-            text = f"{fault}; the node stops"
+            text = f"{fault}; shutting down"
         else:
             event = "fatal"
-            text = f"{type(fault).__name__}: {fault}; the node stops"
+            text = f"{type(fault).__name__}: {fault}; shutting down"
         if event == ANOTHER_INSTANCE:
             text += f"; {ONE_INSTANCE}"
             _prevent_next_start(Path(self._live.config.data_dir))
-        bug = None if isinstance(fault, ReplicadError) else fault  # only a bug is logged with its traceback
+        bug = None if isinstance(fault, ReplicadError) else fault  # log a traceback only for bugs
         _log.error(event, text, exc=bug)
         self._supervision.failed(f"failed: {text}")
         self._end(fault)
@@ -326,14 +330,14 @@ class Node:
     async def _stop(
         self, fault: BaseException | None, server: Server, service_tasks: Sequence[asyncio.Task[None]]
     ) -> None:
-        """Hand over, refuse new posts, answer those under way, and close the ports and the store."""
+        """Hand over the master role, reject new posts, drain in-flight ones, and close the ports and the store."""
         self._supervision.stopping()
         self._context.is_stopping = True
         if fault is None:
-            _log.info("stopping", "answering the calls under way")
+            _log.info("stopping", "draining in-flight requests")
             deadline = time.monotonic() + self._live.tuning.stop_s
             self._update_fitness()
-            if not await self._hand_over():  # hurry: the election begins only when this node's heartbeats end
+            if not await self._hand_over():  # exit quickly, because no election starts until our heartbeats stop
                 deadline = time.monotonic() + self._live.config.timeouts.heartbeat_s
         else:
             _log.info("stopping", "after an error")
@@ -343,7 +347,7 @@ class Node:
         self._context.is_draining = True
         self._forwarder.is_stopping = True
         await self._runtime.drain(deadline - time.monotonic())
-        # The services have run until here, so that audit events were saved and reloads applied during the wait.
+        # The services are canceled only now so that they can save audit events and apply reloads while draining.
         await asyncio.gather(server.stop(), _cancel(service_tasks))
         for service in self._services.all:
             await service.close()
@@ -351,12 +355,12 @@ class Node:
         self._services.monitoring.close_port()
 
     async def _hand_over(self) -> bool:
-        """Make another node the master, if this one leads and the others can continue. Return False if that fails."""
+        """Switch over if this node is master and the others can continue without it. Return False on failure."""
         machine = self._runtime.machine
         successor = machine.successor if isinstance(machine, Master) else ""
         if not successor:
             return True
-        _log.info("automatic_switchover", f"switchover to {successor}, because this node stops", peer=successor)
+        _log.info("automatic_switchover", f"switching over to {successor} before shutting down", peer=successor)
         try:
             await asyncio.wait_for(self._runtime.switchover(successor, SWITCHOVER_S), SWITCHOVER_S)
         except (ServiceError, TimeoutError):
@@ -365,7 +369,7 @@ class Node:
 
 
 def machine_settings(config: Config, tuning: Tuning, *, start_id: int, started_at: float) -> CoreSettings:
-    """Return the part of the config that the core needs."""
+    """Extract the core's settings from the config."""
     timeouts = config.timeouts
     return CoreSettings(
         cluster=config.cluster,
@@ -390,7 +394,7 @@ def machine_settings(config: Config, tuning: Tuning, *, start_id: int, started_a
 
 
 async def _cancel(tasks: Sequence[asyncio.Task[None]]) -> None:
-    """Cancel the tasks, and return when all have ended."""
+    """Cancel the tasks and wait for them to finish."""
     for task in tasks:
         task.cancel()
     await asyncio.gather(*tasks, return_exceptions=True)
@@ -399,7 +403,7 @@ async def _cancel(tasks: Sequence[asyncio.Task[None]]) -> None:
 def _report_listening(config: Config) -> None:
     text = f"on {config.listen}"
     if config.tls:
-        text += f", and for callers with a certificate on {config.tls.mutual_listen}, with TLS"
+        text += f" with TLS and on {config.tls.mutual_listen} with mutual TLS"
     else:
         text += ", without TLS, on loopback only"
     if config.auth_token:
@@ -413,13 +417,13 @@ def _warn_of_short_token(config: Config) -> None:
     if 0 < len(config.auth_token) < STRONG_TOKEN_CHARS:
         _log.warning(
             "short_token",
-            f"AUTH_TOKEN has fewer than {STRONG_TOKEN_CHARS} characters and may be guessed; create a new one with "
+            f"AUTH_TOKEN has fewer than {STRONG_TOKEN_CHARS} characters and could be guessed; generate a new one with "
             "`openssl rand -hex 32`, set it for all nodes and clients, and restart the nodes",
         )
 
 
 def _summary_of(machine: Machine) -> str:
-    """Return the role, the state and the sizes; for a master also how its workers keep up."""
+    """Summarize the node's role, state and log sizes and, on a master, the replication progress."""
     log = machine.log
     sizes = f"epoch {machine.epoch}, size {log.stored_size}, committed {log.commit_size}"
     summary = f"{role_of(machine)} {machine.state.value}, {sizes}"
@@ -433,11 +437,11 @@ def _summary_of(machine: Machine) -> str:
 
 
 def _prevent_next_start(data_dir: Path) -> None:
-    """Mark the data directory of a node that runs twice, so that this copy does not start again.
+    """Mark the data directory of a duplicate node instance so that it cannot restart.
 
-    ``check_one_instance`` in storage/lock.py finds the mark, and ``replicad-cli reset --follow`` removes it.
+    ``check_one_instance`` in storage/lock.py checks for the marker, and ``replicad-cli reset --follow`` removes it.
     """
-    with contextlib.suppress(OSError):  # without the file, the other nodes stop it again at its next start
+    with contextlib.suppress(OSError):  # without the marker, its peers will stop it again after a restart
         (data_dir / ANOTHER_INSTANCE_NAME).touch()
         sync_directory(data_dir)
 

@@ -1,4 +1,4 @@
-"""Open and load a node's log, and run the node with it."""
+"""Open and load a node's log, then run the node."""
 
 from __future__ import annotations
 
@@ -37,13 +37,13 @@ from replicad.storage.sqlite import SqliteStore
 from replicad.transport import tls
 from replicad.transport.listeners import find_loopback_ports
 
-GIL_SWITCH_S = 0.0002  # the longest wait of the writing thread for the interpreter lock; Python's default is 5 ms
+GIL_SWITCH_S = 0.0002  # maximum time the writer thread waits for the GIL; Python's default is 5 ms
 
 _log = get_logger("replicad")
 
 
 async def run_node(setup: NodeSetup, config_file: str, hangup: EarlySighup, tuning: Tuning) -> int:
-    """Run the node until a signal or an error ends it. Return the exit code."""
+    """Run the node until a signal or an error stops it, and return the exit code."""
     config = setup.config
     sys.setswitchinterval(GIL_SWITCH_S)
     listening.raise_file_limit()
@@ -52,16 +52,16 @@ async def run_node(setup: NodeSetup, config_file: str, hangup: EarlySighup, tuni
     if hangup.received:  # the config may have changed since it was read
         reload_requested.set()
 
-    began = time.monotonic()
+    load_started_at = time.monotonic()
     notifier = Notifier()
     await _check_ports(config)
     store = await run_extending_timeout(lambda: _open_store(config), notifier, status=f"opening {config.data_dir}")
     try:
         state = await _load_and_repair_state(setup, store, notifier)
         await wait_for_ports(config, notifier=notifier, journal=_log)
-        start_id = 1 + secrets.randbits(62)  # tells two processes of one node apart; 0 would mean none
+        start_id = 1 + secrets.randbits(62)  # distinguishes processes of the same node; 0 means unset
         settings = machine_settings(config, tuning, start_id=start_id, started_at=asyncio.get_running_loop().time())
-        machine = Worker(settings, state, keyring=keyring_of(config))  # even the former master must be elected again
+        machine = Worker(settings, state, keyring=keyring_of(config))  # even the previous master must be reelected
     except BaseException:
         store.close()
         raise
@@ -74,7 +74,7 @@ async def run_node(setup: NodeSetup, config_file: str, hangup: EarlySighup, tuni
         commit_size=state.commit_size,
         epoch=state.promised_epoch,
         key_id=setup.signer.key_id,
-        loaded_ms=int((time.monotonic() - began) * 1000),
+        loaded_ms=int((time.monotonic() - load_started_at) * 1000),
     )
     if not event_loop.IS_UVLOOP:
         _log.warning(
@@ -88,7 +88,7 @@ async def run_node(setup: NodeSetup, config_file: str, hangup: EarlySighup, tuni
 
 
 async def _load_and_repair_state(setup: NodeSetup, store: SqliteStore, notifier: Notifier) -> StoreState:
-    """Load the state of the log. If its end is damaged, replace that with another node's copy first."""
+    """Load the log state, first repairing a corrupt tail from another node's copy if necessary."""
     config = setup.config
     node_tls = tls.NodeTls(LiveConfig(config), setup.identity, log=_log) if setup.identity else None
     return await repair_and_load(
@@ -102,7 +102,7 @@ async def _load_and_repair_state(setup: NodeSetup, store: SqliteStore, notifier:
 
 
 async def _check_ports(config: Config) -> None:
-    """Raise BusyError if a name makes the node listen on loopback: during a boot, the name may still change."""
+    """Raise BusyError if a listen hostname resolves to loopback, which may be temporary during boot."""
     for port in await find_loopback_ports(config):
         if port.is_error:
             raise BusyError(str(port))
@@ -110,7 +110,7 @@ async def _check_ports(config: Config) -> None:
 
 
 def _open_store(config: Config) -> SqliteStore:
-    """Open the data directory. Raises BusyError if it is in use: systemd starts the node again after that error."""
+    """Open the data directory. Raises BusyError if it is in use, which causes systemd to restart the node."""
     check_one_instance(Path(config.data_dir), config.node)
     try:
         return SqliteStore(

@@ -1,4 +1,4 @@
-"""The list of a node's services, and what each gets of the others."""
+"""Construct a node's services and wire up their dependencies."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ from replicad.transport.tls import NodeTls
 
 
 class Services:
-    """All services of a running node. Those that the daemon also calls directly are attributes."""
+    """All services of a running node. The ones that the daemon calls directly are exposed as attributes."""
 
     def __init__(
         self,
@@ -46,7 +46,7 @@ class Services:
         *,
         store: SqliteStore,
         signer: Signer,
-        damage: KnownCorruption,
+        corruption: KnownCorruption,
         gate: Gate,
         forwarder: Forwarder,
         peers: Peers,
@@ -75,7 +75,7 @@ class Services:
             ControlService(node, self.audit.recorder),
             ProofService(node, self.keys, outcomes),
             ReadingService(node),
-            RepairService(node, store, damage, fetch=same_log_fetcher(node.config, node.tls, store)),
+            RepairService(node, store, corruption, fetch=same_log_fetcher(node.config, node.tls, store)),
             ReplicationService(node, peers),
             SearchService(node),
         ]
@@ -88,16 +88,15 @@ class Services:
 
 
 def same_log_fetcher(config: Config, tls: NodeTls | None, store: SqliteStore) -> Fetch:
-    """Return a function that fetches batches only from nodes with this node's log id.
+    """Return a function that fetches batches for repair, but only from nodes with the same log ID.
 
-    The repair of damaged records uses it. The log id is random for each new or restored log, and a node with another
-    one may have other records at the same offsets.
+    A node with a different log ID may store different records at the same offsets.
     """
     client = RepairClient(config, tls=tls)
     return lambda name, start, end: client.batches(name, start, end, store.log_id)
 
 
 def all_metrics() -> list[Metric]:
-    """Return the metrics of all services by name, without a running node. docs/operate/metrics.md lists them."""
+    """Return all metric definitions, sorted by name, without running a node. See docs/operate/metrics.md."""
     metrics = [metric for service in Service.__subclasses__() for metric in service.METRICS]
     return sorted(metrics, key=lambda metric: metric.name)

@@ -1,7 +1,7 @@
-"""Run `replicad --check-config` with the rights of the systemd unit if root asks for it.
+"""Rerun `replicad --check-config` with the systemd unit's permissions when it is invoked as root.
 
-Root can read files that the daemon cannot. A transient service with the unit's own settings (user, credentials,
-sandbox, drop-ins) sees the files as the daemon does.
+Root can read files that the daemon cannot. A transient service with the unit's settings (user, credentials, sandbox,
+drop-ins) has the same view of the files as the daemon.
 """
 
 from __future__ import annotations
@@ -17,18 +17,18 @@ from replicad.errors import ExitCode
 from replicad.files import unit_of
 from replicad.process import streams
 
-_NEEDED = ("/run/systemd/system", "/run/dbus/system_bus_socket")  # systemd runs here and answers
-_SETUP_FAILED = range(200, 256)  # systemd's own exit codes if it cannot run the program: systemd.exec(5)
+_NEEDED = ("/run/systemd/system", "/run/dbus/system_bus_socket")  # present if systemd is running and reachable
+_SETUP_FAILED = range(200, 256)  # systemd's exit codes for failing to launch a program; see systemd.exec(5)
 
-#: Directives that start, watch and stop the daemon. The others define its rights, and are kept for the check.
+#: Directives that start, supervise and stop the daemon. All others define its permissions and are kept for the check.
 _LIFECYCLE = re.compile(r"Type|NotifyAccess|Exec\w+|Restart\w*|WatchdogSec|Timeout\w+|RuntimeDirectory\w*")
 
 
 def check(config: str) -> int | None:
-    """Check the config as its unit's daemon reads it. Return the exit code.
+    """Check the config with its unit's permissions and return the exit code.
 
-    Return None if the caller must check it itself: not run by root, no unit runs this config, the unit runs as root, or
-    there is no systemd.
+    Return None if the caller must run the check itself, because the user is not root, no unit uses this config, the
+    unit runs as root, or systemd is unavailable.
     """
     path = Path(config).absolute()
     name = unit_of(path)
@@ -39,24 +39,24 @@ def check(config: str) -> int | None:
     _, _, instance = name.partition("@")
     directives = directives_of(shown.stdout, instance=instance)
     users = [setting for setting in directives if setting.startswith("User=")]
-    if not users or users[-1] in ("User=", "User=root", "User=0"):  # the last one counts
+    if not users or users[-1] in ("User=", "User=root", "User=0"):  # the last directive wins
         return None
-    this_command = [*sys.orig_argv, "--config", str(path)]  # the service has another working directory
+    this_command = [*sys.orig_argv, "--config", str(path)]  # the service has a different working directory
     status = subprocess.run(transient(directives, this_command), check=False).returncode
-    if status == ExitCode.FAILED:  # systemd-run itself failed, and has printed the reason
+    if status == ExitCode.FAILED:  # systemd-run itself failed and has printed the reason
         streams.print_error(f"{unit}: cannot check with the settings of this unit; checking as root instead")
         return None
     if status in _SETUP_FAILED:
-        remedy = f'find status={status} in /usr/share/doc/replicad/README.Debian.gz, "Run in a container"'
+        remedy = f'look up status={status} in /usr/share/doc/replicad/README.Debian.gz, "Run in a container"'
         streams.print_error(f"{unit}: systemd cannot set up its sandbox on this host (status={status}); {remedy}")
         return ExitCode.CONFIG
     return status
 
 
 def directives_of(text: str, *, instance: str) -> list[str]:
-    """Return the directives (``NAME=VALUE``) that define the rights of a unit's program.
+    """Return the ``NAME=VALUE`` directives that define a unit's permissions.
 
-    ``text`` is the output of ``systemctl cat``; ``instance`` replaces ``%i``.
+    ``text`` is the output of ``systemctl cat``, and ``instance`` is substituted for ``%i``.
     """
     section = ""
     directives = []
@@ -71,6 +71,6 @@ def directives_of(text: str, *, instance: str) -> list[str]:
 
 
 def transient(directives: Sequence[str], command: Sequence[str]) -> list[str]:
-    """Return the command line that runs ``command`` as a service with these directives, on our standard streams."""
+    """Return a command line that runs ``command`` as a transient service attached to our standard streams."""
     options = [f"--property={setting}" for setting in directives]
     return ["systemd-run", "--quiet", "--wait", "--pipe", "--collect", *options, "--", *command]

@@ -1,8 +1,8 @@
-"""A cluster on one machine: ``replicad dev``, and :class:`DevCluster` for tests and benchmarks.
+"""Single-machine clusters: the ``replicad dev`` command, and :class:`DevCluster` for tests and benchmarks.
 
-layout.py creates the files (keys, configurations, token), process.py runs one node, cluster.py all nodes,
-gateway.py the HTTP gateway, and archive.py the archiver. status.py asks whether the cluster is ready, and
-commands.py is the command line.
+layout.py creates the keys, configs and token. process.py manages a single node, and cluster.py manages all of them.
+gateway.py and archive.py run the HTTP gateway and the archiver. status.py checks readiness, and commands.py defines the
+command line.
 """
 
 from replicad.dev.cluster import DevCluster

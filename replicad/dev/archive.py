@@ -1,4 +1,4 @@
-"""Run the archiver of ``replicad dev --archive``. Like the gateway, it ends with this process."""
+"""Runs the archiver for ``replicad dev --archive``. Like the gateway, it exits when this process does."""
 
 from __future__ import annotations
 
@@ -18,10 +18,10 @@ EVERY = "10s"
 
 @contextlib.contextmanager
 def running_archiver(layout: Layout, target: Path, *, say: Callable[[str], None]) -> Iterator[None]:
-    """Add the consumer ``archive`` to the running cluster, and archive to ``target``. Raises OperatorError."""
+    """Add the ``archive`` consumer and archive to ``target`` for the duration of the block. Raises OperatorError."""
     directory = layout.directory / "archiver"
     directory.mkdir(exist_ok=True)
-    archiver = DevNode("the archiver", role="", address="", directory=directory)  # no node, but started like one
+    archiver = DevNode("the archiver", role="", address="", directory=directory)  # not a node, but launched like one
     _add_consumer(layout, target)
     command = [
         *process.node_command("replicad.archive"),
@@ -35,14 +35,14 @@ def running_archiver(layout: Layout, target: Path, *, say: Callable[[str], None]
     try:
         with starting.notifications:
             process.wait_ready([starting], timeout_s=READY_TIMEOUT_S, say=say)
-        say(f"new records are archived to {target} after {EVERY}; the log of that is {archiver.log_file}")
+        say(f"new records are archived to {target} after {EVERY}; the archiver logs to {archiver.log_file}")
         yield
     finally:
         stop_child(starting.child)
 
 
 def _add_consumer(layout: Layout, target: Path) -> None:
-    """Add the consumer in which the archiver keeps its position, unless an earlier run has. Raises OperatorError."""
+    """Create the archiver's consumer unless it exists from an earlier run. Raises OperatorError."""
 
     def consumers(*arguments: str) -> subprocess.CompletedProcess[str]:
         command = [*process.node_command("replicad.cli"), "consumers", *arguments, *layout.client_options()]
@@ -51,7 +51,7 @@ def _add_consumer(layout: Layout, target: Path) -> None:
 
     result = consumers("add", "archive", "--from", "start")
     if result.returncode == ExitCode.CONFLICT and not any(target.glob("log=*")):
-        # The consumer exists, but this target has no archive: the earlier run has archived elsewhere.
+        # The consumer exists but the target contains no archive, so the earlier run used a different target.
         result = consumers("reset", "archive", "--to", "start")
     if result.returncode not in (ExitCode.OK, ExitCode.CONFLICT):
-        raise OperatorError(f"the consumer archive cannot be added: {result.stderr.strip()}")
+        raise OperatorError(f"cannot add the `archive` consumer: {result.stderr.strip()}")

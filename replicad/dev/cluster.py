@@ -1,7 +1,6 @@
-"""Start, stop and kill the nodes of a cluster on one machine. All calls block.
+"""A blocking API to start, stop and kill the nodes of a local cluster.
 
-A node is *ready* when it has told us so, as it would tell systemd. A master is *open* when it accepts posts. A new node
-is *whole* once it has got the log; only then does it count in a majority.
+A node is *ready* once it has signaled readiness through sd_notify, as it would under systemd.
 """
 
 from __future__ import annotations
@@ -22,33 +21,33 @@ from replicad.net import grpc_tuning
 from replicad.net.listening import HELD_PORT_S
 
 READY_TIMEOUT_S = 30.0 + HELD_PORT_S  # a node may first wait for a port that an old connection still holds
-POLL_S = 0.05  # between two requests for the status
+POLL_S = 0.05  # interval between status requests
 STOP_TIMEOUT_S = 10.0  # a node stops within 10 s of SIGTERM unless it hangs
 
 
 class DevCluster:
-    """A cluster on one machine, from ``create`` or ``load`` of :mod:`replicad.dev.layout`.
+    """A local cluster whose files were created or loaded by :mod:`replicad.dev.layout`.
 
-    As a context manager, it stops all nodes at the end.
+    When used as a context manager, it stops all nodes on exit.
 
-    1. Nodes are found by their pid files, so nodes started by another process are included.
-    2. A node that was killed is not restarted automatically.
+    1. Nodes are located through their PID files, so nodes started by another process are included.
+    2. Killed nodes are not restarted automatically.
     """
 
     def __init__(
         self, files: layout.Layout, *, command: Sequence[str] | None = None, report_s: float = process.REPORT_S
     ) -> None:
-        """Take charge of a cluster, without starting it.
+        """Attach to a cluster without starting it.
 
         Args:
-            files: The cluster's directory.
-            command: The node's program without ``--config FILE``; by default that of this package.
-            report_s: A slow start is first reported after this time.
+            files: The cluster's directory layout.
+            command: The command that runs a node, without ``--config FILE``. Defaults to this package's daemon.
+            report_s: Delay before a slow start is first reported.
         """
         self.layout = files
         self._command = list(command or process.node_command())
         self._report_s = report_s
-        self._children: dict[int, subprocess.Popen[bytes]] = {}  # by pid
+        self._children: dict[int, subprocess.Popen[bytes]] = {}  # keyed by PID
 
     def __enter__(self) -> Self:
         return self
@@ -64,11 +63,11 @@ class DevCluster:
 
     @property
     def master(self) -> DevNode:
-        """The node that has ``role: master``. It is the first master; later any node may be elected."""
+        """The initial master, configured with ``role: master``. Any node may be elected later."""
         return next(node for node in self.nodes if node.role == "master")
 
     def node(self, name: str) -> DevNode:
-        """Return the node ``name``. Raises OperatorError if there is none."""
+        """Return the named node. Raises OperatorError if it does not exist."""
         for node in self.nodes:
             if node.name == name:
                 return node
@@ -80,11 +79,11 @@ class DevCluster:
         return self.layout.client_env()
 
     def pid(self, name: str) -> int | None:
-        """Return the node's pid, None if it is not running."""
+        """Return the node's PID, or None if it is not running."""
         return process.pid_of(self.node(name))
 
     def running(self) -> dict[str, int]:
-        """Return the pids of the running nodes by name."""
+        """Return the PIDs of the running nodes, keyed by name."""
         return {node.name: pid for node in self.nodes if (pid := self.pid(node.name)) is not None}
 
     def start(
@@ -95,13 +94,13 @@ class DevCluster:
         interrupt_fd: int | None = None,
         say: Callable[[str], None] = lambda _: None,
     ) -> bool:
-        """Start the named nodes, or all. With ``wait``, return when all are ready.
+        """Start the named nodes (default: all). If ``wait`` is set, block until they are ready.
 
-        If the first master is one of them and all nodes run, also wait as :meth:`wait_open` does: at the first start,
-        until all nodes are whole.
+        If they include the initial master and the entire cluster is now running, also call :meth:`wait_open`. On the
+        first start, that includes waiting for all nodes to recover.
 
-        Returns False if ``interrupt_fd`` becomes readable first. ``say`` gets progress messages of slow starts. Raises
-        OperatorError if a node already runs, ends, or is not ready in time; the other nodes keep running.
+        Returns False if ``interrupt_fd`` becomes readable first. ``say`` receives progress messages during a slow
+        start. Raises OperatorError if a node is already running, exits or times out; the other nodes keep running.
         """
         is_first_start = not exists(self.master.log_file)
         nodes = self._named(names)
@@ -131,14 +130,14 @@ class DevCluster:
         interrupt_fd: int | None = None,
         say: Callable[[str], None] = lambda _: None,
     ) -> bool:
-        """Wait until any node is an open master; with ``whole``, until all running nodes count in its quorums.
+        """Wait for an active master and, if ``whole`` is set, for all running nodes to count toward its quorums.
 
         Returns False if ``interrupt_fd`` becomes readable first. Raises OperatorError after ``timeout_s``.
         """
         grpc_tuning.tune(os.environ)
         from replicad.dev.status import why_not_open  # noqa: PLC0415 - gRPC reads the environment when it is imported
 
-        began = time.monotonic()
+        started = time.monotonic()
         report_s = self._report_s
         interrupts = [] if interrupt_fd is None else [interrupt_fd]
         while True:
@@ -146,7 +145,7 @@ class DevCluster:
             why = why_not_open(self.layout, running_nodes, whole=whole)
             if not why:
                 return True
-            waited_s = time.monotonic() - began
+            waited_s = time.monotonic() - started
             if waited_s >= timeout_s:
                 raise OperatorError(f"the cluster is not ready after {timeout_s:g} s: {why}")
             if waited_s >= report_s:
@@ -163,44 +162,44 @@ class DevCluster:
             process.pidfd_send_signal(node.pidfd, number)
 
     def kill(self, *names: str) -> None:
-        """Kill the named nodes, or all, with SIGKILL and wait until they have ended."""
+        """Send SIGKILL to the named nodes (default: all) and wait for them to exit."""
         self._end(self._named(names), signal.SIGKILL, timeout_s=STOP_TIMEOUT_S)
 
     def stop(self, *names: str, timeout_s: float = STOP_TIMEOUT_S, say: Callable[[str], None] | None = None) -> None:
-        """Stop the named nodes, or all. A node that still runs ``timeout_s`` after SIGTERM is killed.
+        """Stop the named nodes (default: all), killing any that are still running ``timeout_s`` after SIGTERM.
 
-        The first master stops last: otherwise it would hand its role over to a node that is about to stop.
+        The initial master is stopped last, so that it does not hand over to a node that is about to stop.
         """
         nodes = self._named(names)
         for role in ("worker", "master"):
             group = [node for node in nodes if node.role == role]
-            # SIGCONT: a process paused by SIGSTOP does not handle SIGTERM
+            # Also send SIGCONT, because a process paused by SIGSTOP cannot handle SIGTERM.
             survivors = self._end(group, signal.SIGTERM, signal.SIGCONT, timeout_s=timeout_s)
             for node in survivors:
                 if say:
-                    say(f"{node.name} still runs {timeout_s:g} s after SIGTERM; killing it")
+                    say(f"{node.name} is still running {timeout_s:g} s after SIGTERM; killing it")
                 self.kill(node.name)
 
     def restart(self, name: str, *, timeout_s: float = READY_TIMEOUT_S) -> None:
-        """Stop the node if it is running, and start it."""
+        """Stop the node if it is running, then start it."""
         self.stop(name)
         self.start(name, timeout_s=timeout_s)
 
     def describe_exit(self, pid: int) -> str:
-        """Return how the node with this pid ended, for messages."""
+        """Describe how the node with this PID exited."""
         child = self._children.get(pid)
         returncode = child.poll() if child else None
-        return "has ended" if returncode is None else process.describe_exit(returncode)
+        return "has exited" if returncode is None else process.describe_exit(returncode)
 
     def _named(self, names: Sequence[str]) -> list[DevNode]:
-        """Return the nodes with these names; all nodes if there are no names."""
+        """Return the named nodes, or all nodes if ``names`` is empty."""
         return [self.node(name) for name in names] if names else list(self.nodes)
 
     def _end(self, nodes: Sequence[DevNode], *signals: signal.Signals, timeout_s: float) -> list[DevNode]:
-        """Signal all nodes and wait for their end. Returns those that still run after ``timeout_s``."""
+        """Signal the nodes and wait for them to exit. Return any that are still running after ``timeout_s``."""
         survivors = process.end(nodes, *signals, timeout_s=timeout_s)
         for child in self._children.values():
-            child.poll()  # removes an ended process from the process table
+            child.poll()  # reap the child if it has exited
         for node in nodes:
             process.remove_pid_file(node)
         return survivors

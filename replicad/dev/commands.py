@@ -1,6 +1,6 @@
-"""``replicad dev`` and ``replicad dev start``: the command line of :class:`replicad.dev.cluster.DevCluster`.
+"""The ``replicad dev`` and ``replicad dev start`` commands, built on :class:`replicad.dev.cluster.DevCluster`.
 
-``replicad dev`` finds its nodes by their pid files, so it also stops nodes that ``replicad dev start`` has started.
+``replicad dev`` locates nodes through their PID files, so it also stops nodes launched by ``replicad dev start``.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ DEFAULT_NODES = 3
 DEFAULT_BASE_PORT = 50052
 DEFAULT_METRICS_PORT = 9469
 MAX_PORT = 65535
-POLL_S = 1.0  # how often to check which nodes run
+POLL_S = 1.0  # how often to check which nodes are running
 
 _EPILOG = """\
 \b
@@ -42,21 +42,21 @@ To use the cluster from another terminal:
   replicad-cli status
 
 \b
-To simulate a failure, kill a node and start it again:
+To simulate a failure, kill a node and restart it:
   kill -9 $(cat DIR/node-3/pid)
   replicad dev start node-3
 
-The log of each node is in DIR/NODE/log."""
+Each node writes its diagnostic output to DIR/NODE/log."""
 
 
 @dataclass(frozen=True)
 class Launch:
-    """How nodes are started, apart from the user's options. Tests change these values."""
+    """Launch settings that are not exposed as options but can be overridden by tests."""
 
-    command: Sequence[str] | None = None  # the node's program; see DevCluster
-    report_s: float = process.REPORT_S  # a slow start is first reported after this time
-    base_port: int = DEFAULT_BASE_PORT  # without --base-port
-    metrics_port: int = DEFAULT_METRICS_PORT  # the first one of a cluster that has this base port
+    command: Sequence[str] | None = None  # the command that runs a node; see DevCluster
+    report_s: float = process.REPORT_S  # delay before a slow start is first reported
+    base_port: int = DEFAULT_BASE_PORT  # default for --base-port
+    metrics_port: int = DEFAULT_METRICS_PORT  # first metrics port when the default base port is used
 
     def cluster(self, files: layout.Layout) -> DevCluster:
         return DevCluster(files, command=self.command, report_s=self.report_s)
@@ -66,10 +66,10 @@ _DEFAULT_LAUNCH = Launch()
 
 
 class _Ports(NamedTuple):
-    """The ports of a new cluster. Each range has one for each node."""
+    """Port ranges for a new cluster, each with one port per node."""
 
     clients: range
-    mutual: range  # for the other nodes; empty without TLS
+    mutual: range  # for peer connections; empty without TLS
     metrics: range
 
     def all(self) -> list[int]:
@@ -93,17 +93,17 @@ def main(argv: list[str], *, launch: Launch = _DEFAULT_LAUNCH) -> int:
         print(f"replicad dev: {what}; choose a --dir that you can write to", file=sys.stderr)
         return ExitCode.CONFIG
     except KeyboardInterrupt:
-        return 128 + signal.SIGINT  # as a shell reports Ctrl-C
+        return 128 + signal.SIGINT  # shell convention for Ctrl-C
 
 
 def _directory(text: str | Path) -> Path:
-    """Return the value of an option as an absolute path without links. The directory need not exist."""
+    """Convert an option value to an absolute path with symlinks resolved. The directory need not exist."""
     if not text:  # probably an unset shell variable
         raise click.BadParameter("the path is empty")
     try:
         Path(text).stat()
     except OSError as exc:
-        if exc.errno == errno.ELOOP:  # resolve() reports a loop of links only before Python 3.13
+        if exc.errno == errno.ELOOP:  # resolve() no longer reports symlink loops as of Python 3.13
             raise click.BadParameter(f"{text}: {exc.strerror}") from exc
     return Path(os.path.realpath(text))
 
@@ -115,21 +115,21 @@ _dir_option = click.option(
     default=DEFAULT_DIR,
     show_default=True,
     metavar="DIR",
-    help="Directory of the cluster.",
+    help="Cluster directory.",
 )
 
 
 @click.command("replicad dev", epilog=_EPILOG)
 @click.option(
-    "--nodes", type=click.IntRange(1, MAX_NODES), metavar="N", help=f"Number of nodes, by default {DEFAULT_NODES}."
+    "--nodes", type=click.IntRange(1, MAX_NODES), metavar="N", help=f"Number of nodes.  [default: {DEFAULT_NODES}]"
 )
 @_dir_option
 @click.option(
     "--base-port",
     type=click.IntRange(1, MAX_PORT),
     metavar="PORT",
-    help=f"Port of node-1; the other ports follow, up to three for each node. By default {DEFAULT_BASE_PORT}, and "
-    f"metrics from {DEFAULT_METRICS_PORT} on; free ports if one of these is in use.",
+    help="Port for node-1. Further ports are assigned consecutively, up to three per node.  [default: "
+    f"{DEFAULT_BASE_PORT}, with metrics starting at {DEFAULT_METRICS_PORT}, or free ports if any of these is in use]",
 )
 @click.option(
     "--tls/--no-tls",
@@ -138,17 +138,16 @@ _dir_option = click.option(
 )
 @click.option("--no-gateway", is_flag=True, help="Do not start the HTTP gateway.")
 @click.option(
-    "--archive", type=_directory, metavar="DIR", help="Archive the log to this directory; needs replicad[archive]."
+    "--archive", type=_directory, metavar="DIR", help="Archive the log to this directory; requires replicad[archive]."
 )
 @click.pass_obj
 def dev(launch: Launch, /, *, no_gateway: bool, **options: Any) -> int:
-    """Run a cluster on this machine for development and tests.
+    """Run a local cluster for development and testing.
 
-    It has node-1, node-2, ... on consecutive ports of 127.0.0.1, and the HTTP gateway with its status page on port 8080
-    or a free one. Ctrl-C stops all nodes.
+    The nodes (node-1, node-2, ...) listen on consecutive ports on 127.0.0.1. The HTTP gateway and web UI use port 8080,
+    or a free port if 8080 is taken. Press Ctrl-C to stop all nodes.
 
-    The first run creates keys, certificates, configurations and a token in DIR. Later runs continue with the data in
-    DIR.
+    The first run creates keys, certificates, configs and a token in DIR. Later runs reuse the data in DIR.
     """
     return run(**options, gateway=not no_gateway, launch=launch)
 
@@ -158,15 +157,16 @@ def dev(launch: Launch, /, *, no_gateway: bool, **options: Any) -> int:
 @_dir_option
 @click.pass_obj
 def start(launch: Launch, *, name: str, directory: Path) -> int:
-    """Start one node of a cluster that `replicad dev` created, and return when it is ready.
+    """Start one node of a `replicad dev` cluster and wait until it is ready.
 
-    NODE is node-1, node-2, ... A node is ready when it leads or follows a master, or after 3 seconds without one.
+    NODE is a node name such as node-1. A node is ready once it becomes or follows a master, or after 3 seconds without
+    a master.
     """
     cluster = launch.cluster(layout.load(directory))
     node = cluster.node(name)
 
     def say(text: str) -> None:
-        """Report a slow start, and the stopped nodes that this one may be waiting for."""
+        """Report a slow start and list any stopped nodes that may be causing it."""
         _say(text)
         down = [other.name for other in cluster.nodes if cluster.pid(other.name) is None]
         if down:
@@ -203,7 +203,7 @@ def run(
         cluster = launch.cluster(files)
         with process.locked(files.directory, wait=False):
             _require_stopped(cluster)
-            files.env_file.unlink(missing_ok=True)  # written again when all nodes are ready
+            files.env_file.unlink(missing_ok=True)  # recreated once all nodes are ready
             try:
                 _serve(cluster, stop_fd, gateway=gateway, archive=archive, then=then)
             finally:
@@ -213,7 +213,7 @@ def run(
 
 
 def _require_stopped(cluster: DevCluster) -> None:
-    """Raise OperatorError if nodes are left from an earlier run, or from ``replicad dev start``."""
+    """Raise OperatorError if any nodes are still running from an earlier run or from ``replicad dev start``."""
     if running := cluster.running():
         names = ", ".join(f"{name} (pid {pid})" for name, pid in running.items())
         pids = " ".join(map(str, running.values()))
@@ -223,10 +223,10 @@ def _require_stopped(cluster: DevCluster) -> None:
 def _serve(
     cluster: DevCluster, stop_fd: int, *, gateway: bool, archive: Path | None, then: Callable[[DevCluster], bool] | None
 ) -> None:
-    """Start all programs, and wait for a stop signal. Stop gateway and archiver then; the caller stops the nodes."""
+    """Run all programs until a stop signal arrives, then stop the gateway and archiver. The caller stops the nodes."""
     _say(f"starting {len(cluster.nodes)} nodes in {cluster.layout.directory} ...")
     with contextlib.ExitStack() as helpers:
-        if gateway:  # first, because its start forks, and waiting for the nodes starts gRPC's threads
+        if gateway:  # launching it forks, which must happen before waiting for the nodes starts gRPC threads
             url = helpers.enter_context(running_gateway(cluster.layout, say=_say))
             cluster.layout = replace(cluster.layout, http=url)
         is_ready = cluster.start(interrupt_fd=stop_fd, say=_say)
@@ -242,7 +242,7 @@ def _serve(
 
 
 def _reopen(directory: Path, *, nodes: int | None, base_port: int | None, tls: bool | None) -> layout.Layout:
-    """Return an existing cluster, with valid certificates. Raises OperatorError if an option contradicts it."""
+    """Load an existing cluster and renew expiring certificates. Raises OperatorError on conflicting options."""
     files = layout.load(directory)
     if files.tls:
         layout.renew_certificates(files.directory, [node.name for node in files.nodes])
@@ -254,14 +254,14 @@ def _reopen(directory: Path, *, nodes: int | None, base_port: int | None, tls: b
     ):
         if requested is not None and requested != actual:
             raise OperatorError(
-                f"{directory} already contains a cluster with other settings; leave out {option} to use it, or create a"
+                f"{directory} already contains a cluster with different settings; omit {option} to use it, or create a"
                 " new cluster in another --dir"
             )
     return files
 
 
 def _choose_ports(base_port: int | None, nodes: int, launch: Launch, *, tls: bool) -> _Ports:
-    """Return the ports from the user's ``base_port`` on; without it, the default ones, or free ones if need be."""
+    """Allocate ports starting at ``base_port``. If it is unset, use the defaults, or free ports if any is taken."""
     if base_port:
         return _ports_from(base_port, nodes, launch, tls=tls)
     ports = _ports_from(launch.base_port, nodes, launch, tls=tls)
@@ -269,28 +269,28 @@ def _choose_ports(base_port: int | None, nodes: int, launch: Launch, *, tls: boo
     if not taken:
         return ports
     first = layout.free_base_port(len(ports.all()))
-    _say(f"port {taken[0]} is in use, so the nodes have the ports from {first} on")
+    _say(f"port {taken[0]} is in use, so the nodes will use ports starting at {first}")
     return _ports_from(first, nodes, launch, tls=tls)
 
 
 def _ports_from(first: int, nodes: int, launch: Launch, *, tls: bool) -> _Ports:
-    """Return the ports from ``first`` on. Raises OperatorError if there are not enough above it."""
+    """Allocate ports starting at ``first``. Raises OperatorError if they would exceed MAX_PORT."""
     clients = range(first, first + nodes)
     mutual_count = nodes if tls else 0
     mutual = range(clients.stop, clients.stop + mutual_count)
-    # A second cluster on this machine has another base port, and needs other metrics ports, too.
+    # A non-default base port suggests a second cluster on this machine, which also needs its own metrics ports.
     first_metrics = launch.metrics_port if first == launch.base_port else mutual.stop
     ports = _Ports(clients, mutual, metrics=range(first_metrics, first_metrics + nodes))
     needed = len(ports.all())
     if first + needed - 1 > MAX_PORT:
         raise OperatorError(
-            f"{needed} ports from {first} on exceed the highest port, {MAX_PORT}; choose a lower --base-port"
+            f"{needed} ports starting at {first} would exceed the highest port, {MAX_PORT}; choose a lower --base-port"
         )
     return ports
 
 
 def _welcome(cluster: DevCluster, running: dict[str, int]) -> str:
-    """Return the list of the nodes, and what to try first. ``running`` has the pids by name."""
+    """Format the startup message with the node list and suggested commands. ``running`` maps names to PIDs."""
     width = max(len(node.name) for node in cluster.nodes)
     directory = _shell_path(cluster)
     lines = ["all nodes are ready:"]
@@ -300,8 +300,8 @@ def _welcome(cluster: DevCluster, running: dict[str, int]) -> str:
     if cluster.layout.http:
         last = cluster.nodes[-1].name
         lines += [
-            f"Open the status page of the HTTP gateway: {cluster.layout.http}/",
-            f"  to get its token:        cat {directory}/token",
+            f"Open the web UI: {cluster.layout.http}/",
+            f"  to get the token:        cat {directory}/token",
             f"  to see a node turn red:  kill -9 $(cat {directory}/{last}/pid)",
             f"  to see it come back:     . {directory}/env && {_start_command(cluster, last)}",
         ]
@@ -310,13 +310,13 @@ def _welcome(cluster: DevCluster, running: dict[str, int]) -> str:
 
 
 def _watch(cluster: DevCluster, known: dict[str, int], stop_fd: int) -> None:
-    """Report nodes that end or start, until a stop signal arrives. ``known`` are the pids by name at the beginning."""
+    """Report node exits and restarts until a stop signal arrives. ``known`` maps names to the initial PIDs."""
     while stop_fd not in process.readable([stop_fd], timeout_s=POLL_S):
         running = cluster.running()
         for name, pid in known.items():
             if running.get(name) != pid:
                 how = cluster.describe_exit(pid)
-                _say(f"{name} (pid {pid}) {how}; to start it again: {_start_command(cluster, name)}")
+                _say(f"{name} (pid {pid}) {how}; to restart it: {_start_command(cluster, name)}")
         for name, pid in running.items():
             if known.get(name) != pid:
                 _say(f"{name} is running again (pid {pid})")
@@ -325,13 +325,14 @@ def _watch(cluster: DevCluster, known: dict[str, int], stop_fd: int) -> None:
 
 @contextlib.contextmanager
 def _stop_signals() -> Iterator[int]:
-    """Return a descriptor that becomes readable at SIGINT, SIGTERM or SIGHUP. The signals have no other effect.
+    """Yield a descriptor that becomes readable on SIGINT, SIGTERM or SIGHUP.
 
-    So a signal never interrupts a start before the node's pid is stored, and a second one never interrupts the stop.
+    The signals have no other effect, so they cannot interrupt startup before a node's PID is saved, and a second signal
+    cannot interrupt shutdown.
     """
     receiver, sender = os.pipe()
     signals = [signal.SIGINT, signal.SIGTERM]
-    if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:  # nohup ignores it, and it must stay ignored
+    if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:  # keep ignoring SIGHUP under nohup
         signals.append(signal.SIGHUP)
     previous_handlers = {}
     for number in signals:

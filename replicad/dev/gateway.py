@@ -1,4 +1,4 @@
-"""Run the HTTP gateway of ``replicad dev``. It has no data, so it needs no pid file: it ends with this process."""
+"""Runs the HTTP gateway for ``replicad dev``. It is stateless and exits with this process, so it needs no PID file."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ DEFAULT_PORT = 8080
 def running_gateway(
     layout: Layout, *, say: Callable[[str], None], port: int = DEFAULT_PORT, ends_with_parent: bool = True
 ) -> Iterator[str]:
-    """Run the gateway as plain HTTP on loopback, and return its URL; "" without its libraries. Raises OperatorError.
+    """Run the gateway over plain HTTP on loopback and yield its URL, or "" if its dependencies are missing.
 
-    If ``port`` is in use, it takes a free one. With ``ends_with_parent``, call this before gRPC starts its threads: the
-    process forks.
+    Falls back to a free port if ``port`` is in use. With ``ends_with_parent``, the process forks, so call this before
+    gRPC starts its threads. Raises OperatorError if the gateway fails to start.
     """
     if missing := missing_gateway_library():
         say(f"no HTTP gateway: {missing}")
@@ -33,16 +33,16 @@ def running_gateway(
     directory.mkdir(exist_ok=True)
     options = [*layout.client_options(), "--id-key", layout.id_key_file or ""]
     _report_missing_id_key(layout, say)
-    [spare_port] = free_ports(1)
-    for candidate in (port, spare_port):
-        # The gateway is no node, but is started like one.
+    [fallback_port] = free_ports(1)
+    for candidate in (port, fallback_port):
+        # The gateway is not a node, but is launched like one.
         gateway = DevNode("the gateway", role="", address=f"127.0.0.1:{candidate}", directory=directory)
         command = [*process.node_command("replicad.gateway"), "--listen", gateway.address, *options]
         starting = process.launch(gateway, command, ends_with_parent=ends_with_parent)
         try:
             if _is_listening(starting, may_be_taken=candidate == port, say=say):
                 if candidate != port:
-                    say(f"port {port} is in use, so the HTTP gateway has port {candidate}")
+                    say(f"port {port} is in use, so the HTTP gateway will use port {candidate}")
                 yield f"http://{gateway.address}"
                 return
         finally:
@@ -50,18 +50,18 @@ def running_gateway(
 
 
 def _report_missing_id_key(layout: Layout, say: Callable[[str], None]) -> None:
-    """Say so if the cluster lacks the key with which the gateway makes the ids for the events of log shippers."""
+    """Warn if the ID key is missing. The gateway needs it to derive IDs for events from log shippers."""
     fingerprint = load_config(layout.nodes[0].config_file, env={}).id_key_fingerprint
     if not fingerprint:
-        say('the configs of this cluster have no id key; see "The id key" in docs/operate/gateway.md')
+        say('no ID key is configured for this cluster; see "The ID key" in docs/operate/gateway.md')
     elif not layout.id_key_file:
-        say(f"{layout.directory}/id.key is missing, so sources are refused; put back the key {fingerprint}")
+        say(f"{layout.directory}/id.key is missing, so events from sources are rejected; restore key {fingerprint}")
 
 
 def _is_listening(starting: process.Starting, *, may_be_taken: bool, say: Callable[[str], None]) -> bool:
     """Wait until the gateway is ready. Raises OperatorError if it fails to start.
 
-    With ``may_be_taken``, a port in use is no error, and the result is False.
+    If ``may_be_taken`` is set and the port is in use, return False instead.
     """
     try:
         with starting.notifications:
@@ -73,7 +73,7 @@ def _is_listening(starting: process.Starting, *, may_be_taken: bool, say: Callab
 
 
 def stop_child(child: subprocess.Popen[bytes]) -> None:
-    """End a process, with SIGKILL if SIGTERM does not."""
+    """Stop a process with SIGTERM, escalating to SIGKILL after a timeout."""
     child.terminate()
     with contextlib.suppress(subprocess.TimeoutExpired):
         child.wait(STOP_TIMEOUT_S)

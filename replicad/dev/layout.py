@@ -1,17 +1,14 @@
-"""Create and load the files of a cluster on one machine.
+"""The directory layout of a local cluster.
 
-DIR/token                 the token that nodes and clients share
-DIR/env                   environment variables for clients; exists while the cluster runs
-DIR/pki/                  with TLS: the CA and the nodes' certificates, see replicad/security/pki.py
-DIR/id.key                the id key of the HTTP gateway
-DIR/gateway/log           output of the HTTP gateway
-DIR/NODE/replicad.yaml    the node's configuration with relative paths, so that DIR can be moved
-DIR/NODE/key              the node's signing key
-DIR/NODE/data/            the node's data directory
-DIR/NODE/pid, log         pid and output of the node's process
-
-The *id key* is a secret that all gateways share. They hash each event with it to make the event's id, so a retry gets
-the same id, but an outsider cannot use that id to test guesses of the content.
+DIR/token                 token shared by nodes and clients
+DIR/env                   client environment variables; exists while the cluster is running
+DIR/pki/                  CA and node certificates, if TLS is enabled; see replicad/security/pki.py
+DIR/id.key                ID key for the HTTP gateway
+DIR/gateway/log           HTTP gateway output
+DIR/NODE/replicad.yaml    node config, with relative paths so that DIR can be moved
+DIR/NODE/key              node signing key
+DIR/NODE/data/            node data directory
+DIR/NODE/pid, log         PID and output of the node process
 """
 
 from __future__ import annotations
@@ -37,7 +34,7 @@ from replicad.storage.bootstrap import mark_new_cluster
 CLUSTER = "dev"
 PKI = "pki"
 FIRST_NODE = "node-1"
-TEST_PORTS = range(10_000, 32_768)  # net.ipv4.ip_local_port_range begins at 32768
+TEST_PORTS = range(10_000, 32_768)  # net.ipv4.ip_local_port_range starts at 32768
 TOKEN_BYTES = 24
 
 
@@ -46,10 +43,10 @@ class DevNode:
     """A node and its files."""
 
     name: str
-    role: str  # master | worker, in its configuration
+    role: str  # configured role: master or worker
     address: str  # HOST:PORT
     directory: Path  # absolute
-    mutual_address: str = ""  # with TLS: for the other nodes
+    mutual_address: str = ""  # for peer connections, if TLS is enabled
     metrics_address: str = ""  # HOST:PORT, plain HTTP
 
     @property
@@ -73,25 +70,25 @@ class DevNode:
 class Layout:
     """The contents of a cluster's directory."""
 
-    directory: Path  # absolute, without symlinks: compared with the command lines of processes
+    directory: Path  # absolute and free of symlinks, because it is matched against process command lines
     nodes: tuple[DevNode, ...]
     token: str  # "" if the cluster has none
     tls: bool = False
-    http: str = ""  # the URL of the gateway, while it runs
+    http: str = ""  # the gateway URL, while the gateway is running
 
     @property
     def pki(self) -> Path:
-        """The directory of the CA and the certificates."""
+        """The directory containing the CA and certificates."""
         return self.directory / PKI
 
     @property
     def ca_file(self) -> str | None:
-        """The CA bundle for clients, None without TLS."""
+        """The CA bundle for clients, or None if TLS is disabled."""
         return str(self.pki / "ca.crt") if self.tls else None
 
     @property
     def id_key_file(self) -> str | None:
-        """The gateway's id key, None if the cluster has none."""
+        """The path of the gateway's ID key, or None if there is no key."""
         path = self.directory / id_key.FILE_NAME
         return str(path) if exists(path) else None
 
@@ -113,15 +110,15 @@ class Layout:
         return env
 
     def client_options(self) -> list[str]:
-        """Return the options with which one of our programs reaches this cluster. An empty --ca turns TLS off."""
+        """Return the command-line options for connecting to this cluster. An empty --ca disables TLS."""
         return ["--address", self.client_env()["REPLICAD_ADDRESS"], "--ca", self.ca_file or ""]
 
     def publish_env(self) -> None:
-        """Write DIR/env, which sets the variables for clients, and puts this installation's replicad-cli on PATH."""
-        scripts = Path(sysconfig.get_path("scripts"))  # of this installation
+        """Write DIR/env, which sets the client variables and adds this installation's replicad-cli to PATH."""
+        scripts = Path(sysconfig.get_path("scripts"))
         cli = scripts / "replicad-cli"
-        # The shell that sources the file decides: its PATH may differ from that of this process.
-        # -ef follows the package's link in /usr/bin, so the bundled python3 does not end up on PATH.
+        # Check PATH when the file is sourced, because that shell's PATH may differ from ours.
+        # -ef follows the package's symlink in /usr/bin, so the bundled python3 does not end up on PATH.
         is_found = f'[ "$(command -v {cli.name})" -ef {shlex.quote(str(cli))} ]'
         extend_path = f'{is_found} || export PATH={shlex.quote(str(scripts))}:"$PATH"'
         shell_lines = [extend_path] if exists(cli) else []
@@ -139,21 +136,21 @@ def create(
     mark: bool = True,
     with_id_key: bool = True,
 ) -> Layout:
-    """Create a cluster on 127.0.0.1, whose first node is the master. Existing keys are kept.
+    """Create a cluster on 127.0.0.1 with the first node as master. Existing keys are kept.
 
     Args:
-        directory: Where to create it.
-        ports: One for each node, for clients.
-        mutual_ports: One for each node, for the other nodes. Giving them turns on TLS.
-        metrics_ports: One for each node. Giving them turns on metrics.
-        token: The token of nodes and clients; "" for none, None for a random one.
-        settings: Additional keys for every node's configuration.
-        mark: Do what ``replicad-cli init`` does, unless a node has a data directory.
-        with_id_key: Create the gateway's id key, unless a node has a data directory.
+        directory: The cluster directory.
+        ports: Client ports, one per node.
+        mutual_ports: Peer ports, one per node. Specifying them enables TLS.
+        metrics_ports: Metrics ports, one per node. Specifying them enables metrics.
+        token: The token shared by nodes and clients. Pass "" for no token, or None to generate one.
+        settings: Additional config keys for every node.
+        mark: Run the equivalent of ``replicad-cli init``, unless a data directory already exists.
+        with_id_key: Create the gateway's ID key, unless a data directory already exists.
 
     Raises:
-        OSError: The directory cannot be written.
-        ReplicadError: An existing key or the settings are invalid.
+        OSError: The directory is not writable.
+        ReplicadError: An existing key or a setting is invalid.
     """
     directory = directory.resolve()
     names = [f"node-{number}" for number in range(1, len(ports) + 1)]
@@ -181,14 +178,14 @@ def create(
     configs = create_configs(CLUSTER, members)
     if mark and is_new:
         mark_new_cluster(directory / FIRST_NODE / "data", cluster=CLUSTER, node=FIRST_NODE)
-    for name in reversed(names):  # the first node's config comes last, because it marks the cluster as complete
-        text = "# Created by `replicad dev`. You may change it while the cluster is stopped.\n"
+    for name in reversed(names):  # write the first node's config last, because it marks the cluster as complete
+        text = "# Created by `replicad dev`. You can edit this file while the cluster is stopped.\n"
         _write(directory / name / "replicad.yaml", text + configs[name])
     return load(directory)
 
 
 def _tls_section(name: str, mutual_address: str, *, overrides: object) -> dict[str, object]:
-    """Return the section ``tls`` of a node's config. ``overrides`` is that section of the caller's settings, if any."""
+    """Build the ``tls`` section of a node config, applying any ``overrides`` from the caller's settings."""
     section: dict[str, object] = {
         "certificate": f"../{PKI}/{name}.crt",
         "key": f"../{PKI}/{name}.key",
@@ -201,12 +198,12 @@ def _tls_section(name: str, mutual_address: str, *, overrides: object) -> dict[s
 
 
 def renew_certificates(directory: Path, names: Sequence[str]) -> None:
-    """Create the CA and the nodes' certificates, and renew those that expire soon. Raises OperatorError."""
+    """Create the CA and node certificates if missing, and renew any that expire soon. Raises OperatorError."""
     issue_certificates(directory / PKI, dict.fromkeys(names, LOOPBACK))
 
 
 def load(directory: Path) -> Layout:
-    """Return the cluster in ``directory``. Raises OperatorError if there is none, ConfigError for an invalid config."""
+    """Load the cluster in ``directory``. Raises OperatorError if there is none, or ConfigError if it is invalid."""
     directory = directory.resolve()
     if not has_dev_cluster(directory):
         raise OperatorError(
@@ -227,15 +224,15 @@ def load(directory: Path) -> Layout:
 
 
 def free_ports(count: int, *, among: range = TEST_PORTS) -> list[int]:
-    """Return unused ports of 127.0.0.1.
+    """Return unused ports on 127.0.0.1.
 
-    They are below Linux's range for outgoing connections, which could otherwise take the port of a stopped node.
+    They lie below Linux's ephemeral range, so that an outgoing connection cannot take a stopped node's port.
     """
     with ExitStack() as stack:
         ports: list[int] = []
         while len(ports) < count:
             port = secrets.choice(among)
-            probe = stack.enter_context(socket.socket())  # it stays bound, so that no port is chosen twice
+            probe = stack.enter_context(socket.socket())  # keep it bound so that no port is chosen twice
             with contextlib.suppress(OSError):
                 probe.bind(("127.0.0.1", port))
                 ports.append(port)
@@ -243,7 +240,7 @@ def free_ports(count: int, *, among: range = TEST_PORTS) -> list[int]:
 
 
 def free_base_port(count: int, *, among: range = TEST_PORTS) -> int:
-    """Return the first of ``count`` consecutive unused ports of 127.0.0.1; see :func:`free_ports`."""
+    """Return the first of ``count`` consecutive unused ports on 127.0.0.1. See :func:`free_ports`."""
     while True:
         [first] = free_ports(1, among=among)
         if not any(bind_error("127.0.0.1", port) for port in range(first, first + count)):

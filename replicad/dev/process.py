@@ -1,8 +1,8 @@
-"""Start, signal and stop the process of one node.
+"""Process management for a single node.
 
-The pid in a pid file may belong to another process by now. So a pidfd is opened first, then the process's command line
-is compared with the node's configuration file, and signals are sent through the pidfd. A pidfd is Linux's
-descriptor of one process; it becomes readable when that process ends.
+The PID in a PID file may have been reused. To avoid signaling the wrong process, we open a pidfd first, then check that
+the process's command line names the node's config file, and send all signals through the pidfd. The pidfd also becomes
+readable when the process exits.
 """
 
 from __future__ import annotations
@@ -29,12 +29,12 @@ from replicad.dev.layout import DevNode
 from replicad.errors import OperatorError
 from replicad.net.listening import bind_error, is_held
 
-DATAGRAM_BYTES = 4096  # the longest notification that we read from a node
-EXIT_TIMEOUT_S = 5.0  # for the kernel to remove a process that is already ending
-LOG_LINES = 15  # of the node's output in an error message
-REPORT_S = 3.0  # a slow start is reported after this time; the interval doubles each time
+DATAGRAM_BYTES = 4096  # maximum size of an sd_notify message from a node
+EXIT_TIMEOUT_S = 5.0  # how long to wait for the kernel to tear down an exiting process
+LOG_LINES = 15  # lines of node output to include in error messages
+REPORT_S = 3.0  # delay before a slow start is reported; doubles after each report
 
-#: Variables that configure a daemon: nodes must not inherit them from our environment.
+#: Daemon settings that nodes must not inherit from our environment.
 NOT_INHERITED = (
     "PORT",
     "MACHINE_ID",
@@ -49,14 +49,14 @@ NOT_INHERITED = (
     "REPLICAD_GATEWAY_TLS_KEY",
 )
 
-#: System calls with the same number on all processors (Linux's include/uapi/asm-generic/unistd.h).
+#: These system call numbers are the same on all architectures (Linux's include/uapi/asm-generic/unistd.h).
 _PIDFD_SEND_SIGNAL = 424
 _PIDFD_OPEN = 434
 _PR_SET_PDEATHSIG = 1  # prctl(2)
 
 
 class OpenProcess(NamedTuple):
-    """A node's running process. ``pidfd`` refers to this process even after its end."""
+    """A handle to a running node. ``pidfd`` keeps referring to the same process even after it exits."""
 
     pid: int
     pidfd: int
@@ -64,15 +64,15 @@ class OpenProcess(NamedTuple):
 
 @contextlib.contextmanager
 def open_process(node: DevNode) -> Iterator[OpenProcess | None]:
-    """Open the node's process for the duration of the context; None if it is not running."""
+    """Yield a handle to the node's process, or None if it is not running."""
     with contextlib.ExitStack() as stack:
         process = None
-        with contextlib.suppress(OSError, ValueError):  # no pid file, no pid in it, or no such process
+        with contextlib.suppress(OSError, ValueError):  # missing or invalid PID file, or no such process
             pid = int(node.pid_file.read_text())
             pidfd = pidfd_open(pid)
             stack.callback(os.close, pidfd)
             command_line = Path(f"/proc/{pid}/cmdline").read_bytes()
-            if not command_line:  # It is ending, but still uses its port and data directory. Wait for its end.
+            if not command_line:  # the process is exiting but still holds its port and data directory
                 readable([pidfd], timeout_s=EXIT_TIMEOUT_S)
             elif os.fsencode(node.config_file) in command_line.split(b"\0"):
                 process = OpenProcess(pid, pidfd)
@@ -80,12 +80,12 @@ def open_process(node: DevNode) -> Iterator[OpenProcess | None]:
 
 
 def pidfd_open(pid: int) -> int:
-    """As os.pidfd_open, which a Python built for older systems lacks, for example that of conda-forge."""
+    """Replacement for os.pidfd_open, which is missing from Python builds for older systems, such as conda-forge's."""
     return _system_call(_PIDFD_OPEN, pid, 0)
 
 
 def pidfd_send_signal(pidfd: int, number: signal.Signals) -> None:
-    """As signal.pidfd_send_signal; see :func:`pidfd_open`."""
+    """Replacement for signal.pidfd_send_signal. See :func:`pidfd_open`."""
     _system_call(_PIDFD_SEND_SIGNAL, pidfd, number, 0, 0)
 
 
@@ -98,16 +98,16 @@ def _system_call(number: int, *arguments: int) -> int:
 
 
 def pid_of(node: DevNode) -> int | None:
-    """Return the node's pid, None if it is not running."""
+    """Return the node's PID, or None if it is not running."""
     with open_process(node) as process:
         return process.pid if process else None
 
 
 def end(nodes: Iterable[DevNode], *signals: signal.Signals, timeout_s: float) -> list[DevNode]:
-    """Send the signals to the nodes and wait for their end. Returns those that still run after ``timeout_s``."""
+    """Signal the nodes and wait for them to exit. Return any that are still running after ``timeout_s``."""
     deadline = time.monotonic() + timeout_s
     with contextlib.ExitStack() as stack:
-        running: dict[int, DevNode] = {}  # by pidfd
+        running: dict[int, DevNode] = {}  # keyed by pidfd
         for node in nodes:
             if process := stack.enter_context(open_process(node)):
                 running[process.pidfd] = node
@@ -125,14 +125,14 @@ def end(nodes: Iterable[DevNode], *signals: signal.Signals, timeout_s: float) ->
 
 
 def remove_pid_file(node: DevNode) -> None:
-    """Remove the pid file of a node that is not running."""
+    """Remove the node's PID file unless the node is running."""
     with locked(node.directory):
         if pid_of(node) is None:
             node.pid_file.unlink(missing_ok=True)
 
 
 def readable(descriptors: Iterable[int], *, timeout_s: float | None) -> set[int]:
-    """Wait until descriptors are readable (a pidfd: the process has ended) and return them; empty after a timeout."""
+    """Wait for readable descriptors and return them, or an empty set on timeout. A pidfd is readable after exit."""
     poll = select.poll()  # select() supports only descriptors below 1024
     for descriptor in descriptors:
         poll.register(descriptor, select.POLLIN)
@@ -148,10 +148,10 @@ class Starting:
     notifications: socket.socket
     log_start: int  # size of the log file before this start
     ready: bool = False
-    status: str = ""  # its latest STATUS=
+    status: str = ""  # the latest STATUS= notification
 
     def take_notification(self) -> None:
-        """Read one sd_notify(3) message: lines of NAME=VALUE."""
+        """Read one sd_notify(3) message, which consists of NAME=VALUE lines."""
         for line in self.notifications.recv(DATAGRAM_BYTES).decode(errors="replace").splitlines():
             name, _, value = line.partition("=")
             if name == "READY":
@@ -160,7 +160,7 @@ class Starting:
                 self.status = value
 
     def failed(self, how: str) -> OperatorError:
-        """Return the error, with the last lines that the node has logged since its start."""
+        """Build a startup error that includes the node's most recent output from this run."""
         with self.node.log_file.open("rb") as file:
             file.seek(self.log_start)
             lines = file.read().decode(errors="replace").splitlines()
@@ -169,24 +169,24 @@ class Starting:
 
 
 def spawn(node: DevNode, *, command: Sequence[str], token: str) -> Starting:
-    """Start the node's process and write its pid file. Raises OperatorError if it is already running."""
+    """Start the node's process and write its PID file. Raises OperatorError if it is already running."""
     with locked(node.directory):
         if (pid := pid_of(node)) is not None:
             raise OperatorError(f"{node.name} is already running (pid {pid})")
         _check_ports(node)
         starting = launch(node, [*command, "--config", str(node.config_file)], token=token)
-        draft = node.pid_file.with_name(".pid")  # renamed, so that no reader sees an empty pid file
+        draft = node.pid_file.with_name(".pid")  # write and rename, so that readers never see an empty PID file
         draft.write_text(f"{starting.child.pid}\n")
         draft.replace(node.pid_file)
     return starting
 
 
 def launch(node: DevNode, command: Sequence[str], *, token: str = "", ends_with_parent: bool = False) -> Starting:
-    """Start a program that logs to the node's log file, and notifies us as it would systemd.
+    """Start a program that writes to the node's log file and reports readiness through sd_notify.
 
-    With ``ends_with_parent``, it gets SIGTERM when the calling thread ends, even by SIGKILL.
+    With ``ends_with_parent``, the program receives SIGTERM when the calling thread exits, even due to SIGKILL.
     """
-    # An abstract address, because a socket's path is limited to 107 bytes.
+    # Use an abstract socket address, because socket paths are limited to 107 bytes.
     address = f"replicad-dev-{secrets.token_hex(16)}"
     notifications = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
     notifications.bind(f"\0{address}")
@@ -216,10 +216,10 @@ def wait_ready(
 ) -> bool:
     """Wait until all nodes are ready. Returns False if ``interrupt_fd`` becomes readable first.
 
-    ``say`` gets a message for each node that takes longer than ``report_s``. Raises OperatorError with the end of
-    the node's log if it ends or is not ready after ``timeout_s``.
+    ``say`` receives a message for each node that takes longer than ``report_s``. If a node exits or is not ready after
+    ``timeout_s``, raises OperatorError with the tail of its output.
     """
-    began = time.monotonic()
+    started = time.monotonic()
     with contextlib.ExitStack() as stack:
         by_pidfd = {}
         for start in starting:
@@ -230,8 +230,8 @@ def wait_ready(
         waiting = [start for start in starting if not start.ready]
         while waiting:
             by_socket = {start.notifications.fileno(): start for start in waiting}
-            # Sleep until a node notifies us or ends, we are interrupted, or a report or the timeout is due.
-            left_s = max(0.0, began + min(timeout_s, report_s) - time.monotonic())
+            # Block until a notification, a node exit, an interrupt, the next progress report or the timeout.
+            left_s = max(0.0, started + min(timeout_s, report_s) - time.monotonic())
             ready_fds = readable([*by_socket, *by_pidfd, *interrupts], timeout_s=left_s)
             if interrupt_fd in ready_fds:
                 return False
@@ -240,7 +240,7 @@ def wait_ready(
             for descriptor in ready_fds & by_pidfd.keys():
                 ended = by_pidfd[descriptor]
                 raise ended.failed(f"{describe_exit(ended.child.wait())} before it was ready")
-            waited_s = time.monotonic() - began
+            waited_s = time.monotonic() - started
             waiting = [start for start in waiting if not start.ready]
             if waiting and waited_s >= timeout_s:
                 late = waiting[0]
@@ -255,18 +255,18 @@ def wait_ready(
 
 def describe_exit(returncode: int) -> str:
     """Return a description of Popen.returncode."""
-    return f"was killed by {signal.Signals(-returncode).name}" if returncode < 0 else f"ended with status {returncode}"
+    return f"was killed by {signal.Signals(-returncode).name}" if returncode < 0 else f"exited with status {returncode}"
 
 
 def node_command(module: str = "replicad") -> list[str]:
-    """Return the command that runs this package's daemon or another module, isolated (-I) if this process is."""
+    """Return the command that runs ``module`` (default: the daemon), preserving Python's isolated mode (-I)."""
     if sys.flags.isolated:
         return [sys.executable, "-I", "-m", module]
     return [sys.executable, "-m", module]
 
 
 def node_env(env: Mapping[str, str] = os.environ, *, token: str) -> dict[str, str]:
-    """Return the environment for a program of the cluster."""
+    """Return the environment for a child process in the cluster."""
     child_env = {name: value for name, value in env.items() if name not in NOT_INHERITED}
     package = str(Path(replicad.__file__).resolve().parent.parent)  # replicad may not be installed
     paths = [package]
@@ -279,11 +279,11 @@ def node_env(env: Mapping[str, str] = os.environ, *, token: str) -> dict[str, st
 
 
 def _check_ports(node: DevNode) -> None:
-    """Raise OperatorError if a port is in use, with the options of this command as the remedy."""
+    """Raise OperatorError if a port is in use, suggesting the ``replicad dev`` options that avoid the conflict."""
     for address in filter(None, (node.address, node.mutual_address, node.metrics_address)):
         host, _, port = address.rpartition(":")
         if is_held(host, int(port)):
-            continue  # only a connection holds the port, not a listener; the node waits until it is free
+            continue  # held by a connection rather than a listener, so the node will wait for it
         if error := bind_error(host, int(port)):
             raise OperatorError(
                 f"{node.name} cannot listen on {address}: {os.strerror(error)}; stop the program that uses the port, or"

@@ -1,8 +1,4 @@
-"""Ask the nodes of a cluster on one machine whether it accepts posts.
-
-A master is *open* once it can accept posts. A *partial* node has a new or restored disk, and counts in no majority
-until it has caught up.
-"""
+"""Readiness checks for a local cluster."""
 
 from __future__ import annotations
 
@@ -12,7 +8,7 @@ from pathlib import Path
 
 import grpc
 
-from replicad.admin.status import ask_all, open_master, rows_of, verdict_of
+from replicad.admin.status import fetch_statuses, open_master, rows_of, verdict_of
 from replicad.client import status
 from replicad.client.types import Status
 from replicad.dev.layout import DevNode, Layout
@@ -20,12 +16,12 @@ from replicad.errors import Unavailable
 from replicad.wire import rpcs
 
 _TIMEOUT_S = 5.0
-# Without a pool of its own, a new channel inherits gRPC's backoff after a failed connection.
+# Use a private subchannel pool, or new channels would inherit gRPC's backoff from earlier failed connections.
 _OPTIONS = (("grpc.use_local_subchannel_pool", 1), ("grpc.enable_http_proxy", 0))
 
 
 def status_of(cluster: Layout, node: DevNode) -> Status:
-    """Return the node's status. Unlike the client library, this makes one attempt. Raises grpc.RpcError, OSError."""
+    """Fetch the node's status without the client library's retries. Raises grpc.RpcError, OSError."""
     if cluster.ca_file:
         credentials = grpc.ssl_channel_credentials(Path(cluster.ca_file).read_bytes())
         channel = grpc.secure_channel(node.address, credentials, options=_OPTIONS)
@@ -38,30 +34,31 @@ def status_of(cluster: Layout, node: DevNode) -> Status:
 
 
 def why_not_open(cluster: Layout, nodes: list[DevNode], *, whole: bool) -> str:
-    """Return why none of ``nodes`` is an open master, or with ``whole``, which of them the master does not count yet.
+    """Explain why the cluster is not ready, or return "" if it is.
 
-    Returns "" if nothing is missing. Also returns "" if a node cannot be asked and no master answers, because the user
-    may have changed its address, certificate or tokens.
+    The cluster is ready when one of ``nodes`` is an active master and, if ``whole`` is set, all workers count toward
+    its quorums. It is also assumed to be ready if no master responds and some node cannot be queried, because the user
+    may have changed that node's address, certificate or tokens.
     """
     by_address = {node.address: node for node in nodes}
 
-    async def ask(address: str) -> Status:
+    async def fetch(address: str) -> Status:
         try:
             return await asyncio.to_thread(status_of, cluster, by_address[address])
         except (grpc.RpcError, OSError) as exc:
-            raise Unavailable(f"{address} cannot be asked") from exc
+            raise Unavailable(f"cannot query {address}") from exc
 
-    with ThreadPoolExecutor(1) as thread:  # the caller's thread may run an event loop
-        answers = thread.submit(asyncio.run, ask_all(ask, by_address)).result()
-    answered = [answer for answer in answers.values() if isinstance(answer, Status)]
-    if not answered:
+    with ThreadPoolExecutor(1) as thread:  # the calling thread may already be running an event loop
+        responses = thread.submit(asyncio.run, fetch_statuses(fetch, by_address)).result()
+    statuses = [response for response in responses.values() if isinstance(response, Status)]
+    if not statuses:
         return ""
-    rows = rows_of(answers)
+    rows = rows_of(responses)
     if open_master(rows) is None:
-        return verdict_of(rows).message if len(answered) == len(nodes) else ""
+        return verdict_of(rows).message if len(statuses) == len(nodes) else ""
     if not whole:
         return ""
-    # A worker counts when the master sees it healthy, and no longer partial: it has got the log since its first start.
+    # A worker counts toward quorums once the master considers it healthy and recovered.
     workers = [row for row in rows if row.status and row.status.role != "master"]
     late = [row.name for row in workers if row.health != "HEALTHY" or (row.entry and row.entry.partial)]
     return f"not in sync: {', '.join(late)}" if late else ""

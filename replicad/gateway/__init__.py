@@ -1,6 +1,6 @@
-"""``replicad-gateway``: HTTP and JSON in front of the public gRPC service (docs/understand/adr/0034).
+"""``replicad-gateway``: an HTTP/JSON front end for the public gRPC service (docs/understand/adr/0034).
 
-A request passes connections.py (TLS and limits), api.py (the endpoints), limits.py and logins.py (the caller's token)
-and cluster.py (calls and retries); responses.py sends the answer. ingest.py has the endpoints for log shippers,
-sources/ the parsers of their formats, and delivery.py posts their events. openapi.yaml describes the endpoints.
+A request flows through connections.py (TLS and connection limits), api.py (endpoints), limits.py and logins.py
+(per-token limits and authentication), cluster.py (RPCs and retries) and responses.py. Log shipper requests are handled
+by ingest.py, parsed in sources/ and posted by delivery.py. The API is documented in openapi.yaml.
 """

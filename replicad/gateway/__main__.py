@@ -1,4 +1,4 @@
-"""``python -m replicad.gateway``."""
+"""Entry point for ``python -m replicad.gateway``."""
 
 import sys
 

@@ -1,14 +1,10 @@
-"""The endpoints of the gateway; openapi.yaml describes them.
+"""The gateway's HTTP endpoints, as documented in openapi.yaml.
 
-Most endpoints take the same steps: requests.py parses the request, ``TokenLimits.admitted`` verifies the token and
-reserves memory, cluster.py calls a node, and responses.py sends the answer. Work that takes much processor time runs in
-the token's *turn* (net/fair_scheduling.py), which slows down a token that uses more than its share.
+Most endpoints follow the same steps: requests.py parses the request, ``TokenLimits.admitted`` verifies the token and
+reserves memory, cluster.py calls a node, and responses.py sends the response. CPU-intensive work runs in the token's
+time slice (net/fair_scheduling.py), which throttles tokens that exceed their share.
 
-``peer`` is the client's address, written as gRPC names a peer.
-
-A *principal* is the name and the roles that a token stands for. The *begin* is the oldest offset that a log still
-keeps. A *source* is a route for the events of other programs, the *senders*. Their ids are derived from the event's
-identifying values (its *key*) and the gateways' shared secret (the *id key*).
+Throughout the package, ``peer`` is the client address in gRPC peer format.
 """
 
 from __future__ import annotations
@@ -81,17 +77,17 @@ from replicad.wire.public import record_of
 from replicad.wire.records import Record
 from replicad.wire.v1.log_pb2 import PrincipalResponse
 
-STATUS_TIMEOUT_S = 3.0  # to verify a token for the status, which must report an outage quickly
+STATUS_TIMEOUT_S = 3.0  # short token verification timeout, so that status requests report outages quickly
 
-NEXT_OFFSET = "Replicad-Next-Offset"  # the header of a page of CSV after which there may be more records
-BEGIN = "Replicad-Begin"  # the header of CSV and of a stream, if older records were dropped
+NEXT_OFFSET = "Replicad-Next-Offset"  # set on a CSV page if more records may follow
+BEGIN = "Replicad-Begin"  # set on CSV pages and event streams if retention has deleted older records
 
-_RECORD = "/v1/records/"  # an id follows
-_RECEIPT = "/v1/receipts/"  # an id follows
-_CONSUMER = "/v1/consumers/"  # a name follows, and for a change its action
+_RECORD = "/v1/records/"  # followed by a record ID
+_RECEIPT = "/v1/receipts/"  # followed by a record ID
+_CONSUMER = "/v1/consumers/"  # followed by a consumer name and an optional action
 _POST = ("POST",)
 _GET = ("GET", "HEAD")
-_PROBE = (*_GET, "OPTIONS")  # the default method of HAProxy's checks
+_PROBE = (*_GET, "OPTIONS")  # HAProxy health checks use OPTIONS by default
 
 Endpoint = Callable[[web.BaseRequest, str], Awaitable[web.StreamResponse]]
 
@@ -102,20 +98,21 @@ class _Route(NamedTuple):
 
 
 class Api:
-    """The HTTP endpoints.
+    """Routes and serves HTTP requests.
 
-    No body is read before a node has accepted the token. A body or page counts for the memory limits until answered.
+    A request body is not read until a node has accepted the token. Bodies and result pages count toward the memory
+    limits until the response has been sent.
     """
 
     def __init__(self, cluster: ClusterClient, settings: Settings, tuning: GatewayTuning) -> None:
-        self.stopping = False  # when this is set, each stream ends after its next write
+        self.stopping = False  # once set, each event stream closes after its next write
         self.meter = GatewayMeter()
         self._cluster = cluster
         self._tuning = tuning
         self._logins = Logins(cluster, tuning)
         self._limits = TokenLimits(self._logins, settings.payload_bytes, tuning)
         self._payload_bytes = settings.payload_bytes
-        self._page_bytes = max(READ_BYTES, settings.payload_bytes)  # a page can be one record of the largest size
+        self._page_bytes = max(READ_BYTES, settings.payload_bytes)  # a page may be a single maximum-size record
         self.id_key = IdKeyFile(settings.id_key)
         self._ingest = Ingest(
             cluster, self._logins, self._limits, self.meter, self.id_key, payload_bytes=settings.payload_bytes
@@ -148,33 +145,34 @@ class Api:
         }
 
     async def handle(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
-        """Answer a request of this peer. The response is sent when this returns."""
+        """Handle a request. The response has already been sent when this method returns."""
         CURRENT_PEER.set(peer)
         path = request.rel_url.raw_path
         try:
             if (route := self._routes.get(_route_of(path))) is None:
-                raise NotFound("the gateway does not have this path; see /openapi.json")
+                raise NotFound("unknown path; see /openapi.json")
             if request.method not in route.methods:
                 raise MethodNotAllowed(", ".join(route.methods))
             return await route.endpoint(request, peer)
         except Exception as exc:
             error = service_error(exc)
             if error.code in (404, 405) and request.method in ("POST", "PUT") and "Authorization" in request.headers:
-                self.meter.count_refused(OTHER, error, request, peer)  # a sender with a wrong URL
+                self.meter.count_rejected(OTHER, error, request, peer)  # a sender with a misconfigured URL
             return await send(request, problem(error, is_post=path == "/v1/messages"))
 
     async def _post(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
-        """Post the body as one message.
+        """Post the request body as a single message.
 
-        A request with options besides ``stream`` is a *webhook*: its sender cannot set our headers, so the query says
-        how to derive the id and the headers. Webhooks count as a source in the metrics.
+        A request with query parameters other than ``stream`` is treated as a webhook. Webhook senders cannot set custom
+        HTTP headers, so the query string specifies how to derive the record's ID and headers. The metrics report
+        webhooks as a source.
         """
         post = pb.PostRequest()
         is_webhook = requests.is_webhook(request)
         principal_name = ""
         try:
             if is_webhook:
-                # The token is checked first, so that the metrics do not count a stranger's mistakes as a sender's.
+                # Authenticate first, so that the metrics do not attribute unauthenticated requests to a real sender.
                 token = requests.token_of(request)
                 async with self._limits.admitted(request, token, peer):
                     principal = await self._logins.principal(token)
@@ -183,12 +181,14 @@ class Api:
             post.id = requests.message_id(request, stream=stream)
             token = requests.token_of(request)
             key = requests.fill_post(request, post)
-            body = Body(request, max_bytes=self._payload_bytes, remedy="post a smaller one, or raise --max-payload")
+            body = Body(
+                request, max_bytes=self._payload_bytes, remedy="send a smaller payload or increase --max-payload"
+            )
             size_bytes = self._payload_bytes if body.size_bytes is None else body.size_bytes
             timeout_s = post.timeout_ms / 1000 or TIMEOUT_S
             async with self._limits.admitted(request, token, peer, size_bytes, timeout_s=timeout_s):
-                post.payload = await body.whole(timeout_s=self._tuning.body_s)
-                # A program that chooses its id will ask for that id, so the token must not change it.
+                post.payload = await body.read_all(timeout_s=self._tuning.body_s)
+                # A client that chooses an ID will later look it up, so the token's stream must not be prepended.
                 is_id_complete = not is_webhook and (stream or "Idempotency-Key" in request.headers)
                 if is_id_complete:
                     posted = await self._cluster.post(token, post)
@@ -197,13 +197,13 @@ class Api:
         except Exception as exc:
             error = service_error(exc)
             if is_webhook:
-                self.meter.count_refused(WEBHOOK, error, request, peer, principal_name)
-                if error.variant == ErrorVariant.LIMITED:  # as for each source, so that the sender keeps its event
+                self.meter.count_rejected(WEBHOOK, error, request, peer, principal_name)
+                if error.variant == ErrorVariant.LIMITED:  # like other sources, return 503 so the sender retries
                     error = Unavailable(error.message)
             error.id = post.id
             return await send(request, problem(error, is_post=True))
         if is_webhook:
-            if key is None and "id" in request.query:  # the request lacks the header that id= names
+            if key is None and "id" in request.query:  # the header selected by id= is missing
                 self.meter.without_id[WEBHOOK] += 1
             self.meter.count_stored(WEBHOOK, principal_name, records=1, duplicates=int(posted.duplicate))
         fields = {"id": post.id, "offset": posted.offset, "duplicate": posted.duplicate, "nodes": posted.nodes}
@@ -212,7 +212,10 @@ class Api:
     async def _post_for_sender(
         self, token: str, post: pb.PostRequest, *, key: str | None, stream: str
     ) -> pb.PostResponse:
-        """Post to ``stream``, or else to the token's only one. Set ``post.id``, which is derived if there is a key."""
+        """Post to ``stream``, or by default to the token's only stream.
+
+        Updates ``post.id``, deriving it from ``key`` if there is one.
+        """
         given_id = post.id
 
         async def post_as(principal: PrincipalResponse) -> pb.PostResponse:
@@ -227,14 +230,14 @@ class Api:
         try:
             return await post_as(remembered)
         except Forbidden:
-            # The token may just have got another stream, and some senders never repeat a request.
+            # The token's stream may have just changed. Retry here, because some senders never retry.
             current = await self._logins.principal(token, refresh=True)
             if stream or current.streams == remembered.streams:
                 raise
             return await post_as(current)
 
     async def _post_under_a_free_id(self, token: str, post: pb.PostRequest) -> pb.PostResponse:
-        """Post, and change ``post.id`` while another message has it. A webhook cannot choose another id itself."""
+        """Post, changing ``post.id`` after each ID conflict, which a webhook sender could not resolve itself."""
         while True:
             try:
                 return await self._cluster.post(token, post)
@@ -242,7 +245,7 @@ class Api:
                 post.id = id_after_conflict(post.id)
 
     async def _receive(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
-        """Store the events of a log shipper."""
+        """Ingest events from a log shipper."""
         source = SOURCES[request.rel_url.raw_path]
         response = await self._ingest.receive(source, request, peer)
         return await send(request, response)
@@ -261,16 +264,16 @@ class Api:
             return await send_json(request, _page_parts(page, explanation, parts_of))
 
         async with self._limits.admitted(request, token, peer, self._page_bytes):
-            return await self._limits.turn(token).run(send_page())
+            return await self._limits.time_slice(token).run(send_page())
 
     async def _count(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
-        """Send the number of matches: in all, by the values of fields, or by time."""
+        """Serve the number of matching records, optionally grouped by field values or time."""
         token = requests.token_of(request)
         options = requests.count_options(request)
         return await self._send_counted(request, token, peer, partial(count_parts, self._cluster, token, options))
 
     async def _fields(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
-        """Send the fields of the newest matches."""
+        """Serve the fields found in the most recent matching records."""
         token = requests.token_of(request)
         query = requests.fields_request(request)
         return await self._send_counted(request, token, peer, partial(fields_parts, self._cluster, token, query))
@@ -278,7 +281,7 @@ class Api:
     async def _send_counted(
         self, request: web.BaseRequest, token: str, peer: str, count: Callable[[], Awaitable[Iterator[str]]]
     ) -> web.StreamResponse:
-        """Send the JSON text of ``count``, which adds up many calls. Nothing is sent unless it ends in time."""
+        """Run ``count``, an aggregation over many RPCs, and send its JSON. A timeout yields no partial result."""
         deadline = asyncio.get_running_loop().time() + self._tuning.count_s
 
         async def count_and_send() -> web.StreamResponse:
@@ -287,32 +290,32 @@ class Api:
                     parts = await count()
             except TimeoutError as exc:
                 raise Unavailable(
-                    f"the answer is not complete after {self._tuning.count_s:g} s; narrow the query or the time, or use"
+                    f"the query timed out after {self._tuning.count_s:g} s; narrow the query or the time range, or use"
                     " replicad-cli, which has no such limit"
                 ) from exc
             return await send_json(request, parts)
 
         async with self._limits.admitted(request, token, peer), self._limits.count(token, peer, deadline=deadline):
-            return await self._limits.turn(token).run(count_and_send())
+            return await self._limits.time_slice(token).run(count_and_send())
 
     async def _record(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
-        """Send the record whose id is in the path."""
+        """Serve the record identified by the URL path."""
         token = requests.token_of(request)
         requests.only_stream(request)
         record_id = requests.percent_decoded(request.rel_url.raw_path.removeprefix(_RECORD))
         if not record_id:
-            raise BadRequest("the id is empty; use /v1/records/ID")
+            raise BadRequest("the ID is empty; use /v1/records/ID")
         record_id = requests.id_to_read(request, record_id)
         async with self._limits.admitted(request, token, peer, self._page_bytes):
             record = await record_with_id(record_id, partial(self._cluster.list_records, token))
-            return await self._limits.turn(token).run(send_json(request, record_parts(record)))
+            return await self._limits.time_slice(token).run(send_json(request, record_parts(record)))
 
     async def _stream(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
-        """Send records as server-sent events, until the client leaves or the gateway stops."""
+        """Stream records as server-sent events until the client disconnects or the gateway stops."""
         token = requests.token_of(request)
         cursor = Search(requests.tail_range(request))
         with_fields = requests.wants_fields(request)
-        # X-Accel-Buffering: nginx would hold the events back.
+        # X-Accel-Buffering prevents nginx from buffering the events.
         response = web.StreamResponse(
             headers={**HEADERS, "Content-Type": "text/event-stream", "X-Accel-Buffering": "no"}
         )
@@ -339,36 +342,36 @@ class Api:
         try:
             async with self._limits.admitted(request, token, peer):
                 with self._limits.stream(token, peer):
-                    await self._limits.turn(token).run(send_events())
+                    await self._limits.time_slice(token).run(send_events())
         except Exception as exc:
             if not response.prepared:
                 raise
-            # The status line is already sent, so the error becomes the last event.
+            # The status line has already been sent, so report the error as a final event.
             await write(request, response, f"event: problem\ndata: {problem_json(service_error(exc))}\n\n".encode())
         return await send(request, response)
 
     async def _receipt(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
-        """Send the proof that a record is in the log. The path or the query names the record."""
+        """Serve a receipt for the record identified by the path or query string."""
         token = requests.token_of(request)
         path = request.rel_url.raw_path
         record_id = requests.percent_decoded(path.removeprefix(_RECEIPT)) if path.startswith(_RECEIPT) else None
         query = requests.receipt_request(request, record_id)
-        async with self._limits.admitted(request, token, peer, self._payload_bytes):  # the node also sends the record
+        async with self._limits.admitted(request, token, peer, self._payload_bytes):  # the RPC returns the record too
             receipt = await self._cluster.receipt(token, query)
         return await send(request, text_response(receipt))
 
     async def _checkpoint(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
-        """Send a signed checkpoint; with ``old_size``, also the proof that the log has only grown since."""
+        """Serve a signed checkpoint, including a consistency proof if ``old_size`` is specified."""
         token = requests.token_of(request)
         query = requests.checkpoint_request(request)
         async with self._limits.admitted(request, token, peer):
-            answer = await self._cluster.checkpoint(token, query)
-        with_proof = Consistency(query.old_size, answer.consistency_proof, parse_checkpoint(answer.checkpoint))
-        text = with_proof.text if "old_size" in request.query else answer.checkpoint
+            response = await self._cluster.checkpoint(token, query)
+        with_proof = Consistency(query.old_size, response.consistency_proof, parse_checkpoint(response.checkpoint))
+        text = with_proof.text if "old_size" in request.query else response.checkpoint
         return await send(request, text_response(text))
 
     async def _policy(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
-        """Send the keys with which receipts and checkpoints are verified."""
+        """Serve the policy used to verify receipts and checkpoints."""
         token = requests.token_of(request)
         cosigners = requests.policy_cosigners(request)
         async with self._limits.admitted(request, token, peer):
@@ -376,7 +379,7 @@ class Api:
         return await send(request, text_response(policy))
 
     async def _serve_consumers(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
-        """Serve /v1/consumers[/NAME[/ACTION]]: list the consumers, show one, or change one."""
+        """Serve /v1/consumers[/NAME[/ACTION]], which lists, shows or modifies consumers."""
         token = requests.token_of(request)
         path = request.rel_url.raw_path
         name = None
@@ -395,24 +398,24 @@ class Api:
         token = requests.token_of(request)
         requests.no_query(request)
         async with self._limits.admitted(request, token, peer, timeout_s=STATUS_TIMEOUT_S):
-            answers = await self._cluster.survey(token)
-        return await send(request, json_response(to_json(status_fields(answers, self.id_key))))
+            responses = await self._cluster.survey(token)
+        return await send(request, json_response(to_json(status_fields(responses, self.id_key))))
 
     async def _serve_metrics(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
-        """Send the gateway's own metrics. No node sees this request, so the gateway checks the role itself."""
+        """Serve the gateway's metrics. The role is checked here because the request never reaches a node."""
         token = requests.token_of(request)
         async with self._limits.admitted(request, token, peer, timeout_s=STATUS_TIMEOUT_S):
             require_role(await self._logins.principal(token), Role.MONITOR)
-            turn = self._limits.turn(token)
-            await turn.wait()
-            with turn:
+            time_slice = self._limits.time_slice(token)
+            await time_slice.wait()
+            with time_slice:
                 text = exposition.text_of(METRICS, self.meter.values())
         return await send(
             request, web.Response(body=text, headers={**HEADERS, "Content-Type": exposition.CONTENT_TYPE})
         )
 
     async def _page(self, request: web.BaseRequest, _: str) -> web.StreamResponse:
-        """Send a file of the status page."""
+        """Serve a static file for the web UI."""
         return await send(request, self._files[request.rel_url.raw_path].response())
 
     async def _live(self, request: web.BaseRequest, _: str) -> web.StreamResponse:
@@ -429,7 +432,7 @@ class Api:
 
 
 def _route_of(path: str) -> str:
-    """Return the key of a path's route: the path without its id or name, such as /v1/consumers//reset."""
+    """Return the routing table key: the path with its ID or name removed, such as /v1/consumers//reset."""
     if path.startswith(_CONSUMER):
         _name, slash, action = path.removeprefix(_CONSUMER).partition("/")
         return _CONSUMER + slash + action
@@ -442,7 +445,7 @@ def _route_of(path: str) -> str:
 async def _send_csv(
     request: web.BaseRequest, page: pb.ListResponse, explanation: Explanation, columns: Sequence[str]
 ) -> web.StreamResponse:
-    """Send a page as CSV. That format has no place for the page's own fields, so they are headers."""
+    """Send a page as CSV, with the page metadata in HTTP headers because CSV cannot carry it."""
     headers = {**HEADERS, **explanation_headers(explanation), "Content-Type": "text/csv; charset=utf-8"}
     if page.begin:
         headers[BEGIN] = str(page.begin)
@@ -455,17 +458,17 @@ async def _send_csv(
 
 
 def _csv_chunks(page: pb.ListResponse, columns: Sequence[str]) -> Iterator[bytes]:
-    """Return the titles, and a line for each record: with these fields, or else with all of it."""
+    """Return the CSV header and one row per record, restricted to ``columns`` if any are specified."""
     if not columns:
         lines = map(record_csv, map(record_of, page.records))
         return in_chunks(chain([CSV_HEAD], lines))
-    # Other requests run only between two chunks. Even a short line can take long, so each is a chunk.
+    # Other requests can only run between chunks. Even a short row can be slow to build, so emit one chunk per row.
     field_lines = (fields_csv(event.cells(columns)) for event in events_of(page))
     return map(str.encode, chain([csv_head(columns)], field_lines))
 
 
 def _page_parts(page: pb.ListResponse, explanation: Explanation, parts_of: RecordFormat) -> Iterator[str]:
-    """Yield the JSON text of a page in parts, so that it is never in memory as a whole."""
+    """Yield a page's JSON incrementally, to avoid holding the whole document in memory."""
     yield '{"records":['
     for index, record in enumerate(page.records):
         if index:
@@ -477,7 +480,7 @@ def _page_parts(page: pb.ListResponse, explanation: Explanation, parts_of: Recor
 
 
 def _stream_headers(cursor: Search) -> dict[str, str]:
-    """Return the headers of a stream that depend on the node's first response."""
+    """Return the event stream's HTTP headers that depend on the node's first response."""
     headers = explanation_headers(cursor.explanation)
     if cursor.skipped:
         headers[BEGIN] = str(cursor.skipped.offset)
@@ -485,7 +488,7 @@ def _stream_headers(cursor: Search) -> dict[str, str]:
 
 
 def _events(records: Sequence[Record], explanation: Explanation | None, parts_of: RecordFormat) -> Iterator[str]:
-    """Yield server-sent events; without records, a comment that keeps the connection in use."""
+    """Yield server-sent events, or a keep-alive comment if there are no records."""
     if explanation:
         yield f"event: explanation\ndata: {to_json(explanation_json(explanation))}\n\n"
     if not records:

@@ -1,4 +1,4 @@
-"""Read and decode the body of a request (RFC 9110, section 8.4)."""
+"""Read and decode request bodies (RFC 9110, section 8.4)."""
 
 from __future__ import annotations
 
@@ -12,27 +12,27 @@ from replicad.errors import TooLarge
 from replicad.gateway.compression import Coding, Decompressor
 from replicad.gateway.problems import IncompleteBody, RequestTimeout, UnsupportedEncoding
 
-PART_BYTES = 128 << 10  # this much is read at a time
-#: The most members (separately compressed pieces) of a single message. Each costs time, even if it is empty. bgzip
-#: writes one for each 64 KiB.
+PART_BYTES = 128 << 10  # maximum size of one read
+#: Maximum number of compressed members in a single message, since even empty members cost CPU time. bgzip writes one
+#: member per 64 KiB.
 MAX_MEMBERS = 1024
 
 _CODINGS = {coding.value: coding for coding in Coding} | {"x-gzip": Coding.GZIP, "zlib": Coding.DEFLATE}
 
 
 class Body:
-    """The body of a request. Nothing is read, or asked for, before the first call of a method.
+    """A lazily read request body. Nothing is read, and "100 Continue" is not sent, until a method is called.
 
     Args:
-        request: The request.
-        max_bytes: The limit for the body, both as it is sent and decoded.
-        remedy: What to do about a larger body.
-        detect_compression: Decompress the body also if no header says that it is compressed, and allow any number of
-            members. :mod:`replicad.gateway.ingest` needs this to parse the events in, for example, an uploaded .gz
-            file. The caller must then limit the processor time, with ``TokenLimits.turn``.
+        request: The HTTP request.
+        max_bytes: Size limit, applied both before and after decompression.
+        remedy: Advice to include in the error for an oversized body.
+        detect_compression: Decompress the body even if no header declares compression, and allow any number of members.
+            :mod:`replicad.gateway.ingest` uses this for uploads such as .gz files. The caller must then limit CPU time
+            with ``TokenLimits.time_slice``.
 
     Raises:
-        BadRequest, TooLarge: Also from each method.
+        BadRequest, TooLarge: The body is invalid or oversized. The read methods raise these too.
     """
 
     def __init__(
@@ -43,54 +43,54 @@ class Body:
         self._remedy = remedy
         self._check_size(request.content_length or 0)
         declared = _declared_coding(request)
-        self._layers: list[Decompressor] = []  # the outermost compression first
-        if detect_compression:  # two layers, because a sender can compress a compressed file again
+        self._layers: list[Decompressor] = []  # outermost first
+        if detect_compression:  # two layers, because a sender may compress an already compressed file
             self._layers = [Decompressor(declared, detect=True), Decompressor(None, detect=True)]
         elif declared:
             self._layers = [Decompressor(declared, detect=False, max_members=MAX_MEMBERS)]
         self._received_bytes = 0
-        # Such a client sends its body only after the interim response "100 Continue".
-        self._must_ask = (
+        # A client that sets this header waits for "100 Continue" before sending the body.
+        self._expects_continue = (
             request.headers.get("Expect", "").lower() == "100-continue" and request.version == HttpVersion11
         )
 
     @property
     def size_bytes(self) -> int | None:
-        """The size after decoding; None if only reading can show it.
+        """The decoded size, or None if it is not known in advance.
 
-        With ``detect_compression``, read a part first: only the first bytes show whether the body is compressed.
+        With ``detect_compression``, read a part first, because compression is detected from the leading bytes.
         """
         return None if any(layer.coding for layer in self._layers) else self._request.content_length
 
     @property
     def window_bytes(self) -> int:
-        """The memory that decompression keeps until the end of the body."""
+        """The memory that the decompressors hold until the body is fully read."""
         return sum(layer.window_bytes for layer in self._layers)
 
-    async def whole(self, *, timeout_s: float) -> bytes:
-        """Return the body, which must arrive within ``timeout_s``."""
+    async def read_all(self, *, timeout_s: float) -> bytes:
+        """Read the entire body, which must arrive within ``timeout_s``."""
         content = self._request.content
         if content.is_eof() and self.size_bytes == content.total_bytes and not content.exception():
-            return content.read_nowait()  # all of it has arrived and is not compressed, so no timer is needed
+            return content.read_nowait()  # fully received and uncompressed, so no timer is needed
         parts = []
         try:
             async with asyncio.timeout(timeout_s):
                 while part := await self._next_part(self._layers):
                     parts.append(part)
         except TimeoutError as exc:
-            raise RequestTimeout(f"the body did not arrive within {timeout_s:g} s; post it again") from exc
+            raise RequestTimeout(f"the body did not arrive within {timeout_s:g} s; retry the request") from exc
         return b"".join(parts)
 
     async def part(self, *, timeout_s: float) -> bytes:
-        """Return the next bytes, which must arrive within ``timeout_s``; b"" at the end."""
+        """Read the next part, waiting up to ``timeout_s``. Return b"" at EOF."""
         try:
             async with asyncio.timeout(timeout_s):
                 return await self._next_part(self._layers)
         except TimeoutError as exc:
-            raise RequestTimeout(f"the sender was silent for {timeout_s:g} s; send the request again") from exc
+            raise RequestTimeout(f"no data received for {timeout_s:g} s; retry the request") from exc
 
     async def _next_part(self, layers: list[Decompressor]) -> bytes:
-        """Return the next bytes that have passed these layers; b"" at the end."""
+        """Return the next part as decoded by ``layers``, or b"" at EOF."""
         if not layers:
             return await self._receive()
         *outer_layers, layer = layers
@@ -98,12 +98,12 @@ class Body:
             if layer.needs_input:
                 layer.add(await self._next_part(outer_layers))
             else:
-                await asyncio.sleep(0)  # lets other requests run: a small input can be much work
+                await asyncio.sleep(0)  # yield to other requests, since even a small input can be slow to decode
             part = layer.read()
             if layer.coding and any(outer.coding is Coding.ZSTD for outer in outer_layers):
-                # zstd keeps its recent output in memory, as its "window". _transfer() in replicad.gateway.ingest
-                # reserves that memory only after part() has returned. If this inner layer consumed zstd's output
-                # without producing any, part() would not return, and the window would fill without being counted.
+                # zstd keeps a window of recent output in memory, which _transfer() in replicad.gateway.ingest only
+                # accounts for after part() returns. If this inner layer consumed zstd's output without producing any,
+                # part() would not return and the window would grow unaccounted for.
                 raise UnsupportedEncoding("the zstd body contains compressed data; compress it only once")
             if part:
                 self._check_size(layer.content_bytes)
@@ -111,22 +111,22 @@ class Body:
         return b""
 
     async def _receive(self) -> bytes:
-        """Return the next bytes as they were sent; b"" at the end."""
-        if self._must_ask:
-            self._must_ask = False
+        """Return the next raw bytes from the client, or b"" at EOF."""
+        if self._expects_continue:
+            self._expects_continue = False
             with suppress(ConnectionError):
                 await self._request.writer.write(b"HTTP/1.1 100 Continue\r\n\r\n")
         try:
             received = await self._request.content.read(PART_BYTES)
         except (OSError, HttpProcessingError, web.RequestPayloadError) as exc:
-            raise IncompleteBody("the body is incomplete or malformed; post it again") from exc
+            raise IncompleteBody("the body is incomplete or malformed; retry the request") from exc
         self._received_bytes += len(received)
         self._check_size(self._received_bytes)
         return received
 
     def _check_size(self, size_bytes: int) -> None:
         if size_bytes > self._max_bytes:
-            raise TooLarge(f"the body has more than {self._max_bytes} bytes; {self._remedy}")
+            raise TooLarge(f"the body exceeds {self._max_bytes} bytes; {self._remedy}")
 
 
 def _declared_coding(request: web.BaseRequest) -> Coding | None:
@@ -136,14 +136,14 @@ def _declared_coding(request: web.BaseRequest) -> Coding | None:
     coding = _CODINGS.get(",".join(content))  # None if there are several
     if (content and not coding) or transfer not in ([], ["chunked"]):
         raise UnsupportedEncoding(
-            f"the gateway cannot decode {', '.join(content + transfer)[:32]!r}; send the body as it is, or with one"
-            f" Content-Encoding of {', '.join(Coding)}"
+            f"the gateway cannot decode {', '.join(content + transfer)[:32]!r}; send the body uncompressed or use a"
+            f" single supported Content-Encoding: {', '.join(Coding)}"
         )
     return coding
 
 
 def _codings(request: web.BaseRequest, header: str) -> list[str]:
-    """Return the codings that all headers of this name list, except those that mean "not compressed"."""
+    """Return the codings listed in all occurrences of ``header``, ignoring values that mean uncompressed."""
     listed = ",".join(request.headers.getall(header, []))
     names = (name.strip(" \t").lower() for name in listed.split(","))
     return [name for name in names if name not in ("", "identity", "none", "utf-8")]  # the last two are common mistakes

@@ -1,8 +1,9 @@
-"""Count over time in buckets whose width is found during the count.
+"""Count records over time, choosing the bucket width as results arrive.
 
-A chart has room for a number of bars, but nobody knows beforehand which times the matches span. A count to find that
-out would double the work. So the first call asks for narrow buckets, and each later one for the narrowest that fit all
-times so far. Each width is a multiple of the one before, so the earlier buckets add up exactly to the last ones.
+A chart has room for a fixed number of bars, but the time range of the matches is not known in advance, and a separate
+pass to find it would double the work. Instead, the first RPC requests narrow buckets, and each later RPC uses the
+narrowest width that fits all timestamps seen so far. Every width is a multiple of the previous one, so earlier buckets
+merge exactly into the final ones.
 """
 
 from __future__ import annotations
@@ -15,17 +16,17 @@ from dataclasses import replace
 from replicad.client.counting import CountRow, Counts, count_all
 from replicad.v1 import log_pb2 as pb
 
-MIN_BUCKETS = 2  # two close times can be in different buckets up to a huge width
+MIN_BUCKETS = 2  # two nearby timestamps can straddle a bucket boundary even at very large widths
 MAX_BUCKETS = 1000
 
-#: Round numbers up to a day. Beyond it, the width doubles.
+#: Round widths of up to one day. Larger widths are obtained by doubling.
 _WIDTHS_MS = [1000 * seconds for seconds in (1, 5, 15, 30, 60, 300, 900, 1800, 3600, 10_800, 21_600, 43_200, 86_400)]
 
 
 async def count_in_buckets(
     request: pb.CountRequest, call: Callable[[pb.CountRequest], Awaitable[pb.CountResponse]], *, buckets: int
 ) -> Counts:
-    """Return :func:`count_all` of a request without ``by``, with at most so many buckets from first to last match."""
+    """Run :func:`count_all` so that the matches span at most ``buckets`` buckets. ``request.by`` must be empty."""
     width = _Width(buckets)
 
     def with_width(part: pb.CountRequest) -> pb.CountRequest:
@@ -48,7 +49,7 @@ async def count_in_buckets(
 
 
 class _Width:
-    """The least width at which all times so far span at most ``buckets``."""
+    """The smallest bucket width at which the timestamps seen so far span at most ``buckets`` buckets."""
 
     def __init__(self, buckets: int) -> None:
         self.ms = _WIDTHS_MS[0]
@@ -56,7 +57,7 @@ class _Width:
         self._extremes_ms: list[int] = []
 
     def fit(self, times_ms: list[int]) -> None:
-        """Grow until these times fit, too."""
+        """Increase the width as needed to accommodate these timestamps."""
         if not times_ms:
             return
         first_ms = min(times_ms + self._extremes_ms)

@@ -1,4 +1,4 @@
-"""Tell the nodes for which client the gateway calls. They record it with reads and refusals (docs/operate/audit.md)."""
+"""Forward the client address to the nodes, which audit it with reads and denials (docs/operate/audit.md)."""
 
 from __future__ import annotations
 
@@ -7,13 +7,13 @@ from contextvars import ContextVar
 from replicad.client.connection import Connection, Connections
 from replicad.wire.rpcs import CLIENT_METADATA
 
-#: The client whose request is handled, named as gRPC names a peer; "" for none. The request's tasks inherit it, so no
-#: call can forget it. A task that works for several requests must set it itself.
+#: The current request's client in gRPC peer format, or "" if there is none. Child tasks inherit the value, so every RPC
+#: carries it automatically. A task that serves several requests must set it explicitly.
 CURRENT_PEER = ContextVar("current_peer", default="")
 
 
 class ClaimingConnections(Connections):
-    """Connections whose calls have the address of CURRENT_PEER in their metadata."""
+    """Connections that add the CURRENT_PEER address to the metadata of every RPC."""
 
     def _new(self, address: str) -> Connection:
         return _ClaimingConnection(address, self._token, self._tls, self._options)
@@ -28,7 +28,10 @@ class _ClaimingConnection(Connection):
 
 
 def _address_of(peer: str) -> str:
-    """Return the whole IP address of a peer. The scope of one from a proxy can be any text, which gRPC would refuse."""
+    """Return a peer's full IP address without the IPv6 scope.
+
+    In a proxy-supplied address, the scope can be arbitrary text that gRPC would reject.
+    """
     _kind, _, host_and_port = peer.partition(":")
     host, _, _port = host_and_port.rpartition(":")
     address, _, _scope = host.strip("[]").partition("%")

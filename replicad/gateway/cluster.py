@@ -1,4 +1,4 @@
-"""The gateway's calls to the cluster: those of the client library, each with the token of its caller."""
+"""The gateway's cluster client, which wraps the client library to send each RPC with the caller's token."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from contextlib import suppress
 from grpc_health.v1.health_pb2 import HealthCheckRequest, HealthCheckResponse
 
 from replicad.address import is_local
-from replicad.admin.status import Answer, survey
+from replicad.admin.status import StatusResult, survey
 from replicad.client import availability, consumers, proofs
 from replicad.client.connection import Connection, Connections, first_ready
 from replicad.client.cursors import Search
@@ -31,10 +31,10 @@ from replicad.wire.health import MASTER, POSTS
 from replicad.wire.v1.log_pb2 import PostFrame, PrincipalRequest, PrincipalResponse
 
 CONNECT_TIMEOUT_S = 10.0
-CHECK_INTERVAL_S = 1.0  # between two health checks
-STRAGGLER_S = 1.0  # a node whose status comes this much later than the first one counts as unreachable
+CHECK_INTERVAL_S = 1.0  # health check interval
+STRAGGLER_S = 1.0  # a node counts as unreachable if its status arrives this long after the first response
 
-#: gRPC would widen the window of each stream, and fill it with records that a slow client has not asked for.
+#: Otherwise gRPC would grow each stream's flow-control window and buffer records that a slow client is not reading.
 _SMALL_WINDOW = (("grpc.http2.bdp_probe", 0), ("grpc.http2.lookahead_bytes", 256 << 10))
 _SERVING = HealthCheckResponse(status=HealthCheckResponse.SERVING).SerializeToString()
 
@@ -42,32 +42,33 @@ _log = get_logger("replicad.gateway")
 
 
 class ClusterClient:
-    """Calls one node until it fails; that node forwards calls to the master if necessary. Posts go to the master.
+    """Sends posts to the master, and other RPCs to a single node until that node fails.
 
-    A node stops trusting a connection that sends a wrong token, so unverified tokens use separate connections.
+    The node forwards requests to the master as needed. Unverified tokens use separate connections, because a node stops
+    trusting a connection that presents an invalid token.
     """
 
     def __init__(self, addresses: Sequence[str], tuning: GatewayTuning, *, ca_file: str) -> None:
-        """``ca_file`` is "" for no TLS. Raises ConfigError."""
-        logging.getLogger(availability.LOGGER_NAME).disabled = True  # the health checks report each node
+        """Create the client. An empty ``ca_file`` disables TLS. Raises ConfigError."""
+        logging.getLogger(availability.LOGGER_NAME).disabled = True  # health checks already log availability
         self._addresses = addresses
         self._tuning = tuning
-        self._status_timeout_s = 2 * tuning.node_auth_delay_s  # outlasts the delayed answer to a wrong token
+        self._status_timeout_s = 2 * tuning.node_auth_delay_s  # outlasts a node's delay for invalid tokens
         self._has_tls = bool(ca_file)
         self._verified = _connections(ca_file)  # for tokens that a node has accepted
         self._unverified = _connections(ca_file)  # for new tokens, and for health checks
-        # Each of these has its own route, which is its choice of the node to call next.
+        # Each client has a separate route, so it selects its node independently.
         self._nodes = _nodes(addresses, self._verified, tuning)
         self._login_nodes = _nodes(addresses, self._unverified, tuning)
         self._post_nodes = _nodes(addresses, self._verified, tuning)  # health checks point its route at the master
-        self._master = ""  # the address of the master, by the last health checks; "" if they found none
+        self._master = ""  # master address from the latest health checks, or "" if none was found
         self._groups = PostGroups(self._post_nodes)
-        self._faults: dict[str, str] = {}  # by address, after its first health check; "" while the node answers
-        self._ready: set[str] = set()  # the addresses at which a post with the default write concern can commit
-        self._surveys: dict[str, asyncio.Task[dict[str, Answer]]] = {}  # those that are running, by token
+        self._faults: dict[str, str] = {}  # latest health check error by address; "" if the node responded
+        self._ready: set[str] = set()  # addresses where a post with the default write concern can commit
+        self._surveys: dict[str, asyncio.Task[dict[str, StatusResult]]] = {}  # running surveys, keyed by token
 
     async def run(self) -> None:
-        """Check the health of all nodes until cancelled."""
+        """Run health checks on all nodes until canceled."""
         try:
             await asyncio.gather(*map(self._watch, self._addresses))
         finally:
@@ -75,7 +76,7 @@ class ClusterClient:
             await self._unverified.close()
 
     async def _watch(self, address: str) -> None:
-        """Check one node for ever. While it fails, move the routes away from it. Log each change."""
+        """Monitor one node, routing requests away from it while it is down and logging state changes."""
         while True:
             fault = await self._check(address)
             if fault:
@@ -92,7 +93,7 @@ class ClusterClient:
             await asyncio.sleep(CHECK_INTERVAL_S)
 
     async def _check(self, address: str) -> str:
-        """Update ``_ready`` and the route of posts. Return why the node does not answer, or ""."""
+        """Check a node and update ``_ready`` and the post route. Return an error message, or "" if it responds."""
         try:
             for connections in self._verified, self._unverified:
                 await first_ready([connections.to(address)], CONNECT_TIMEOUT_S)
@@ -109,51 +110,52 @@ class ClusterClient:
             elif address == self._master:
                 self._master = ""
         except ServiceError as error:
-            if error.from_node:  # a refusal also shows that the node is alive
+            if error.from_node:  # even an error response shows that the node is alive
                 return ""
-            # Closing the connections ends the calls that hang on them, so that they try another node.
+            # Closing the connections aborts any hung RPCs, which are then retried on another node.
             await self._verified.drop(address)
             await self._unverified.drop(address)
             return error.message
         return ""
 
     async def _is_serving(self, address: str, service: str) -> bool:
-        """Ask a node's gRPC health service about POSTS or MASTER. Raises ServiceError."""
+        """Query a node's gRPC health status for POSTS or MASTER. Raises ServiceError."""
         request = HealthCheckRequest(service=service).SerializeToString()
-        # On the other connection, the check could wait behind large messages.
+        # On the verified connection, the check could be queued behind large messages.
         connection = self._unverified.to(address)
         response = await connection.unary(rpcs.HEALTH_CHECK.path, request, timeout_s=self._tuning.health_check_s)
         return response == _SERVING
 
     @property
     def why_not_ready(self) -> str:
-        """Why a post with the default write concern cannot commit, by the last health checks; "" if it can."""
+        """The reason that posts with the default write concern cannot commit, or "", as of the last health checks."""
         if all(self._faults.values()):
+            # The replicad_gateway Ansible role matches "no node answers" in the /readyz response.
             return "no node answers; see the gateway's log"
-        return "" if self._ready else "the cluster accepts no posts; see /v1/status"
+        return "" if self._ready else "the cluster is not accepting posts; see /v1/status"
 
     async def verify_token(self, token: str, *, timeout_s: float) -> None:
-        """Return if a node knows this token, whatever its roles. Raises Unauthorized or another ServiceError."""
+        """Check that a node recognizes the token, regardless of roles. Raises ServiceError, such as Unauthorized."""
 
         async def attempt(connection: Connection, _: float) -> None:
-            # A node accepts a right token at once, and delays its refusal of a wrong one. If the caller's timeout
-            # applied here, a guesser could choose 50 ms, take silence as a refusal, and skip that delay.
+            # Nodes accept valid tokens immediately but delay rejections. If the caller's timeout applied here, an
+            # attacker could bypass the delay by setting it to 50 ms and treating a timeout as a rejection.
             await connection.unary(rpcs.PRINCIPAL.path, b"", token=token, timeout_s=self._status_timeout_s)
 
-        # Each role of a client may make this call, so the nodes record no refusal for a login.
-        with suppress(Forbidden):  # the node knows the token, which has only the role node
+        # Every client role may use this RPC, so logging in does not produce a denial audit record.
+        with suppress(Forbidden):  # the token is valid but has only the `node` role
             await self._login_nodes.retry(attempt, timeout_s)
 
     async def post(self, token: str, request: pb.PostRequest) -> pb.PostResponse:
-        """Post within ``request.timeout_ms``, or ``tuning.call_s``. An error's ``applied`` covers all attempts."""
+        """Post within ``request.timeout_ms`` or ``tuning.call_s``. On error, ``applied`` covers all attempts."""
         return await self._groups.post(token, request)
 
     async def post_frame(self, token: str, frame: PostFrame) -> list[PostResult]:
-        """Post as :meth:`post` does, and return a result for each message."""
+        """Like :meth:`post`, but for a frame. Return one result per message."""
         return await self._post_nodes.post_frame(frame, master=self._master, token=token)
 
     async def principal(self, token: str, *, timeout_s: float) -> PrincipalResponse:
-        """Return the name, the roles and the streams of a verified token. Raises ServiceError."""
+        """Return a verified token's name, roles and streams. Raises ServiceError."""
         return await self._nodes.call(rpcs.PRINCIPAL, PrincipalRequest(), token=token, timeout_s=timeout_s)
 
     async def list_records(self, token: str, request: pb.ListRequest) -> pb.ListResponse:
@@ -161,11 +163,11 @@ class ClusterClient:
         return await self._nodes.page(request, token=token)
 
     async def count(self, token: str, request: pb.CountRequest) -> pb.CountResponse:
-        """Return the counts for the first offsets of the request. Raises ServiceError."""
+        """Return counts for the first part of the requested offset range. Raises ServiceError."""
         return await self._nodes.search(rpcs.COUNT, request, token=token)
 
     async def fields(self, token: str, request: pb.FieldsRequest) -> pb.FieldsResponse:
-        """Return the fields at the last offsets of the request. Raises ServiceError."""
+        """Return the fields found in the last part of the requested offset range. Raises ServiceError."""
         return await self._nodes.search(rpcs.FIELDS, request, token=token)
 
     async def receipt(self, token: str, request: pb.ReceiptRequest) -> str:
@@ -182,62 +184,63 @@ class ClusterClient:
         return await proofs.policy(self._nodes, cosigners, token=token)
 
     async def consumers(self, token: str, request: Request) -> list[Consumer]:
-        """Return the consumers, after the change if the request is one. Raises ServiceError."""
-        return await consumers.ask(self._nodes, request, token=token)
+        """Execute a consumer request and return the resulting consumer states. Raises ServiceError."""
+        return await consumers.send_request(self._nodes, request, token=token)
 
     def tail(self, token: str, cursor: Search) -> RecordBatches:
-        """Yield each record once, in order, and an empty list about once a second. Raises ServiceError.
+        """Yield each record once, in order, plus an empty batch about once per second. Raises ServiceError.
 
-        After the first response, only a refusal ends it: the gateway waits for the cluster as long as the caller does.
+        After the first response, the stream fails only if the request is rejected. During an outage, the gateway keeps
+        retrying for as long as the caller stays connected.
         """
-        # With a route of its own, so that a stream that leaves its node does not move the posts.
+        # Use a dedicated route, so that a stream switching nodes does not redirect posts.
         return _nodes(self._nodes.route.candidates, self._verified, self._tuning).read(cursor, token=token)
 
-    async def survey(self, token: str) -> dict[str, Answer]:
-        """Return the status of all nodes by address, the node in use first. Raises ServiceError if there is none.
+    async def survey(self, token: str) -> dict[str, StatusResult]:
+        """Return every node's status by address, current node first. Raises ServiceError if none is available.
 
-        Concurrent calls with one token share a survey. A node that does not know the token delays each answer, and
-        would lock the gateway out if many of them waited.
+        Concurrent requests with the same token share one survey. A node that does not recognize the token delays each
+        response, and would lock out the gateway if too many were pending.
         """
 
-        async def ask(address: str) -> Status:
+        async def fetch_status(address: str) -> Status:
             if fault := self._faults.get(address):
                 raise Unavailable(fault)
             if not (self._has_tls or is_local(address)):
-                raise Unavailable(f"{address}: not asked; without TLS, the gateway sends tokens only to this host")
+                raise Unavailable(f"{address}: not queried; without TLS, the gateway sends tokens only to this host")
             connection = self._verified.to(address)
             return status_of(
                 await connection.unary(rpcs.FULL_STATUS.path, b"", token=token, timeout_s=self._status_timeout_s)
             )
 
-        def forget(task: asyncio.Task[dict[str, Answer]]) -> None:
+        def forget(task: asyncio.Task[dict[str, StatusResult]]) -> None:
             del self._surveys[token]
             if not task.cancelled():
-                task.exception()  # if all callers have left, asyncio would log it as never retrieved
+                task.exception()  # avoids asyncio's "never retrieved" warning if all callers have disconnected
 
         if token not in self._surveys:
             addresses = self._nodes.route.candidates
-            self._surveys[token] = asyncio.create_task(survey(ask, addresses, straggler_s=STRAGGLER_S))
+            self._surveys[token] = asyncio.create_task(survey(fetch_status, addresses, straggler_s=STRAGGLER_S))
             self._surveys[token].add_done_callback(forget)
         return await asyncio.shield(self._surveys[token])
 
 
 def _connections(ca_file: str) -> Connections:
-    """Return connections without a token of their own: each call has that of its caller."""
+    """Create connections without a default token, since each RPC carries its caller's token."""
     tls = ClientTls(TlsFiles(ca_file)) if ca_file else None
     return ClaimingConnections("", tls, options=_SMALL_WINDOW)
 
 
 def _nodes(addresses: Sequence[str], connections: Connections, tuning: GatewayTuning) -> Nodes:
-    """Return a client for these nodes with a new route, so that it chooses its node independently of the others."""
-    # An attempt may take all the time: the health checks end the calls of a node that hangs.
+    """Create a client with a new route, so that it selects its node independently of other clients."""
+    # No per-attempt timeout is needed, because the health checks abort RPCs to a hung node.
     return Nodes(addresses, connections, timeout_s=tuning.call_s, attempt_s=math.inf, should_retry=should_retry)
 
 
 def should_retry(error: ServiceError) -> bool:
-    """Return whether the gateway tries a call again, instead of passing the error to its caller."""
+    """Return whether the gateway should retry an RPC rather than report the error to its caller."""
     if error.applied is Applied.YES or error.variant in (ErrorVariant.EVENT_TIME_DIFFERS, ErrorVariant.STREAMS_DIFFER):
         return False
-    # A lockout concerns the gateway's address on one node. Any other 429 is the caller's own rate limit: it applies on
-    # every node, and the caller must slow down.
+    # A lockout applies to the gateway's address on a single node. Any other 429 comes from the caller's rate limit,
+    # which every node enforces, so the caller must slow down.
     return error.code >= 500 or error.variant == ErrorVariant.LOCKED_OUT

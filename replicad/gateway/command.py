@@ -1,8 +1,4 @@
-"""The ``replicad-gateway`` command: options, errors that prevent a start, exit codes. Works without aiohttp.
-
-The *id key* is a secret that all gateways share. They hash each event with it to make the event's id, so a retry gets
-the same id, but an outsider cannot use that id to test guesses of the content.
-"""
+"""The ``replicad-gateway`` command: options, startup errors and exit codes. Importable without aiohttp."""
 
 from __future__ import annotations
 
@@ -34,7 +30,7 @@ from replicad.process.systemd import Notifier
 
 
 def main(argv: Sequence[str] | None = None, tuning: GatewayTuning | None = None) -> int:
-    """Run the gateway until SIGTERM or SIGINT. Return an exit code of :class:`ExitCode`. Only tests pass ``tuning``."""
+    """Run the gateway until SIGTERM or SIGINT, and return an :class:`ExitCode` value. ``tuning`` is for tests."""
     hangup = EarlySighup()
     fill_standard_streams()
     grpc_tuning.tune(os.environ)
@@ -50,13 +46,13 @@ def main(argv: Sequence[str] | None = None, tuning: GatewayTuning | None = None)
         streams.print_error(f"replicad-gateway: {exc}")
         Notifier().status(f"not started: {exc}")
         return exc.exit_code
-    except KeyboardInterrupt:  # before the gateway handles the signal itself
+    except KeyboardInterrupt:  # interrupted before the signal handlers were installed
         return 128 + signal.SIGINT
     return 0
 
 
 def _option(name: str, variable: str, metavar: str, text: str, default: str = "") -> Callable[[Any], Any]:
-    """Return the decorator for an option that an environment variable can also set."""
+    """Return a decorator for an option that can also be set through an environment variable."""
     return click.option(
         name, envvar=variable, show_envvar=True, default=default, show_default=bool(default), metavar=metavar, help=text
     )
@@ -66,29 +62,29 @@ def _option(name: str, variable: str, metavar: str, text: str, default: str = ""
     "replicad-gateway",
     epilog="SIGHUP reloads the certificate, the keys and the CA bundle. GET /openapi.json describes the API.",
 )
-@_option("--address", "REPLICAD_ADDRESS", "HOST:PORT,...", "Addresses of the nodes.", DEFAULT_ADDRESS)
+@_option("--address", "REPLICAD_ADDRESS", "HOST:PORT,...", "Node addresses.", DEFAULT_ADDRESS)
 @_option("--ca", "REPLICAD_CA", "FILE", "CA bundle for the nodes' certificates; required unless all are on loopback.")
 @_option("--listen", "REPLICAD_GATEWAY_LISTEN", "HOST:PORT", "Address to listen on.", "127.0.0.1:8080")
-@_option("--tls-cert", "REPLICAD_GATEWAY_TLS_CERT", "FILE", "Certificate for HTTPS, with its chain.")
-@_option("--tls-key", "REPLICAD_GATEWAY_TLS_KEY", "FILE", "Private key of that certificate.")
+@_option("--tls-cert", "REPLICAD_GATEWAY_TLS_CERT", "FILE", "HTTPS certificate, including its chain.")
+@_option("--tls-key", "REPLICAD_GATEWAY_TLS_KEY", "FILE", "Private key for the HTTPS certificate.")
 @_option("--trusted-proxy", "REPLICAD_GATEWAY_TRUSTED_PROXY", "NETWORK,...", "Proxies that may set X-Forwarded-For.")
-@_option("--max-payload", "REPLICAD_GATEWAY_MAX_PAYLOAD", "SIZE", "Largest body, as limits.payload.", "1MiB")
+@_option("--max-payload", "REPLICAD_GATEWAY_MAX_PAYLOAD", "SIZE", "Maximum body size; match limits.payload.", "1MiB")
 @_option(
     "--id-key",
     "REPLICAD_GATEWAY_ID_KEY",
     "FILE",
-    "The cluster's secret for the ids of events from sources; it must match the nodes' id_key_fingerprint.",
+    "Secret used to derive record IDs for events from sources; must match the nodes' id_key_fingerprint.",
 )
 @click.option(
     "--plain-http",
     is_flag=True,
     envvar="REPLICAD_GATEWAY_PLAIN_HTTP",
     show_envvar=True,
-    help="Listen without TLS on an address other than loopback; the variable must be 1.",
+    help="Allow listening on a non-loopback address without TLS. To enable it in the environment, use the value 1.",
 )
 @click.version_option(__version__, prog_name="replicad-gateway", message="%(prog)s %(version)s")
 def command(**options: Any) -> Settings:
-    """Serve a replicad cluster over HTTP and JSON. The gateway has no rights but those of its callers."""
+    """Serve an HTTP/JSON API for a replicad cluster. The gateway acts only with its callers' permissions."""
     try:
         return _checked_settings(SimpleNamespace(**options))
     except ValueError as exc:
@@ -96,7 +92,7 @@ def command(**options: Any) -> Settings:
 
 
 def _with_variables(message: str) -> str:
-    """Add the environment variable of each option that the message mentions: the systemd unit sets only variables."""
+    """Append the environment variable for each option in the message, since the systemd unit uses only variables."""
     hints = []
     for parameter in command.params:
         option = parameter.opts[0]
@@ -108,34 +104,34 @@ def _with_variables(message: str) -> str:
 
 
 def _checked_settings(options: SimpleNamespace) -> Settings:
-    """Return the settings. Raises ValueError if an option is invalid, or tokens would travel unencrypted."""
+    """Validate the options. Raises ValueError if one is invalid or if tokens would be sent unencrypted."""
     from replicad.client.settings import checked_address  # noqa: PLC0415 - imports gRPC
 
     addresses = tuple(map(checked_address, _items(options.address)))
     if not addresses:
-        raise ValueError("--address is empty; give HOST:PORT of each node, separated by commas")
+        raise ValueError("--address is empty; specify the nodes as a comma-separated list of HOST:PORT")
     if not options.ca and not all(map(is_local, addresses)):
-        raise ValueError("tokens would be sent to the nodes unencrypted; give their CA bundle with --ca")
+        raise ValueError("tokens would be sent to the nodes unencrypted; specify their CA bundle with --ca")
     if (listen := split_address(options.listen)) is None:
-        raise ValueError(f"--listen {options.listen!r} is not HOST:PORT; write it like 127.0.0.1:8080 or [::]:8443")
+        raise ValueError(f"--listen {options.listen!r} is not HOST:PORT; for example, use 127.0.0.1:8080 or [::]:8443")
     if bool(options.tls_cert) != bool(options.tls_key):
-        raise ValueError("HTTPS needs a certificate and its key; give both --tls-cert and --tls-key")
+        raise ValueError("HTTPS requires a certificate and its key; specify both --tls-cert and --tls-key")
     listen_host, _ = listen
     if not (options.tls_cert or options.plain_http or is_loopback(listen_host)):
         raise ValueError(
-            f"callers would send their tokens to {options.listen} unencrypted; give --tls-cert and --tls-key, or"
+            f"callers would send their tokens to {options.listen} unencrypted; specify --tls-cert and --tls-key, or"
             " --plain-http behind a proxy that terminates TLS"
         )
     try:
         proxies = tuple(map(ipaddress.ip_network, _items(options.trusted_proxy)))
     except ValueError as exc:
-        raise ValueError(f"--trusted-proxy: {exc}; write it like 10.0.0.5 or 10.0.0.0/24") from exc
+        raise ValueError(f"--trusted-proxy: {exc}; expected a value such as 10.0.0.5 or 10.0.0.0/24") from exc
     try:
         payload_bytes = parse_size(options.max_payload)
     except ValueError as exc:
         raise ValueError(f"--max-payload {options.max_payload!r} is not a size; {exc}") from exc
     if not 1 <= payload_bytes <= MAX_PAYLOAD_BYTES:
-        raise ValueError(f"--max-payload {options.max_payload} is out of range; give 1B to 64MiB")
+        raise ValueError(f"--max-payload {options.max_payload} is out of range; it must be between 1B and 64MiB")
     return Settings(
         addresses=addresses,
         ca=options.ca,
@@ -149,5 +145,5 @@ def _checked_settings(options: SimpleNamespace) -> Settings:
 
 
 def _items(text: str) -> list[str]:
-    """Return the items of a list with commas or spaces, in order and without repetitions."""
+    """Split a comma- or space-separated list, removing duplicates and preserving order."""
     return list(dict.fromkeys(text.replace(",", " ").split()))

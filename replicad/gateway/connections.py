@@ -1,11 +1,11 @@
-"""Accept HTTP connections, and limit their number, their memory and their time.
+"""Accept HTTP connections and enforce connection limits, memory limits and timeouts.
 
-The gateway accepts sockets itself, so that a connection counts before its TLS handshake, and gets the current
+The gateway runs its own accept loop so that connections are counted before the TLS handshake and always use the current
 certificate.
 
-A connection that waits for a request has a deadline: ``idle_s`` until the first byte, and then ``head_s`` for
-the *head*, which is the request line with the headers. While a request is handled, the timeouts of its endpoint apply.
-The periods are in tuning.py.
+Between requests, a connection may be idle for ``idle_s``. Once the first byte arrives, the client has ``head_s`` to
+send the request head (the request line and headers). While a request is being handled, the endpoint's timeouts apply
+instead. The values are defined in tuning.py.
 """
 
 from __future__ import annotations
@@ -31,34 +31,34 @@ from replicad.gateway.tuning import BUFFER_BYTES, CONNECTIONS, GatewayTuning
 from replicad.net.guard import host_of
 from replicad.process.logger import get_logger
 
-#: Of the request line. A query of 4,096 characters takes up to 48 KiB when it is percent-encoded.
+#: Maximum request line length. A 4,096-character query can expand to 48 KiB when percent-encoded.
 LINE_BYTES = 52 << 10
-HEAD_BYTES = 64 << 10  # of an incomplete head; aiohttp alone would keep 1 MiB
+HEAD_BYTES = 64 << 10  # maximum size of an incomplete request head; aiohttp would buffer up to 1 MiB
 MAX_PIPELINED = 16  # queued requests, each of which holds memory
-LEFT_S = 1.0  # how long a request goes on without its client: some send a post, and wait for no answer
+DISCONNECT_GRACE_S = 1.0  # how long a request outlives its connection; some clients post without awaiting a response
 ACCEPT_RETRY_S = 0.1
-WATCH_S = 1.0  # between two checks of a connection's deadline; timers for each request would cost more
+WATCH_S = 1.0  # deadline polling interval; cheaper than a timer per request
 
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address
-#: Gets a request and its client, named as gRPC names a peer.
+#: Called with the request and the client address in gRPC peer format.
 Handler = Callable[[web.BaseRequest, str], Awaitable[web.StreamResponse]]
 
 _log = get_logger("replicad.gateway")
-_NO_LOG = logging.Logger("aiohttp", logging.CRITICAL)  # aiohttp would log malformed headers, with their tokens
+_NO_LOG = logging.Logger("aiohttp", logging.CRITICAL)  # aiohttp would log malformed headers, including tokens
 
 
 def client_of(peer: Address, forwarded_for: Sequence[str], proxies: Sequence[Network]) -> Address:
-    """Return the last address in X-Forwarded-For that a trusted proxy has added; ``peer`` if it is not one."""
+    """Return the client address that trusted proxies report in X-Forwarded-For, or ``peer`` if it is untrusted."""
     hops = ",".join(forwarded_for).split(",")
-    # Each proxy appends the address of its own client. So go backwards while the address is a trusted proxy.
-    with suppress(ValueError):  # a hop that is no address ends the search
+    # Each proxy appends its client's address, so walk backward until an address is not a trusted proxy.
+    with suppress(ValueError):  # stop at the first hop that is not a valid address
         while hops and any(peer in network for network in proxies):
             peer = _address(hops.pop().strip())
     return peer
 
 
 def _address(text: str) -> Address:
-    """Return the address; ::ffff:a.b.c.d, as a socket for IPv6 reports a client with IPv4, becomes a.b.c.d."""
+    """Parse an IP address, converting the IPv4-mapped form that IPv6 sockets report (::ffff:a.b.c.d) to IPv4."""
     address = ipaddress.ip_address(text)
     if isinstance(address, ipaddress.IPv6Address) and address.ipv4_mapped:
         return address.ipv4_mapped
@@ -66,22 +66,22 @@ def _address(text: str) -> Address:
 
 
 def _peer_name(address: Address) -> str:
-    """Return the address as gRPC names a peer, which net/guard.py expects. The port does not matter."""
+    """Format an address as a gRPC peer, as net/guard.py expects. The port is irrelevant."""
     return f"ipv{address.version}:{join_address(str(address), 0)}"
 
 
 def while_connected(request: web.BaseRequest) -> AbstractAsyncContextManager[None]:
-    """Return a context that ends with RequestTimeout, LEFT_S after the request's client has left."""
+    """Return a context manager that raises RequestTimeout if the client has been gone for DISCONNECT_GRACE_S."""
     return cast(_HttpConnection, request.protocol).while_connected()
 
 
 def send_timeout_s(request: web.BaseRequest) -> float:
-    """Return how long the request's client may take to read a response, or a part of a stream."""
+    """Return the time allowed for the client to read a response or one chunk of a stream."""
     return cast(_HttpConnection, request.protocol).tuning.send_s
 
 
 class Listener:
-    """Accepts connections and closes those beyond the limits. Each counts until it is closed and its request ends."""
+    """Accepts connections up to the limits. A connection counts until it is closed and its request has finished."""
 
     def __init__(
         self, handler: Handler, tuning: GatewayTuning, *, tls: ssl.SSLContext | None, proxies: Sequence[Network]
@@ -95,7 +95,7 @@ class Listener:
         self._open_by_address: Counter[str] = Counter()
 
     async def run(self, server: socket.socket) -> None:
-        """Accept connections until cancelled; then close ``server``."""
+        """Accept connections until canceled, then close ``server``."""
         with server:
             while True:
                 try:
@@ -108,20 +108,20 @@ class Listener:
                     await asyncio.sleep(0)  # a flood of connections must not starve the requests
 
     async def close(self, grace_s: float) -> None:
-        """Close each connection when its request is answered. Waits at most ``grace_s``."""
+        """Close each connection once its current request completes, waiting at most ``grace_s``."""
         for connection in self._open.values():
             connection.finish()
         if self._open:
             await asyncio.wait(self._open, timeout=grace_s)
 
     def _admit(self, accepted: socket.socket, peer: Address) -> None:
-        """Serve a new connection in a task, or close it if it is beyond a limit."""
+        """Start a task to serve a new connection, or close the connection if it exceeds a limit."""
         address = host_of(_peer_name(peer))
         is_proxy = any(peer in network for network in self._proxies)
         is_address_full = self._open_by_address[address] >= self._tuning.address_connections and not is_proxy
         if len(self._open) >= CONNECTIONS or is_address_full:
             accepted.close()
-            _log.warning("gateway_full", f"a connection from {address} was closed: too many are open", peer=address)
+            _log.warning("gateway_full", f"rejected a connection from {address}: too many are open", peer=address)
             return
 
         def forget(task: asyncio.Task[None]) -> None:
@@ -137,7 +137,7 @@ class Listener:
         task.add_done_callback(forget)
 
     async def _handle(self, request: web.BaseRequest) -> web.StreamResponse:
-        """Pass a request to the handler, with its real client if it came through a trusted proxy."""
+        """Dispatch a request, resolving the original client address if it came through a trusted proxy."""
         connection = cast(_HttpConnection, request.protocol)
         hops = request.headers.getall("X-Forwarded-For", None)
         client = _peer_name(client_of(connection.peer, hops, self._proxies)) if hops else connection.peer_name
@@ -149,7 +149,7 @@ class Listener:
 
 
 class _HttpConnection(web.RequestHandler):
-    """An HTTP connection. While no request is handled, it has a deadline at which it is aborted."""
+    """An HTTP connection that is aborted if the next request does not arrive in time."""
 
     def __init__(self, server: web.Server, peer: Address, tuning: GatewayTuning) -> None:
         loop = asyncio.get_running_loop()
@@ -165,25 +165,25 @@ class _HttpConnection(web.RequestHandler):
         self.tuning = tuning
         self.peer = peer
         self.peer_name = _peer_name(peer)
-        # aiohttp forgets its own reference to the transport before the last bytes are sent.
+        # aiohttp clears its own transport reference before the last bytes are sent.
         self._open_transport: asyncio.Transport | None = None
         self._disconnected = asyncio.Event()
         self._finishing = False  # the gateway is stopping: close after the current request
 
-        # The wait for the next request.
+        # State for awaiting the next request.
         self._now = loop.time
-        self._abort_at = math.inf  # by the loop's clock; infinite while a request is handled
-        self._body: StreamReader | None = None  # of the newest request; bytes after its end belong to the next head
-        self._head_bytes = 0  # how much of an incomplete head has arrived
+        self._abort_at = math.inf  # in event loop time; infinite while a request is being handled
+        self._body: StreamReader | None = None  # latest request body; any bytes after it belong to the next head
+        self._head_bytes = 0  # bytes received so far for an incomplete head
 
-        # The request that is being handled.
+        # State of the current request.
         self._handling = False
         self._handled = asyncio.Event()
         self._request_timeout: asyncio.Timeout | None = None  # set inside while_connected()
 
     async def serve(self, accepted: socket.socket, tls: ssl.SSLContext | None) -> None:
-        """Return when the connection is closed, and its request has ended."""
-        with suppress(OSError):  # the handshake has failed
+        """Serve the connection until it is closed and its last request has finished."""
+        with suppress(OSError):  # TLS handshake failure
             await asyncio.get_running_loop().connect_accepted_socket(
                 lambda: self, accepted, ssl=tls, ssl_handshake_timeout=self.tuning.head_s if tls else None
             )
@@ -198,7 +198,7 @@ class _HttpConnection(web.RequestHandler):
         self._abort_at = math.inf
 
     def end_request(self) -> None:
-        """Begin to wait for the next request, or close the connection if the gateway is stopping."""
+        """Start the idle timeout, or close the connection if the gateway is stopping."""
         self._handling = False
         self._handled.set()
         self._abort_at = self._now() + self.tuning.idle_s
@@ -207,7 +207,7 @@ class _HttpConnection(web.RequestHandler):
 
     @asynccontextmanager
     async def while_connected(self) -> AsyncIterator[None]:
-        """Run the block under a timeout that gets its deadline only when the client leaves."""
+        """Run the block under a timeout that starts only when the client disconnects."""
         try:
             async with asyncio.timeout(None) as timeout:
                 self._request_timeout = timeout
@@ -215,17 +215,17 @@ class _HttpConnection(web.RequestHandler):
                     self._end_request_soon()
                 yield
         except TimeoutError as exc:
-            raise RequestTimeout("the client has left") from exc
+            raise RequestTimeout("the client disconnected") from exc
         finally:
             self._request_timeout = None
 
     def _end_request_soon(self) -> None:
-        """Let the block of :meth:`while_connected` end after LEFT_S, unless it already has a deadline."""
+        """Set the :meth:`while_connected` timeout to DISCONNECT_GRACE_S, unless it is already running."""
         if self._request_timeout is not None and self._request_timeout.when() is None:
-            self._request_timeout.reschedule(asyncio.get_running_loop().time() + LEFT_S)
+            self._request_timeout.reschedule(asyncio.get_running_loop().time() + DISCONNECT_GRACE_S)
 
     def finish(self) -> None:
-        """Close the connection, after its current request."""
+        """Close the connection once its current request completes."""
         self._finishing = True
         if self._open_transport is not None and not self._handling:
             self._open_transport.close()
@@ -243,15 +243,15 @@ class _HttpConnection(web.RequestHandler):
         super().connection_lost(exc)
 
     def data_received(self, data: bytes) -> None:
-        """Let aiohttp parse the bytes. Abort if a head is too large, or too many requests are queued."""
+        """Feed data to aiohttp, aborting the connection on an oversized head or too many pipelined requests."""
         is_in_head = self._body is None or self._body.is_eof()
         if data and is_in_head:
-            if not self._head_bytes and not self._handling:  # the first bytes after an idle time
+            if not self._head_bytes and not self._handling:  # first bytes after an idle period
                 self._abort_at = self._now() + self.tuning.head_s
             self._head_bytes += len(data)
-        # This is aiohttp's private queue of parsed requests. Its public hooks, the handler and the request factory,
-        # see a request only after all earlier ones are answered. Until then they can neither count it, nor tell its
-        # body from an endless head. tests/integration/gateway/test_gateway_limits.py covers these limits.
+        # This is aiohttp's private queue of parsed requests. The public hooks (the handler and the request factory)
+        # only see a request once all earlier ones have completed, so they can neither count queued requests nor
+        # distinguish a body from an unbounded head. See tests/integration/gateway/test_gateway_limits.py.
         queued = self._messages
         queued_before = len(queued)
         super().data_received(data)
@@ -265,14 +265,14 @@ class _HttpConnection(web.RequestHandler):
     def handle_error(
         self, request: web.BaseRequest, status: int = 500, exc: BaseException | None = None, message: str | None = None
     ) -> web.StreamResponse:
-        """Answer a request that aiohttp cannot parse. Its ``message`` is not used: it may quote a token."""
+        """Respond to a request that aiohttp cannot parse. ``message`` is ignored because it may contain a token."""
         if status == BadRequest.code:
-            remedy = f"keep the URL below {LINE_BYTES >> 10} KiB, and each header below 8 KiB"
-            text = f"the request is not valid HTTP/1.1, or a line of its head is too long; {remedy}"
+            remedy = f"keep the URL below {LINE_BYTES >> 10} KiB and each header below 8 KiB"
+            text = f"the request is not valid HTTP/1.1, or its URL or a header is too long; {remedy}"
             response = problem(BadRequest(text))
         else:
-            _log.error("call_failed", "the gateway could not answer a request", exc=exc)
-            response = problem(InternalError("internal error of the gateway; see its log"))
+            _log.error("call_failed", "the gateway failed to handle a request", exc=exc)
+            response = problem(InternalError("internal error; see the gateway's log"))
         response.force_close()
         return response
 

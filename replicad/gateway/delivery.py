@@ -1,7 +1,7 @@
-"""Post the entries of one request from a log shipper (the *sender*), and count the results for its response.
+"""Post the entries of a log shipper request and tally the results for the response.
 
-ingest.py adds each *entry*, one event of the body, as soon as it is parsed. An entry with a *flaw* is not recognized as
-an event; it is posted like the others, and the response reports it.
+ingest.py adds each entry as soon as it is parsed. Entries that are not recognized as events (see ``Flaw``) are still
+posted, and are reported in the response.
 """
 
 from __future__ import annotations
@@ -30,24 +30,24 @@ from replicad.gateway.sources.routing import Routing
 from replicad.log.record import encode_each_once
 from replicad.wire.v1.log_pb2 import PostFrame
 
-#: How long a request waits without progress: for memory, for its rate limit, and in an upload for the cluster.
-PATIENCE_S = 60.0
-RETRY_S = 0.5  # the delay before a batch is posted again, unless the node names one
-BATCH_MESSAGES = 3000  # even if each has the most headers, this many stay below a node's limit for one call
-BATCH_BYTES = 960 << 10  # a batch is full at this size; a node needs more time to check a larger one
+#: How long a request may stall while waiting for memory, for its rate limit or (uploads only) for the cluster.
+STALL_TIMEOUT_S = 60.0
+RETRY_S = 0.5  # delay before retrying a batch, unless the node specifies one
+BATCH_MESSAGES = 3000  # stays within a node's per-request limit even with the maximum number of headers
+BATCH_BYTES = 960 << 10  # flush threshold; larger batches take a node longer to validate
 
 
 class _Unrecognized(NamedTuple):
-    """An entry that is not recognized as an event, as the response names it."""
+    """An unrecognized entry, as reported in the response."""
 
-    entry: int  # its number in the body, from 1
-    id: str  # of its first record
+    entry: int  # 1-based position in the body
+    id: str  # ID of the entry's first record
     reason: Flaw
     detail: str
 
 
 class Delivery:
-    """Posts the entries of one request in order, in batches. One batch fills while the one before is posted."""
+    """Posts a request's entries in order, filling each batch while the previous one is in flight."""
 
     def __init__(
         self,
@@ -78,15 +78,15 @@ class Delivery:
 
     @property
     def warning(self) -> str:
-        """A sentence about the entries that are not recognized; "" if there are none."""
+        """A warning about unrecognized entries, or "" if there are none."""
         first = self.first_unrecognized
         if first is None:
             return ""
-        counts = f"{self.unrecognized} of {self._entries} entries are stored, but not recognized as events"
+        counts = f"{self.unrecognized} of {self._entries} entries were stored but not recognized as events"
         return f"{counts}; the first is entry {first.entry}: {first.detail}"
 
     async def add(self, entry: Entry) -> None:
-        """Add an entry. Raises the ServiceError of an earlier batch."""
+        """Queue an entry. Raises ServiceError if an earlier batch failed."""
         self._entries += 1
         stream = self._routing.stream_for(entry.stream_value)
         if self._routing.prefix and stream == self._routing.default:
@@ -107,7 +107,7 @@ class Delivery:
                 await self._send()
 
     async def flush(self) -> None:
-        """Return when all entries are committed. Raises ServiceError."""
+        """Wait until all entries are committed. Raises ServiceError."""
         while self._batch or self._posting:
             await self._send()
 
@@ -117,10 +117,10 @@ class Delivery:
             return
         was_running = self._posting.cancel()
         if not was_running and not self._posting.cancelled():
-            self._posting.exception()  # asyncio logs an exception that nobody has retrieved
+            self._posting.exception()  # avoids asyncio's "never retrieved" warning
 
     async def _send(self) -> None:
-        """Wait until the previous batch is committed, which keeps the order. Then begin to post the current one."""
+        """Start posting the current batch, first waiting for the previous one to commit to preserve order."""
         if self._posting is not None:
             await self._posting
         self._posting = asyncio.create_task(self._post(self._batch)) if self._batch else None
@@ -128,30 +128,30 @@ class Delivery:
         self._batch_bytes = 0
 
     async def _post(self, batch: list[EntryMessage]) -> None:
-        """Post until each message of the batch is committed. Raises ServiceError."""
-        give_up_at = time.monotonic() + PATIENCE_S
+        """Post a batch, retrying until every message is committed. Raises ServiceError."""
+        give_up_at = time.monotonic() + STALL_TIMEOUT_S
         while batch:
             try:
                 batch = await self._attempt(batch)
             except (BadRequest, TooLarge) as exc:  # the gateway's fault, not the sender's
-                remedy = "check that --max-payload is the nodes' limits.payload"
-                raise Unavailable(f"a node refused the entries: {exc.message}; {remedy}") from exc
+                remedy = "check that --max-payload matches the nodes' limits.payload"
+                raise Unavailable(f"a node rejected the entries: {exc.message}; {remedy}") from exc
             except ServiceError as error:
-                if not self._waits_after(error) or time.monotonic() >= give_up_at:
+                if not self._should_retry(error) or time.monotonic() >= give_up_at:
                     raise
                 await asyncio.sleep(error.retry_after_s or RETRY_S)
 
-    def _waits_after(self, error: ServiceError) -> bool:
-        """Return whether to post a batch again, instead of passing the error to the sender.
+    def _should_retry(self, error: ServiceError) -> bool:
+        """Return whether to retry a batch rather than report the error to the sender.
 
-        After an error, a sender begins again at its first entry. With a long body, it might never reach the last one.
+        Senders restart from the first entry after an error, so a long upload might otherwise never complete.
         """
-        if self._source in (JOURNAL, FILE):  # these uploads can have any length
+        if self._source in (JOURNAL, FILE):  # these uploads have no size limit
             return not isinstance(error, Unauthorized | Forbidden)
         return isinstance(error, RateLimited) and self.records > 0
 
     async def _attempt(self, batch: list[EntryMessage]) -> list[EntryMessage]:
-        """Post a batch. Return, with their next ids, the messages whose ids another writer has taken."""
+        """Post a batch once. Return the messages that hit an ID conflict, with substitute IDs assigned."""
         frame = PostFrame(
             ids=[message.id for message in batch],
             payloads=[message.payload for message in batch],

@@ -1,4 +1,4 @@
-"""Send concurrent posts of one token in one call: a call costs the gateway and the master more than a message does."""
+"""Combine a token's concurrent posts into one RPC to amortize per-RPC overhead on the gateway and master."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from replicad.gateway.claims import CURRENT_PEER
 from replicad.net.event_loop import TICK_S
 from replicad.v1 import log_pb2 as pb
 
-GROUP_POSTS = 32  # a full group is sent at once, so that the next one fills during its commit
-POST_BYTES = 16 << 10  # a larger post is sent alone, so that a group fits into a request
-GATHER_S = 0.01  # the longest wait of a group for more posts
+GROUP_POSTS = 32  # a full group is sent immediately, so that the next one fills while it commits
+POST_BYTES = 16 << 10  # larger posts are sent individually, so that a group always fits in one request
+GATHER_S = 0.01  # maximum time that a group waits for more posts
 
-#: The future result of a post in a group. The result None means that the post must be sent alone.
+#: Resolves to the result of a grouped post, or to None if the post must be resent individually.
 _Waiter = asyncio.Future[pb.PostResponse | ServiceError | None]
 
 
@@ -28,27 +28,27 @@ class _Post(NamedTuple):
     waiter: _Waiter
 
 
-#: Posts that are sent in one call.
+#: Posts that are sent in a single RPC.
 _Group = list[_Post]
 
 
 @dataclass(slots=True)
 class _Lane:
-    """The posts of one token with one write concern and one timeout. Only such posts can share a call."""
+    """Posts that can share an RPC because they use the same token, write concern and timeout."""
 
-    unanswered: int = 0  # posts that are sent, or wait in a group
+    pending: int = 0  # posts in flight or waiting in a group
     group: _Group = field(default_factory=list)  # the newest group; empty once it is sent
 
 
 class PostGroups:
-    """Posts single messages.
+    """Posts individual messages, grouping them under load.
 
-    1. A post is sent at once if its lane has no other one.
-    2. Otherwise it joins a group. The group is sent when it is full, or has stopped growing and all earlier posts are
-       answered, or after GATHER_S.
-    3. One invalid message fails a whole request. Each post of that group is then sent alone, and gets its own result.
-    4. A call for several clients names none of them. If a post of it is forbidden, it is sent again alone, so that the
-       node records the refusal with the right client.
+    1. A post is sent immediately if it is the only one in its lane.
+    2. Otherwise it joins a group. The group is sent when it is full, when it has stopped growing and all earlier posts
+       have completed, or after GATHER_S.
+    3. A single invalid message fails the entire RPC. The posts are then resent individually to obtain separate results.
+    4. An RPC made for several clients carries no client address. A denied post is therefore resent individually, so
+       that the node attributes the denial to the correct client.
     """
 
     def __init__(self, nodes: Nodes) -> None:
@@ -57,28 +57,28 @@ class PostGroups:
         self._sending: set[asyncio.Task[None]] = set()  # asyncio keeps only weak references to tasks
 
     async def post(self, token: str, request: pb.PostRequest) -> pb.PostResponse:
-        """Post as :meth:`Nodes.post` does."""
+        """Post a message, with the same semantics as :meth:`Nodes.post`."""
         key = token, request.write_concern, request.timeout_ms
         lane = self._lanes.get(key)
         if lane is None:
             lane = _Lane()
             self._lanes[key] = lane
-        lane.unanswered += 1
+        lane.pending += 1
         try:
-            if lane.unanswered > 1 and request.ByteSize() <= POST_BYTES and not request.HasField("expected_size"):
+            if lane.pending > 1 and request.ByteSize() <= POST_BYTES and not request.HasField("expected_size"):
                 result = await self._join(lane, token, request)
                 if isinstance(result, ServiceError):
-                    raise copy_error(result)  # the group may share one error, and each caller sets its own id in it
+                    raise copy_error(result)  # the error may be shared by the group, and each caller sets its ID
                 if result is not None:
                     return result
             return await self._nodes.post(request, token=token)
         finally:
-            lane.unanswered -= 1
-            if not lane.unanswered:
+            lane.pending -= 1
+            if not lane.pending:
                 del self._lanes[key]
 
     def _join(self, lane: _Lane, token: str, request: pb.PostRequest) -> _Waiter:
-        """Add the post to the lane's group. Begin a new group if there is none, or it is full."""
+        """Add a post to the lane's current group, starting a new group if there is none or it is full."""
         if not lane.group or len(lane.group) >= GROUP_POSTS:
             lane.group = []
             task = asyncio.create_task(self._send(lane, lane.group, token))
@@ -89,7 +89,7 @@ class PostGroups:
         return waiter
 
     async def _send(self, lane: _Lane, group: _Group, token: str) -> None:
-        """Wait for more posts, send the group, and give each post its result."""
+        """Wait for the group to fill, send it and distribute the results."""
         await _gather(lane, group)
         first = group[0]
         has_one_client = all(post.peer == first.peer for post in group)
@@ -107,7 +107,7 @@ class PostGroups:
             results = [exc] * len(group)
 
         for post, result in zip(group, results, strict=True):
-            if post.waiter.done():  # its client has left
+            if post.waiter.done():  # the client disconnected
                 continue
             if isinstance(result, Forbidden) and not has_one_client:  # rule 4
                 post.waiter.set_result(None)
@@ -118,13 +118,13 @@ class PostGroups:
 
 
 async def _gather(lane: _Lane, group: _Group) -> None:
-    """Return when the group must be sent. It then accepts no more posts."""
+    """Wait until the group is ready to send, then close it to new posts."""
     loop = asyncio.get_running_loop()
     deadline = loop.time() + GATHER_S
     previous_size = 0
     while len(group) < GROUP_POSTS and loop.time() < deadline:
         is_growing = len(group) > previous_size
-        has_other_posts = lane.unanswered > len(group)
+        has_other_posts = lane.pending > len(group)
         if not is_growing and not has_other_posts:
             break
         previous_size = len(group)

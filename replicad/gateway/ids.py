@@ -1,6 +1,6 @@
-"""Use the id key only if the nodes name it, so that all gateways give an event the same id.
+"""Check the ID key against the nodes' configuration, so that all gateways derive the same ID for an event.
 
-The *id key* is the secret with which sources/entry.py derives the id of an event. The nodes have only its fingerprint.
+The nodes store only the key's fingerprint. IDs are derived in sources/entry.py.
 """
 
 from __future__ import annotations
@@ -14,13 +14,13 @@ from replicad.wire.v1.log_pb2 import PrincipalResponse
 
 
 class IdKeyFile:
-    """The key of ``--id-key``.
+    """The ID key loaded from ``--id-key``.
 
     Args:
-        path: The key's file; "" for a gateway without a key.
+        path: Path to the key file, or "" to run without a key.
 
     Raises:
-        KeyFileError: The file cannot be used.
+        KeyFileError: The key cannot be loaded.
     """
 
     def __init__(self, path: str) -> None:
@@ -29,36 +29,36 @@ class IdKeyFile:
         self.reload()
 
     def reload(self) -> None:
-        """Read the file again. Requests that have begun keep their key.
+        """Reload the key file. Requests in progress continue to use the old key.
 
         Raises:
-            KeyFileError: The file cannot be used. The former key stays in use.
+            KeyFileError: The key cannot be loaded. The previous key remains in use.
         """
         if self._path:
             self._key = load_id_key(Path(self._path))
 
     def sender(self, principal: PrincipalResponse) -> SenderIdentity:
-        """Return the name and the key for the ids of a caller's events.
+        """Return the principal name and ID key from which a caller's event IDs are derived.
 
         Args:
-            principal: A node's description of the caller, which has the fingerprint from that node's config.
+            principal: The caller as reported by a node, including the fingerprint configured on that node.
 
         Raises:
-            Unavailable: The node and this gateway differ in the key, or only one of them has a key.
+            Unavailable: The node and the gateway are configured with different keys, or only one of them has a key.
         """
         self.check(principal.id_key_fingerprint)
         return SenderIdentity(principal.name, self._key.secret if self._key else None)
 
     def check(self, expected: str) -> None:
-        """Raise Unavailable unless this gateway has the key with a node's fingerprint; for "", no key."""
+        """Raise Unavailable unless the key matches the ``expected`` fingerprint, where "" means no key."""
         actual = self._key.fingerprint if self._key else ""
         if actual == expected:
             return
         if expected:
             raise Unavailable(
-                f"the nodes require the id key {expected}, but this gateway has {actual or 'none'}; give it the"
+                f"the nodes require ID key {expected}, but this gateway has {actual or 'none'}; specify the"
                 " cluster's key with --id-key"
             )
         raise Unavailable(
-            f"this gateway has the id key {actual}, but a node names none; set id_key_fingerprint on all nodes"
+            f"this gateway has ID key {actual}, but a node has none configured; set id_key_fingerprint on all nodes"
         )

@@ -1,15 +1,12 @@
-"""The endpoints for log shippers: parse a body while it arrives, and post its entries (docs/understand/adr/0044).
+"""Log shipper endpoints, which parse and post a request body as it arrives (docs/understand/adr/0044).
 
-An *entry* is one event of a body. sources/ has the parsers that find them, and delivery.py posts them.
+The parsers in sources/ split the body into entries, and delivery.py posts them. Three rules apply:
 
-1. A request succeeds only when all its entries are committed.
-2. A failure that time or an operator can mend is answered with 503 or 429. After other statuses, senders drop their
-   data.
-3. The next part of a body is read when the entries before it are committed. So a fast sender needs no more memory.
-
-A *source* is a route with its format, and a *sender* is a program that posts to it. A *principal* is the name and the
-roles that a token stands for. The *id key* is a secret that all gateways share. They hash each event with it to make
-the event's id, so a retry gets the same id, but an outsider cannot use that id to test guesses of the content.
+1. A request succeeds only once all of its entries are committed.
+2. Failures that are transient or that an operator can fix return 503 or 429, because senders discard their data on any
+   other status.
+3. The next part of a body is not read until the preceding entries are committed, so a fast sender cannot increase
+   memory use.
 """
 
 from __future__ import annotations
@@ -34,7 +31,7 @@ from replicad.gateway import requests
 from replicad.gateway.body import Body
 from replicad.gateway.cluster import ClusterClient
 from replicad.gateway.compression import ZSTD_WINDOW_BYTES
-from replicad.gateway.delivery import PATIENCE_S, Delivery
+from replicad.gateway.delivery import STALL_TIMEOUT_S, Delivery
 from replicad.gateway.ids import IdKeyFile
 from replicad.gateway.limits import Reservation, TokenLimits
 from replicad.gateway.logins import Logins, require_role
@@ -58,14 +55,14 @@ from replicad.log.streams import Streams
 from replicad.wire.json_text import to_json
 from replicad.wire.v1.log_pb2 import PrincipalResponse
 
-SILENCE_S = 60.0  # how long a sender may be silent within a body
-LARGE_BYTES = 256 << 10  # with more bytes that are no entry yet, a request reserves memory for its largest entry
-LEAST_BYTES = 256 << 10  # a request reserves this much while it posts: a small body can become large messages
-WORK_S = 0.005  # after parsing for this long, a request lets the others run
+READ_TIMEOUT_S = 60.0  # maximum wait for the next part of a body
+LARGE_BYTES = 256 << 10  # a request that buffers more than this reserves memory for its largest possible entry
+MIN_RESERVED_BYTES = 256 << 10  # minimum reservation while posting, since a small body can expand into large messages
+WORK_S = 0.005  # parsing time after which a request yields to the event loop
 
 
 class Ingest:
-    """Receives the requests of all sources."""
+    """Handles requests for all sources."""
 
     def __init__(
         self,
@@ -85,19 +82,19 @@ class Ingest:
         self._payload_bytes = payload_bytes
 
     async def receive(self, source: Source, request: web.BaseRequest, peer: str) -> web.Response:
-        """Store the entries of a request, and return the response."""
+        """Store a request's entries and return the response."""
         token = ""
-        principal_name = ""  # for the log; unknown until a node has accepted the token
+        principal_name = ""  # for logging; unknown until a node has accepted the token
         if source is BATCH and "file" in request.query:
             source = FILE
         try:
-            # The token is checked first, so that the metrics do not count a stranger's mistakes as those of a sender.
+            # Authenticate first, so that the metrics do not attribute unauthenticated requests to a real sender.
             token = requests.token_of(request)
             async with self._limits.admitted(request, token, peer) as memory:
                 principal = await self._logins.principal(token)
                 principal_name = principal.name
-                # The nodes check the role with each post, but an empty request causes no post. Senders use one to test
-                # their settings, and it must not succeed with a token that cannot write.
+                # The nodes check the role on every post, but an empty request posts nothing. Senders use empty requests
+                # to test their configuration, so these must also fail if the token cannot write.
                 require_role(principal, Role.WRITER)
                 sender = self._id_key.sender(principal)
                 parse = _parser(source, request)
@@ -113,17 +110,17 @@ class Ingest:
                     payload_bytes=self._payload_bytes,
                 )
                 with closing(delivery):
-                    await self._limits.turn(token).run(_transfer(source, body, parse, delivery, memory))
+                    await self._limits.time_slice(token).run(_transfer(source, body, parse, delivery, memory))
         except Exception as exc:
             error = service_error(exc)
             if isinstance(error, IncompleteBody):
                 error = RequestTimeout(error.message)  # the data is not at fault, so the sender must keep it
-            self._meter.count_refused(source.name, error, request, peer, principal_name)
-            # A request without any token gets the usual 401, which names the ways to authenticate.
+            self._meter.count_rejected(source.name, error, request, peer, principal_name)
+            # Without a token, return the usual 401, which lists the supported authentication schemes.
             response = problem(error_for_sender(error) if token else error)
             if source is OTLP and response.status == Unavailable.code:
-                # OpenTelemetry's SDKs try six times, and then drop their data. With Retry-After: 1, they would give up
-                # within seconds; without it, their pauses grow.
+                # OpenTelemetry SDKs discard their data after six attempts. With Retry-After: 1 they would give up
+                # within seconds, whereas without the header they back off.
                 del response.headers["Retry-After"]
             return response
         if delivery.warning:
@@ -133,18 +130,18 @@ class Ingest:
     async def _routing(
         self, source: Source, request: web.BaseRequest, token: str, principal: PrincipalResponse
     ) -> Routing:
-        """Return the streams for the entries of a request. Raises ServiceError."""
+        """Determine how to route a request's entries to streams. Raises ServiceError."""
         routing = (
             requests.batch_routing(request) if source in (BATCH, FILE) else Routing(requests.stream_to_post(request))
         )
         if routing.prefix and not Streams.of(principal.streams).includes(f"{routing.prefix}*"):
-            # If the token has just got another stream, the entries of that one would stay unassigned for ever.
+            # Bypass the cache, or entries for a newly granted stream would be permanently stored as unassigned.
             principal = await self._logins.principal(token, refresh=True)
         return routing.for_token(Streams.of(principal.streams))
 
 
 def _response(source: Source, request: web.BaseRequest, delivery: Delivery) -> web.Response:
-    """Return the response to a request whose entries are all committed."""
+    """Build the response after all entries have been committed."""
     if source is OTLP:
         body = FORMATS[request.content_type].response(delivery.warning)
         return web.Response(body=body, content_type=request.content_type, headers=HEADERS)
@@ -156,7 +153,7 @@ def _response(source: Source, request: web.BaseRequest, delivery: Delivery) -> w
 
 
 def _body(source: Source, request: web.BaseRequest) -> Body:
-    """Return the unread body, with the source's limit. Raises BadRequest or TooLarge."""
+    """Return a body reader that enforces the source's size limit. Raises BadRequest or TooLarge."""
     remedy = "send smaller batches"
     if source is BATCH:
         remedy += ", or import a file with file=NAME"
@@ -165,13 +162,13 @@ def _body(source: Source, request: web.BaseRequest) -> Body:
 
 
 def _parser(source: Source, request: web.BaseRequest) -> Parser:
-    """Return the parser of a request. Raises BadRequest."""
+    """Select the parser for a request. Raises BadRequest."""
     requests.no_post_headers(request)
-    if source is KUBERNETES:  # the API server replaces the query with its own, so unknown options are ignored
+    if source is KUBERNETES:  # the API server overwrites the query string, so ignore unknown parameters
         return parse_events
     if source in (BATCH, FILE):
         if request.content_type == "multipart/form-data":
-            raise UnsupportedEncoding("the body is a form; send the file itself, with curl --data-binary @FILE")
+            raise UnsupportedEncoding("form uploads are not supported; send the raw file with curl --data-binary @FILE")
         return requests.batch_parser(request)
     requests.only_stream(request)
     if source is JOURNAL:
@@ -182,26 +179,26 @@ def _parser(source: Source, request: web.BaseRequest) -> Parser:
 
 
 def error_for_sender(error: ServiceError) -> ServiceError:
-    """Return the error with a status after which a sender keeps its data, unless it can never be stored."""
+    """Map an error to a status that senders retry, unless the data can never be stored."""
     if isinstance(error, BadRequest | TooLarge | RateLimited) and not isinstance(error, RequestTimeout):
         return error
     return Unavailable(error.message, retry_after_s=error.retry_after_s)
 
 
 async def _transfer(source: Source, body: Body, parse: Parser, delivery: Delivery, memory: Reservation) -> None:
-    """Read the body, and post its entries. Raises ServiceError."""
+    """Read the body and post its entries. Raises ServiceError."""
     stream = Stream(is_complete=False)
     entries = parse(stream)
-    pending_bytes = 0  # an upper bound for the bytes that were read, and are in no entry yet
+    pending_bytes = 0  # upper bound on bytes read but not yet emitted as an entry
     while not stream.is_complete:
-        part = await body.part(timeout_s=SILENCE_S)
+        part = await body.part(timeout_s=READ_TIMEOUT_S)
         stream.add(part)
         pending_bytes += len(part)
         if part:  # noqa: SIM108
             needed_bytes = _bytes_to_reserve(source, body, pending_bytes)
-        else:  # the body has ended, so the request cannot grow any more
+        else:  # at EOF, memory use cannot grow any further
             needed_bytes = min(pending_bytes, source.max_bytes)
-        await memory.hold(max(needed_bytes, LEAST_BYTES), timeout_s=PATIENCE_S)
+        await memory.hold(max(needed_bytes, MIN_RESERVED_BYTES), timeout_s=STALL_TIMEOUT_S)
         pause_at = time.monotonic() + WORK_S
         try:
             for entry in entries:
@@ -209,25 +206,25 @@ async def _transfer(source: Source, body: Body, parse: Parser, delivery: Deliver
                     # The entry ended in this part, so at most this part is still pending.
                     pending_bytes = len(part)
                     await delivery.add(entry)
-                elif stream.is_waiting:  # the parser pauses for the next part; this loop resumes it later
+                elif stream.is_waiting:  # the parser needs the next part and is resumed once it arrives
                     break
                 if time.monotonic() >= pause_at:
                     await asyncio.sleep(0)
                     pause_at = time.monotonic() + WORK_S
         except ValueError as exc:
             await delivery.flush()
-            stored = f"; {delivery.records} records before that are stored" if delivery.records else ""
+            stored = f"; the preceding {delivery.records} records were stored" if delivery.records else ""
             raise BadRequest(f"the body is not {source.format}: {exc}{stored}") from exc
         await delivery.flush()
-        if not _bytes_to_reserve(source, body, pending_bytes):  # the sender may take long for the next part
+        if not _bytes_to_reserve(source, body, pending_bytes):  # the next part may be slow to arrive
             memory.close()
 
 
 def _bytes_to_reserve(source: Source, body: Body, pending_bytes: int) -> int:
-    """Return the memory that a request keeps while it waits for its sender; 0 if that is too little to count.
+    """Return the memory to reserve while waiting for the sender, or 0 if the amount is negligible.
 
-    A request that holds much data reserves the most that it can come to need, all at once. If it reserved step by step,
-    it would have to wait for more memory while its data already fills some.
+    Once a request has buffered a significant amount of data, it reserves its worst-case requirement in one step. With
+    incremental reservations, it would have to wait for more memory while already occupying some.
     """
     largest_bytes = min(source.max_bytes, body.size_bytes or source.max_bytes)
     if body.window_bytes > LARGE_BYTES:

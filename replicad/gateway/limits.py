@@ -1,6 +1,6 @@
-"""Each token's share of the gateway: of its requests, streams, counts, memory and processor time.
+"""Per-token limits on requests, event streams, count queries, memory and CPU time.
 
-Without shares, one busy client could starve all others. ``peer`` is the client's address.
+These limits prevent one busy client from starving the others.
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ from replicad.net.quota import Quota, Share
 from replicad.process.logger import get_logger
 from replicad.security.roles import hash_of
 
-FULL_TOKENS = 4  # the common memory suffices for this many tokens at their limit
-HASH_CHARS = len("sha256:") + 8  # in the log: enough to find the principal in the tokens file
+FULL_TOKENS = 4  # the global quota accommodates this many tokens at their limit
+HASH_CHARS = len("sha256:") + 8  # logged hash prefix, long enough to find the principal in the tokens file
 
 _log = get_logger("replicad.gateway")
 
 
 class Reservation:
-    """The memory that one request holds, of its token's quota and of the common one."""
+    """A request's memory reservation against both its token's quota and the global quota."""
 
     def __init__(
         self, token_quota: Quota, common_quota: Quota, token_hash: str, peer: str, uncounted_bytes: int
@@ -38,13 +38,13 @@ class Reservation:
         self._common_quota = common_quota
         self._token_hash = token_hash
         self._peer = peer
-        self._uncounted_bytes = uncounted_bytes  # a request up to this size holds nothing
-        self._shares: tuple[Share, ...] = ()  # what the request holds of each quota; empty if nothing
+        self._uncounted_bytes = uncounted_bytes  # requests up to this size need no reservation
+        self._shares: tuple[Share, ...] = ()  # one share per quota; empty if nothing is reserved
 
     async def hold(self, size_bytes: int, *, timeout_s: float) -> None:
-        """Wait until the request holds exactly ``size_bytes``. Raises RateLimited.
+        """Resize the reservation to ``size_bytes``, waiting if necessary. Raises RateLimited.
 
-        To get more, it first returns what it holds, so that two requests never wait for each other.
+        The current reservation is released before a larger one is acquired, so that requests cannot deadlock.
         """
         if self._shares and size_bytes <= self._shares[-1].held_bytes:
             for share in self._shares:
@@ -53,7 +53,7 @@ class Reservation:
         self.close()
         if size_bytes <= self._uncounted_bytes:
             return
-        # A quota has a limit for each name. In the common one, all requests use the same name.
+        # Quotas are enforced per name, so all requests use the same name in the global quota.
         self._shares = (self._token_quota.share(self._token_hash), self._common_quota.share(""))
         try:
             async with asyncio.timeout(timeout_s):
@@ -61,17 +61,17 @@ class Reservation:
                     await share.take(size_bytes)
         except TimeoutError as exc:
             text = "too many large requests are in flight; try again"
-            raise _logged_refusal("memory", text, self._token_hash, self._peer) from exc
+            raise _limit_exceeded("memory", text, self._token_hash, self._peer) from exc
 
     def close(self) -> None:
-        """Return all memory."""
+        """Release the reserved memory."""
         for share in self._shares:
             share.close()
         self._shares = ()
 
 
 class TokenLimits:
-    """Admits requests. It counts by the hash of the token, which needs no call to a node."""
+    """Admission control. Usage is tracked by token hash, which requires no RPC."""
 
     def __init__(self, logins: Logins, payload_bytes: int, tuning: GatewayTuning) -> None:
         token_bytes = max(tuning.token_bodies_bytes, payload_bytes)
@@ -79,27 +79,28 @@ class TokenLimits:
         self._tuning = tuning
         self._memory = Quota(FULL_TOKENS * token_bytes)
         self._token_memory = Quota(token_bytes)
-        # These two are numbers of counts, not bytes. In the quota for memory, long counts would delay posts and pages.
+        # These quotas are in queries, not bytes. If count queries used the memory quota, slow ones would delay posts
+        # and reads.
         self._counts = Quota(FULL_TOKENS * tuning.token_counts)
         self._token_counts = Quota(tuning.token_counts)
         self._requests = Shares()
         self._streams = Shares()
-        self._turns = FairScheduler(_log_slowed)
+        self._scheduler = FairScheduler(_log_slowed)
 
-    def turn(self, token: str) -> TimeSlice:
-        """Return the turn of a verified token. Work in it is slowed down beyond a share of the processor."""
-        return self._turns.of(hash_of(token))
+    def time_slice(self, token: str) -> TimeSlice:
+        """Return a verified token's time slice, which throttles work that exceeds the token's CPU share."""
+        return self._scheduler.of(hash_of(token))
 
     @asynccontextmanager
     async def admitted(
         self, request: web.BaseRequest, token: str, peer: str, size_bytes: int = 0, *, timeout_s: float = TIMEOUT_S
     ) -> AsyncIterator[Reservation]:
-        """Enter when the token is verified, and ``size_bytes`` of memory are reserved. Raises ServiceError."""
+        """Verify the token and reserve ``size_bytes`` of memory for the duration of the block. Raises ServiceError."""
         token_hash = hash_of(token)
         async with self._logins.verified(token, peer, timeout_s=timeout_s), while_connected(request):
             if not self._requests.has_room(token_hash, self._tuning.requests):
-                raise _logged_refusal(
-                    "calls", "this token has its share of the open requests; try again", token_hash, peer
+                raise _limit_exceeded(
+                    "calls", "too many concurrent requests for this token; try again", token_hash, peer
                 )
             memory = Reservation(self._token_memory, self._memory, token_hash, peer, self._tuning.uncounted_bytes)
             with _held(self._requests, token_hash), closing(memory):
@@ -108,7 +109,7 @@ class TokenLimits:
 
     @asynccontextmanager
     async def count(self, token: str, peer: str, *, deadline: float) -> AsyncIterator[None]:
-        """Enter when the token may keep the rows of one more count. Raises RateLimited at the loop's ``deadline``."""
+        """Acquire a count query slot. Raises RateLimited if none is free by ``deadline`` (event loop time)."""
         token_hash = hash_of(token)
         with closing(self._token_counts.share(token_hash)) as of_token, closing(self._counts.share("")) as of_all:
             try:
@@ -116,23 +117,25 @@ class TokenLimits:
                     await of_token.take(1)
                     await of_all.take(1)
             except TimeoutError as exc:
-                raise _logged_refusal("memory", "too many counts are running; try again", token_hash, peer) from exc
+                raise _limit_exceeded(
+                    "memory", "too many count queries are running; try again", token_hash, peer
+                ) from exc
             yield
 
     def stream(self, token: str, peer: str) -> AbstractContextManager[None]:
-        """Count a stream while the context lasts. Raises RateLimited."""
+        """Return a context manager that holds an event stream slot. Raises RateLimited."""
         token_hash = hash_of(token)
         total_limit = self._tuning.streams
         token_limit = self._tuning.token_streams
         if self._streams.total >= total_limit or self._streams.of(token_hash) >= token_limit:
-            text = f"too many streams: the limits are {token_limit} for a token and {total_limit} in all; close one"
-            raise _logged_refusal("streams", text, token_hash, peer)
+            text = f"too many streams: the limits are {token_limit} per token and {total_limit} in total; close one"
+            raise _limit_exceeded("streams", text, token_hash, peer)
         return _held(self._streams, token_hash)
 
 
 @contextmanager
 def _held(shares: Shares, token_hash: str) -> Iterator[None]:
-    """Count one request or stream of the token while the context lasts."""
+    """Hold one of the token's request or stream slots for the duration of the block."""
     shares.take(token_hash)
     try:
         yield
@@ -140,12 +143,12 @@ def _held(shares: Shares, token_hash: str) -> Iterator[None]:
         shares.give(token_hash)
 
 
-def _logged_refusal(limit: str, text: str, token_hash: str, peer: str) -> RateLimited:
-    """Log that the token has reached a limit, and return the error for its request."""
+def _limit_exceeded(limit: str, text: str, token_hash: str, peer: str) -> RateLimited:
+    """Log that a token has reached a limit, and return the error to raise."""
     _log.warning("limit_reached", text, reason=limit, principal=token_hash[:HASH_CHARS], peer=host_of(peer))
     return RateLimited(text, retry_after_s=1)
 
 
 def _log_slowed(token_hash: str) -> None:
-    text = "requests of this token wait: they use more than a share of the processor"
+    text = "throttling requests for this token because it exceeds its CPU share"
     _log.warning("limit_reached", text, reason="processor", principal=token_hash[:HASH_CHARS])

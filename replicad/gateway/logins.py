@@ -1,12 +1,11 @@
-"""Verify the callers' tokens, so that wrong ones delay only the address that sends them (docs/understand/adr/0034).
+"""Verify tokens so that failed logins delay only the offending address (docs/understand/adr/0034).
 
-A node sees all callers of the gateway as one address. It delays its answers to wrong tokens, and while AUTH_WAITING
-answers to an address are delayed, it refuses new connections of that address. One caller who guesses tokens
-could thus lock out the whole gateway. So the gateway has fewer than AUTH_WAITING new tokens checked at a time, and
-itself delays and locks out the callers that send wrong ones.
+To a node, all gateway clients appear to come from one address. A node delays its responses to invalid tokens, and
+rejects new connections from an address that has AUTH_WAITING delayed responses pending. A single client guessing tokens
+could therefore lock out the entire gateway. To prevent this, the gateway verifies fewer than AUTH_WAITING new tokens at
+a time and applies its own delays and lockouts to clients that send invalid tokens.
 
-A *principal* is the name, the roles and the streams that a token stands for. Tokens with one name can differ in the
-rest, so nothing is kept by name. ``peer`` is the caller's address.
+Nothing is cached by principal name, because tokens that share a name can have different roles and streams.
 """
 
 from __future__ import annotations
@@ -28,19 +27,21 @@ from replicad.process.logger import get_logger
 from replicad.security.roles import LoginRejected, hash_of
 from replicad.wire.v1.log_pb2 import PrincipalResponse
 
-ADDRESS_CHECKS = 4  # concurrent token checks for one address
-MAX_CHECKS = AUTH_WAITING // 4  # concurrent checks for addresses with recent failures, and as many for all others
-MAX_VERIFIED = 16_384  # pairs of token and address that are remembered: about 300 bytes each
+ADDRESS_CHECKS = 4  # concurrent token checks per address
+MAX_CHECKS = AUTH_WAITING // 4  # concurrent checks per pool: addresses with recent failures, and all others
+MAX_VERIFIED = 16_384  # cached (token, address) pairs, about 300 bytes each
 
 WRONG_TOKEN = "invalid token: it is wrong, revoked or expired, or belongs to another cluster"  # noqa: S105
-REFUSAL = "missing or invalid token: send `Authorization: Bearer TOKEN`, or the token as the password of Basic"
+LOGIN_REQUIRED = (
+    "missing or invalid token: send `Authorization: Bearer TOKEN`, or use the token as the Basic auth password"
+)
 
 K = TypeVar("K")
 V = TypeVar("V")
 
 
 class _Queue:
-    """The requests of one address that wait for a token check."""
+    """Requests from one address that are waiting for token verification."""
 
     def __init__(self) -> None:
         self.slots = asyncio.Semaphore(ADDRESS_CHECKS)
@@ -49,13 +50,13 @@ class _Queue:
 
 class _CachedPrincipal(NamedTuple):
     principal: PrincipalResponse
-    read_at: float  # by time.monotonic()
+    read_at: float  # from time.monotonic()
 
 
 class Logins:
-    """Remembers the hashes of verified tokens. This grants nothing: the nodes check the token again with each call.
+    """Caches the hashes of verified tokens. The cache grants no access, since nodes check the token on every RPC.
 
-    A token is verified for one address. Otherwise a locked-out attacker could guess verified tokens at full speed.
+    Verification is per address. Otherwise, a locked-out attacker could guess cached tokens without being throttled.
     """
 
     def __init__(self, cluster: ClusterClient, tuning: GatewayTuning) -> None:
@@ -63,19 +64,19 @@ class Logins:
         self._tuning = tuning
         log = get_logger("replicad.gateway")
         self._guard = Guard(free=AUTH_FAILURES, waiting=AUTH_WAITING, longest_s=AUTH_DELAY_S, log=log)
-        # Pairs of a token's hash and an address, as a set in the order of their last use.
+        # LRU set of (token hash, address) pairs.
         self._verified: OrderedDict[tuple[str, str], None] = OrderedDict()
         self._principals: OrderedDict[str, _CachedPrincipal] = OrderedDict()  # by the token's hash
-        self._queues = WeakValueDictionary[str, _Queue]()  # by address; a queue vanishes with its last request
-        # Addresses with recent failures have their own slots, so that the others do not wait behind their guesses.
+        self._queues = WeakValueDictionary[str, _Queue]()  # by address; freed along with its last request
+        # Addresses with recent failures use separate slots, so that their guesses do not delay other clients.
         self._suspect_slots = asyncio.Semaphore(MAX_CHECKS)
         self._other_slots = asyncio.Semaphore(MAX_CHECKS)
 
     @asynccontextmanager
     async def verified(self, token: str, peer: str, *, timeout_s: float) -> AsyncIterator[None]:
-        """Enter when a node has accepted the token from this peer. Raises ServiceError.
+        """Run the block once a node has accepted the token from this peer. Raises ServiceError.
 
-        Unauthorized, also from the block, counts as a failed login and is delayed.
+        An Unauthorized error, including one raised inside the block, counts as a failed login and is delayed.
         """
         token_hash = hash_of(token)
         key = (token_hash, host_of(peer))
@@ -98,9 +99,9 @@ class Logins:
             raise
 
     async def principal(self, token: str, *, refresh: bool = False, timeout_s: float = TIMEOUT_S) -> PrincipalResponse:
-        """Return the principal of a token, inside :meth:`verified`. Raises ServiceError.
+        """Return a token's principal. Must be called inside :meth:`verified`. Raises ServiceError.
 
-        ``refresh`` asks a node even if the last answer is recent. While no node answers, the last answer counts.
+        ``refresh`` queries a node even if the cached value is fresh. If no node responds, the cached value is used.
         """
         token_hash = hash_of(token)
         cached = self._principals.get(token_hash)
@@ -118,11 +119,11 @@ class Logins:
 
     @asynccontextmanager
     async def _slot_for_check(self, peer: str, timeout_s: float) -> AsyncIterator[None]:
-        """Enter when this peer may have a token checked. Raises RateLimited."""
+        """Acquire a token verification slot for this peer. Raises RateLimited."""
         queue = self._queues.setdefault(host_of(peer), _Queue())
-        refusal = RateLimited("too many new or wrong tokens wait to be checked; try again", retry_after_s=1)
-        if queue.length >= ADDRESS_CONNECTIONS:  # a client behind a proxy has no limit of connections
-            raise refusal
+        rejection = RateLimited("too many new or invalid tokens are awaiting verification; try again", retry_after_s=1)
+        if queue.length >= ADDRESS_CONNECTIONS:  # clients behind a proxy are not subject to the connection limit
+            raise rejection
         async with AsyncExitStack() as held_slots:
             queue.length += 1
             try:
@@ -131,7 +132,7 @@ class Logins:
                     common_slots = self._suspect_slots if self._guard.has_failed(peer) else self._other_slots
                     await held_slots.enter_async_context(common_slots)
             except TimeoutError:
-                raise refusal from None
+                raise rejection from None
             finally:
                 queue.length -= 1
             yield
@@ -140,11 +141,11 @@ class Logins:
 def require_role(principal: PrincipalResponse, role: Role) -> None:
     """Raise Forbidden unless the principal has the role."""
     if role not in principal.roles:
-        raise Forbidden(f"{principal.name} lacks the role {role}, which this call requires")
+        raise Forbidden(f"{principal.name} does not have the {role} role, which this request requires")
 
 
 def _remember(known: OrderedDict[K, V], key: K, value: V) -> None:
-    """Store the value as the newest one. Beyond MAX_VERIFIED, forget the oldest."""
+    """Insert into an LRU cache, evicting the oldest entry if the size exceeds MAX_VERIFIED."""
     known[key] = value
     known.move_to_end(key)
     if len(known) > MAX_VERIFIED:

@@ -4,8 +4,9 @@ info:
   title: replicad gateway
   version: set by the gateway
   description: >-
-    replicad is a replicated, append-only log. You post messages. Each becomes a record with an offset: 0, 1, 2, and so
-    on. Unknown query parameters and unknown Replicad-* headers are errors. Each path with GET also has HEAD.
+    replicad is a replicated, append-only log. Each message that you post is stored as a record with a sequential
+    offset, starting at 0. Unknown query parameters and unknown Replicad-* headers are rejected. Every GET endpoint also
+    supports HEAD.
   license: {name: Apache-2.0}
 security: [{bearer: []}, {basic: []}]
 
@@ -15,49 +16,51 @@ paths:
       operationId: post
       summary: Append a message
       description: >-
-        Needs the role writer. If a node fails, the gateway posts the same id to another one. An error says in `applied`
-        whether the message is in the log. An error without `applied`, or no response, means unknown: post the same id
-        again.
+        Requires the `writer` role. If a node fails, the gateway retries on another node with the same ID. In an error
+        response, `applied` indicates whether the message is in the log. If that field is missing or no response
+        arrives, the outcome is unknown; retry with the same ID.
       parameters:
         - $ref: "#/components/parameters/post_stream"
         - name: id
           in: query
           description: >-
-            For webhooks, in place of Idempotency-Key. The id is derived from the token's name, the content, and these request
-            headers (header:NAME). With `body`, equal bodies are one message.
+            An alternative to Idempotency-Key for webhooks. The ID is derived from the token's name, the content and the
+            request headers selected with header:NAME. Use `body` to deduplicate identical bodies.
           schema: {type: array, maxItems: 16, items: {type: string, pattern: "^(body|header:.+)$"}}
         - name: header
           in: query
-          description: For webhooks. A label of the record, as KEY:NAME, whose value is the request header NAME.
+          description: For webhooks. KEY:NAME copies the request header NAME into the record header KEY.
           schema: {type: array, maxItems: 16, items: {type: string, pattern: "^[^:]+:"}}
         - name: Idempotency-Key
           in: header
           description: >-
-            The id of the message, unique in the log. The prefix "replicad:" is reserved. Without it, the gateway creates
-            an id, and you cannot safely repeat a post whose response is lost. It has at most 128 characters after its stream.
+            The message ID, which is unique within the log and can be up to 128 characters long, excluding the stream
+            prefix. The "replicad:" prefix is reserved. If you omit this header, the gateway generates an ID, so you
+            cannot safely retry after a lost response.
           schema: {type: string, minLength: 1, maxLength: 193, pattern: "^[ -~]+$"}
           example: order-17
         - name: Replicad-Headers
           in: header
-          description: Labels of the record, as KEY=VALUE separated by commas. Keys and values are percent-encoded.
+          description: Record headers, as comma-separated KEY=VALUE pairs. Keys and values are percent-encoded.
           schema: {type: string}
           example: kind=order,shop=north
         - name: Replicad-Write-Concern
           in: header
-          description: How many nodes must have the record on disk. The default is the master's, usually majority.
+          description: >-
+            How many nodes must have the record on disk. Defaults to the master's setting, usually majority.
           schema: {type: string, pattern: "^(majority|all|0*[1-9][0-9]*)?$", maxLength: 9}
         - name: Replicad-Timeout-Ms
           in: header
-          description: How long the gateway tries, and the master waits for the write concern.
+          description: How long the gateway keeps retrying and the master waits for the write concern.
           schema: {type: integer, minimum: 1, maximum: 60000, default: 20000}
         - name: Replicad-Expected-Size
           in: header
-          description: Append only if the log has exactly this many records; otherwise answer 412.
+          description: Append only if the log size equals this value; otherwise, fail with 412.
           schema: {$ref: "#/components/schemas/Offset"}
       requestBody:
         description: >-
-          The payload, stored byte for byte whatever its Content-Type. At most 1 MiB by default. A body with
-          a `Content-Encoding` is decoded first.
+          The payload, stored verbatim regardless of Content-Type. The default size limit is 1 MiB. A body with a
+          `Content-Encoding` is decompressed first.
         content:
           application/octet-stream:
             schema: {type: string, format: binary}
@@ -66,35 +69,36 @@ paths:
           description: The message was appended.
           content: {application/json: {schema: {$ref: "#/components/schemas/Posted"}}}
         "200":
-          description: The same message was in the log already, from an earlier request or an earlier attempt.
+          description: An earlier request or attempt already stored the same message.
           content: {application/json: {schema: {$ref: "#/components/schemas/Posted"}}}
         "4XX":
           description: >-
-            This request appended nothing. 409: the log has this id with other content. 412: the log does not have the
-            expected size. 413: too large. 415: an unknown Content-Encoding. 408, 429: try again.
+            This request appended nothing. 409: the ID already exists with different content. 412: the log size differs
+            from the expected size. 413: the message is too large. 415: unsupported Content-Encoding. 408, 429: retry.
           content: {application/problem+json: {schema: {$ref: "#/components/schemas/PostProblem"}}}
         "5XX":
-          description: Read `applied`, and post the same id again.
+          description: Check `applied` and retry with the same ID.
           content: {application/problem+json: {schema: {$ref: "#/components/schemas/PostProblem"}}}
 
   /v1/batch:
     post:
       operationId: batch
-      summary: Append the entries of a batch or a file, which are JSON objects or lines
+      summary: Append JSON objects or lines from a batch or file
       description: >-
-        Needs the role writer. Each entry becomes a record with its own bytes. With `id`, an entry that is sent again is stored
-        once. Pointers are those of RFC 6901.
+        Requires the `writer` role. Each entry is stored verbatim as a record. Specify `id` to deduplicate resent
+        entries. Pointers use JSON Pointer syntax (RFC 6901).
       parameters:
         - $ref: "#/components/parameters/post_stream"
         - name: stream_from
           in: query
           description: >-
-            In place of `stream`, a pointer to the value that follows `stream_prefix` in the stream of each entry. If it is
-            missing, invalid or not allowed, `_unassigned` takes its place. The token must have that stream.
+            An alternative to `stream` that routes entries individually. The value at this pointer is appended to
+            `stream_prefix` to form the stream name. If the value is missing, invalid or not permitted, `_unassigned` is
+            used instead, so the token must have access to that stream.
           schema: {type: string, pattern: "^/"}
         - name: stream_prefix
           in: query
-          description: Required with `stream_from`. A name and a dot, such as `tenant.`.
+          description: Required with `stream_from`. A stream name followed by a dot, such as `tenant.`.
           schema: {type: string, pattern: "^[a-z0-9._-]{1,52}[.]$"}
         - name: id
           in: query
@@ -103,16 +107,20 @@ paths:
           example: [/id]
         - name: header
           in: query
-          description: Labels of each record, as KEY:POINTER.
+          description: Record headers to extract from each entry, as KEY:POINTER.
           schema: {type: array, maxItems: 16, items: {type: string, pattern: "^[^:]+:/"}}
           example: ["user:/user/name"]
         - {name: each, in: query, description: A pointer to the array of entries., schema: {type: string, pattern: "^(/|$)"}}
         - name: file
           in: query
-          description: The body is the file with this name, of any size. Entries without an id are identified by their position in it.
+          description: >-
+            Import the body as a file with this name, with no size limit. Entries without an ID are identified by their
+            position in the file.
           schema: {type: string, minLength: 1, maxLength: 2048}
       requestBody:
-        description: At most 16 MiB without `file`, with any Content-Type. It may be compressed with gzip, deflate or zstd.
+        description: >-
+          Limited to 16 MiB unless `file` is set. Any Content-Type is accepted, optionally compressed with gzip, deflate
+          or zstd.
         content: {application/octet-stream: {schema: {type: string, format: binary}}}
       responses:
         "200": {$ref: "#/components/responses/Stored"}
@@ -121,8 +129,8 @@ paths:
   /v1/kubernetes:
     post:
       operationId: kubernetes
-      summary: Append the events of the Kubernetes audit webhook
-      description: Needs the role writer. Unknown parameters are ignored, and the body has no limit.
+      summary: Append Kubernetes audit webhook events
+      description: Requires the `writer` role. Unknown parameters are ignored, and the body size is unlimited.
       parameters:
         - $ref: "#/components/parameters/post_stream"
       requestBody:
@@ -138,7 +146,7 @@ paths:
     post:
       operationId: logs
       summary: Append OpenTelemetry log records
-      description: Needs the role writer. This is OTLP/HTTP.
+      description: The OTLP/HTTP logs endpoint. Requires the `writer` role.
       parameters:
         - $ref: "#/components/parameters/post_stream"
       requestBody:
@@ -157,8 +165,8 @@ paths:
   /upload:
     post:
       operationId: upload
-      summary: Append entries of the systemd journal
-      description: Needs the role writer. This is the path of systemd-journal-upload. The body has no limit.
+      summary: Append systemd journal entries
+      description: The endpoint for systemd-journal-upload. Requires the `writer` role. The body size is unlimited.
       parameters:
         - $ref: "#/components/parameters/post_stream"
       requestBody:
@@ -172,33 +180,36 @@ paths:
     get:
       operationId: list
       summary: Read one page of records
-      description: Needs the role reader. A page may have fewer records than `limit`, or none, even if more follow.
+      description: >-
+        Requires the `reader` role. A page may contain fewer than `limit` records, or none, even if more follow.
       parameters:
         - $ref: "#/components/parameters/from"
         - $ref: "#/components/parameters/before"
         - name: newest_first
           in: query
-          description: Begin at the end, or below `before`. Pass `next_offset` as the next `before`.
+          description: >-
+            Read backward from the end of the log or from `before`. To fetch the next page, pass `next_offset` as
+            `before`.
           schema: {type: boolean, default: false}
         - $ref: "#/components/parameters/scan"
         - name: format
           in: query
           description: >-
-            With csv, the header Replicad-Next-Offset is present if there may be more records, and Replicad-Begin if
-            older records were dropped.
+            CSV responses include the Replicad-Next-Offset header if more records may follow, and the Replicad-Begin
+            header if retention has deleted older records.
           schema: {type: string, enum: [json, csv], default: json}
-        - {name: fields, in: query, description: "With csv, the columns: up to 64 fields, with commas between them.", schema: {type: string, minLength: 1}}
+        - {name: fields, in: query, description: Up to 64 comma-separated fields to use as CSV columns., schema: {type: string, minLength: 1}}
         - name: field
           in: query
-          description: With csv, one more column. Its name is taken literally, also with commas.
+          description: An additional CSV column. The name is taken literally and may contain commas.
           schema: {type: array, maxItems: 64, items: {type: string, minLength: 1}}
         - $ref: "#/components/parameters/with_fields"
         - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 1000}}
         - name: level
           in: query
           description: >-
-            committed: what one node knows to be committed; it may be behind the master. linearizable: includes all posts
-            that succeeded before. local: also records that may still be lost.
+            committed: records that one node knows to be committed, which may lag behind the master. linearizable:
+            includes every post that succeeded before the read. local: also includes records that may still be lost.
           schema: {type: string, enum: [committed, linearizable, local], default: committed}
         - $ref: "#/components/parameters/min_offset"
         - $ref: "#/components/parameters/q"
@@ -213,12 +224,13 @@ paths:
         - $ref: "#/components/parameters/include_system"
       responses:
         "200":
-          description: The records that match all filters, in the order of their offsets, or newest first.
+          description: The records that match all filters, in offset order or newest first.
           headers:
             Replicad-Query: {$ref: "#/components/headers/Query"}
             Replicad-Clock: {$ref: "#/components/headers/Clock"}
             Replicad-Streams: {$ref: "#/components/headers/Streams"}
             Replicad-Notes: {$ref: "#/components/headers/Notes"}
+            Replicad-Hints: {$ref: "#/components/headers/Hints"}
           content:
             application/json: {schema: {$ref: "#/components/schemas/Page"}}
             text/csv: {schema: {type: string}}
@@ -227,32 +239,34 @@ paths:
   /v1/count:
     get:
       operationId: count
-      summary: Count the records that match, in all or by fields and by time
+      summary: Count matching records, optionally grouped by field and time
       description: >-
-        Needs the role reader. The answer is exact and complete, or an error: 503 if it takes more than 30 s, and 400 if
-        it has more than 100,000 rows, or 4 million characters of values, before `top` is cut.
+        Requires the `reader` role. Results are always exact and complete. The request fails with 503 if it takes more
+        than 30 s, or with 400 if the result exceeds 100,000 rows or 4 million characters of values before `top` is
+        applied.
       parameters:
         - name: by
           in: query
-          description: A row for each value of this field, or for each pair of values of two fields.
+          description: Group by one or two fields, returning one row per value or pair of values.
           schema: {type: array, maxItems: 2, items: {type: string, minLength: 1}}
-        - {name: top, in: query, description: Only the most frequent values. Needs `by`., schema: {type: integer, minimum: 1, maximum: 100000}}
+        - {name: top, in: query, description: Return only the N most frequent values. Requires `by`., schema: {type: integer, minimum: 1, maximum: 100000}}
         - name: rarest
           in: query
-          description: Only the least frequent values, the rarest first. Needs `by`; not with `top`.
+          description: >-
+            Return only the N least frequent values, rarest first. Requires `by` and cannot be combined with `top`.
           schema: {type: integer, minimum: 1, maximum: 100000}
         - name: every
           in: query
           description: >-
-            The width of buckets of time. Weeks start on Monday, years on 1 January, and other buckets at multiples of their
+            The time bucket width. Weeks start on Monday, years on January 1, and other buckets at multiples of their
             width since 1970, all in UTC.
           schema: {type: string}
           example: 1h
         - name: buckets
           in: query
           description: >-
-            The gateway chooses the width, of at least a second, so that the matches span at most this many buckets. Not with
-            `every` or `by`.
+            Choose the bucket width automatically (minimum one second) so that the matches span at most this many
+            buckets. Cannot be combined with `every` or `by`.
           schema: {type: integer, minimum: 2, maximum: 1000}
         - {name: level, in: query, schema: {type: string, enum: [committed, linearizable], default: committed}}
         - $ref: "#/components/parameters/from"
@@ -278,10 +292,10 @@ paths:
   /v1/fields:
     get:
       operationId: fields
-      summary: List the fields of the newest records that match
-      description: Needs the role reader. The answer is 503 if it takes more than 30 s.
+      summary: List the fields in the most recent matching records
+      description: Requires the `reader` role. Fails with 503 if the query takes more than 30 s.
       parameters:
-        - {name: limit, in: query, description: The most records to examine., schema: {type: integer, minimum: 1, maximum: 1000, default: 1000}}
+        - {name: limit, in: query, description: The maximum number of records to examine., schema: {type: integer, minimum: 1, maximum: 1000, default: 1000}}
         - $ref: "#/components/parameters/min_offset"
         - $ref: "#/components/parameters/q"
         - $ref: "#/components/parameters/streams"
@@ -295,16 +309,17 @@ paths:
         - $ref: "#/components/parameters/include_system"
       responses:
         "200":
-          description: The fields of payloads and headers.
+          description: The payload and header fields.
           content: {application/json: {schema: {$ref: "#/components/schemas/Fields"}}}
         default: {$ref: "#/components/responses/Problem"}
 
   /v1/records/{id}:
     get:
       operationId: get
-      summary: Read the committed record with this id
-      description: Needs the role reader. Finds every message that a majority has acknowledged; otherwise answers 404,
-        which names the records ID~... of a source.
+      summary: Get a committed record by ID
+      description: >-
+        Requires the `reader` role. Any message acknowledged by a majority is guaranteed to be found. If the ID does not
+        exist, the 404 response mentions records ingested under derived IDs of the form ID~HASH.
       parameters:
         - {name: id, in: path, required: true, schema: {type: string, minLength: 1}, example: order-17}
         - $ref: "#/components/parameters/id_stream"
@@ -317,9 +332,10 @@ paths:
   /v1/receipts/{id}:
     get:
       operationId: receipt
-      summary: Get the receipt of the record with this id
+      summary: Get a receipt by record ID
       description: >-
-        Needs the role reader, or writer for the caller's own records. Waits until the record is committed.
+        Requires the `reader` role, or the `writer` role for the caller's own records. Waits until the record is
+        committed.
       parameters:
         - {name: id, in: path, required: true, schema: {type: string, minLength: 1}, example: order-17}
         - $ref: "#/components/parameters/id_stream"
@@ -329,16 +345,16 @@ paths:
         - {$ref: "#/components/parameters/bare"}
       responses:
         "200":
-          description: The receipt, in the format C2SP tlog-proof.
+          description: The receipt, in C2SP tlog-proof format.
           content: {text/plain: {schema: {type: string}}}
         default: {$ref: "#/components/responses/Problem"}
 
   /v1/receipts:
     get:
       operationId: receiptAtOffset
-      summary: Get the receipt of the record with an id, or at an offset
+      summary: Get a receipt by record ID or offset
       description: >-
-        As with the id in the path, which a proxy may change. Give either `id` or `offset`.
+        Equivalent to /v1/receipts/{id}, but unaffected by proxies that rewrite paths. Specify either `id` or `offset`.
       parameters:
         - {name: id, in: query, schema: {type: string, minLength: 1}}
         - $ref: "#/components/parameters/id_stream"
@@ -349,7 +365,7 @@ paths:
         - {$ref: "#/components/parameters/bare"}
       responses:
         "200":
-          description: The receipt, in the format C2SP tlog-proof.
+          description: The receipt, in C2SP tlog-proof format.
           content: {text/plain: {schema: {type: string}}}
         default: {$ref: "#/components/responses/Problem"}
 
@@ -358,8 +374,8 @@ paths:
       operationId: checkpoint
       summary: Get a signed statement of the log's size and root
       description: >-
-        Needs the role reader, admin or monitor. With `old_size`, the checkpoint follows the line `old N`, the hashes of
-        the consistency proof in base64, and an empty line.
+        Requires the `reader`, `admin` or `monitor` role. With `old_size`, the checkpoint is preceded by an `old N`
+        line, the base64-encoded consistency proof hashes and an empty line.
       parameters:
         - {name: old_size, in: query, description: The size of an earlier checkpoint., schema: {$ref: "#/components/schemas/Offset"}}
         - {$ref: "#/components/parameters/cosigners"}
@@ -367,7 +383,7 @@ paths:
         - {$ref: "#/components/parameters/timeout_ms"}
       responses:
         "200":
-          description: The checkpoint, in the format C2SP tlog-checkpoint.
+          description: The checkpoint, in C2SP tlog-checkpoint format.
           content: {text/plain: {schema: {type: string}}}
         default: {$ref: "#/components/responses/Problem"}
 
@@ -375,13 +391,12 @@ paths:
     get:
       operationId: policy
       summary: Get the public keys that verify receipts and checkpoints
-      description: >-
-        Needs any role of a client.
+      description: Requires any client role.
       parameters:
         - {$ref: "#/components/parameters/cosigners"}
       responses:
         "200":
-          description: The policy, in the format C2SP tlog-policy.
+          description: The policy, in C2SP tlog-policy format.
           content: {text/plain: {schema: {type: string}}}
         default: {$ref: "#/components/responses/Problem"}
 
@@ -389,7 +404,7 @@ paths:
     get:
       operationId: listConsumers
       summary: List the named consumers
-      description: Needs the role reader, admin or monitor.
+      description: Requires the `reader`, `admin` or `monitor` role.
       responses:
         "200":
           description: All consumers, sorted by name.
@@ -405,8 +420,8 @@ paths:
   /v1/consumers/{name}:
     get:
       operationId: consumer
-      summary: Get the position and the lag of a consumer
-      description: Needs the role reader, admin or monitor.
+      summary: Get a consumer's position and lag
+      description: Requires the `reader`, `admin` or `monitor` role.
       parameters:
         - $ref: "#/components/parameters/consumer"
       responses:
@@ -417,13 +432,13 @@ paths:
     post:
       operationId: addConsumer
       summary: Create a consumer
-      description: Needs the role admin.
+      description: Requires the `admin` role.
       parameters:
         - $ref: "#/components/parameters/consumer"
         - {name: from, in: query, required: true, schema: {$ref: "#/components/schemas/Place"}}
         - $ref: "#/components/parameters/owner"
         - $ref: "#/components/parameters/warn_after_ms"
-        - {name: plain, in: query, description: See the schema Consumer., schema: {type: boolean}}
+        - {name: plain, in: query, description: See the Consumer schema., schema: {type: boolean}}
       responses:
         "200": {$ref: "#/components/responses/Consumer"}
         default: {$ref: "#/components/responses/Problem"}
@@ -431,15 +446,15 @@ paths:
   /v1/consumers/{name}/reset:
     post:
       operationId: resetConsumer
-      summary: Change the position or the settings of a consumer
-      description: Needs the role admin.
+      summary: Change a consumer's position or settings
+      description: Requires the `admin` role.
       parameters:
         - $ref: "#/components/parameters/consumer"
         - {name: to, in: query, schema: {$ref: "#/components/schemas/Place"}}
         - $ref: "#/components/parameters/owner"
         - $ref: "#/components/parameters/warn_after_ms"
-        - {name: plain, in: query, description: See the schema Consumer., schema: {type: boolean}}
-        - {name: give_up_below, in: query, description: Sets `given_up`. These records can be lost for ever., schema: {$ref: "#/components/schemas/Offset"}}
+        - {name: plain, in: query, description: See the Consumer schema., schema: {type: boolean}}
+        - {name: give_up_below, in: query, description: Sets `given_up`. Records below this offset may be lost permanently., schema: {$ref: "#/components/schemas/Offset"}}
       responses:
         "200": {$ref: "#/components/responses/Consumer"}
         default: {$ref: "#/components/responses/Problem"}
@@ -448,7 +463,7 @@ paths:
     post:
       operationId: removeConsumer
       summary: Remove a consumer
-      description: Needs the role admin.
+      description: Requires the `admin` role.
       parameters:
         - $ref: "#/components/parameters/consumer"
       responses:
@@ -458,12 +473,14 @@ paths:
   /v1/consumers/{name}/commit:
     post:
       operationId: commitConsumer
-      summary: Move a consumer forward
-      description: Needs the role admin, or reader for the owner. The status is 409 if the consumer has another version.
+      summary: Advance a consumer's position
+      description: >-
+        Requires the `admin` role, or the `reader` role for the consumer's owner. Fails with 409 if `version` does not
+        match.
       parameters:
         - $ref: "#/components/parameters/consumer"
         - {name: position, in: query, required: true, schema: {$ref: "#/components/schemas/Offset"}}
-        - {name: version, in: query, required: true, description: That of the consumer when you read its position., schema: {type: string}}
+        - {name: version, in: query, required: true, description: The version returned when you read the position., schema: {type: string}}
         - {name: note, in: query, description: At most 512 characters of printable ASCII., schema: {type: string}}
       responses:
         "200": {$ref: "#/components/responses/Consumer"}
@@ -472,8 +489,8 @@ paths:
   /v1/stream:
     get:
       operationId: stream
-      summary: Read committed records, and wait for new ones
-      description: Needs the role reader. The response continues if a node fails.
+      summary: Stream committed records and wait for new ones
+      description: Requires the `reader` role. The stream survives node failures.
       parameters:
         - $ref: "#/components/parameters/from"
         - $ref: "#/components/parameters/with_fields"
@@ -494,28 +511,30 @@ paths:
       responses:
         "200":
           description: >-
-            Server-sent events: `id` is the offset, and `data` is a Record. Without records, there is a comment about once
-            a second. An error ends the response with an event named `problem`, whose `data` is a Problem.
-            If it leaves out dropped records, the header Replicad-Begin has the offset of the oldest kept one.
-            With `q`, `clock` or `stream`, an event named `explanation` comes first, and again if it changes. Its `data` is an Explanation.
+            Server-sent events in which `id` is the offset and `data` is a Record. An idle stream sends a comment about
+            once per second. On error, the stream ends with a `problem` event whose `data` is a Problem. If the stream
+            skips records that retention has deleted, the Replicad-Begin header contains the start offset. With `q`,
+            `clock` or `stream`, an `explanation` event containing an Explanation is sent first and whenever the
+            explanation changes.
           headers:
             Replicad-Query: {$ref: "#/components/headers/Query"}
             Replicad-Clock: {$ref: "#/components/headers/Clock"}
             Replicad-Streams: {$ref: "#/components/headers/Streams"}
             Replicad-Notes: {$ref: "#/components/headers/Notes"}
+            Replicad-Hints: {$ref: "#/components/headers/Hints"}
           content: {text/event-stream: {schema: {type: string}}}
         default: {$ref: "#/components/responses/Problem"}
 
   /v1/status:
     get:
       operationId: status
-      summary: Read the state of the cluster and of each node
+      summary: Get the status of the cluster and its nodes
       description: >-
-        Needs the role monitor, reader or admin. The gateway asks all nodes, and judges their answers as `replicad-cli
-        status` does. The status is 200 whatever the `condition`; 503 if no node answers.
+        Requires the `monitor`, `reader` or `admin` role. The gateway queries all nodes and evaluates their responses in
+        the same way as `replicad-cli status`. Returns 200 regardless of `condition`, or 503 if no node responds.
       responses:
         "200":
-          description: The state.
+          description: The cluster status.
           content: {application/json: {schema: {$ref: "#/components/schemas/Status"}}}
         default: {$ref: "#/components/responses/Problem"}
 
@@ -523,17 +542,17 @@ paths:
     get:
       operationId: metrics
       summary: Read the gateway's metrics
-      description: Needs the role monitor.
+      description: Requires the `monitor` role.
       responses:
         "200":
-          description: The metrics in Prometheus's text format.
+          description: The metrics, in Prometheus text format.
           content: {text/plain: {schema: {type: string}}}
         default: {$ref: "#/components/responses/Problem"}
 
   /livez:
     get:
       operationId: live
-      summary: Check that the gateway runs
+      summary: Check that the gateway is running
       security: []
       responses:
         "200": {$ref: "#/components/responses/Healthy"}
@@ -553,13 +572,17 @@ components:
     basic:
       type: http
       scheme: basic
-      description: The password is the token, and the user name is ignored. A post with an Origin header gets 403.
+      description: >-
+        Use the token as the password; the user name is ignored. POST requests with an Origin header are rejected with
+        403.
 
   parameters:
     from:
       name: from
       in: query
-      description: The first offset; by default the oldest one. If it was dropped, the answer is 410 with the begin as `offset`.
+      description: >-
+        The first offset to read. Defaults to the oldest retained record. If retention has deleted this offset, the
+        request fails with 410 and `offset` contains the start offset.
       schema: {$ref: "#/components/schemas/Offset"}
     before: {name: before, in: query, description: Only records below this offset., schema: {$ref: "#/components/schemas/Offset"}}
     scan:
@@ -570,47 +593,51 @@ components:
     with_fields:
       name: with_fields
       in: query
-      description: Each record also has `fields`. Not with csv.
+      description: Include `fields` in each record. Not supported with CSV.
       schema: {type: boolean, default: false}
     min_offset:
       name: min_offset
       in: query
-      description: First wait until the node has this offset; answer 503 after 20 s.
+      description: Wait until the node has reached this offset before reading. Fails with 503 after 20 s.
       schema: {$ref: "#/components/schemas/Offset"}
     q:
       name: q
       in: query
       description: >-
-        Only records that match this query (docs/use/search.md). An invalid one gets 400 with its `position`. Pass values
-        that you do not trust in `text`, `header`, `author` or `id`.
+        Only records that match this query (docs/use/search.md). An invalid query returns 400 with the `position` of the
+        error. Pass untrusted values in `text`, `header`, `author` or `id` instead.
       schema: {type: string, minLength: 1, maxLength: 4096}
       example: "verb:(delete OR patch) NOT user.name:system:*"
     streams:
       name: stream
       in: query
       description: >-
-        Only records of these streams (docs/operate/streams.md); NAME.* means all below a name. The default is all that
-        the token has, and others get 403. A single name is also put before `id`.
+        Only records in these streams (docs/operate/streams.md). NAME.* selects all streams under NAME. Defaults to all
+        streams that the token can access; requesting any other returns 403. A single stream name is also prepended to
+        `id`.
       schema: {type: array, maxItems: 32, items: {type: string, pattern: "^[a-z0-9._-]{1,64}([.][*])?$"}}
     post_stream:
       name: stream
       in: query
       description: >-
-        The stream of the records. It is put before each id, with a colon, unless it is there. The default is the token's
-        stream if it has exactly one, except for a post that has an Idempotency-Key and no query.
+        The stream to post to. Each ID is prefixed with the stream name and a colon unless it already has that prefix.
+        If the token has exactly one stream, that stream is the default, except for posts with an Idempotency-Key and no
+        query parameters.
       schema: {$ref: "#/components/schemas/Stream"}
     id_stream:
       name: stream
       in: query
-      description: It is put before the id, with a colon, unless it is there. Not with `offset`.
+      description: >-
+        Prefix the ID with this stream name and a colon, unless it already has that prefix. Cannot be combined with
+        `offset`.
       schema: {$ref: "#/components/schemas/Stream"}
     clock:
       name: clock
       in: query
-      description: Which time of a record counts for `since`, `until` and buckets. A sender cannot forge the arrival.
+      description: The timestamp to use for `since`, `until` and buckets. Senders cannot forge the arrival time.
       schema: {type: string, enum: [arrival, event], default: arrival}
-    id: {name: id, in: query, description: The record with this id; otherwise the records ID~... of a source., schema: {type: string, minLength: 1}}
-    author: {name: author, in: query, description: Only records of this author., schema: {type: string, minLength: 1}}
+    id: {name: id, in: query, description: "The record with this ID or, if there is none, records ingested as ID~HASH.", schema: {type: string, minLength: 1}}
+    author: {name: author, in: query, description: Only records by this author., schema: {type: string, minLength: 1}}
     header:
       name: header
       in: query
@@ -619,34 +646,37 @@ components:
     text:
       name: text
       in: query
-      description: Only records whose payload contains each of these texts as whole words, in any case.
+      description: Only records whose payload contains all of these strings as whole words, ignoring case.
       schema: {type: array, maxItems: 16, items: {type: string, minLength: 1, maxLength: 1024}}
     since:
       name: since
       in: query
       description: >-
-        Only records with this time or a later one. ISO 8601, in UTC unless it has an offset; an age such as 2h or 7d;
-        or a Unix time of 10 digits (seconds) or 13 (milliseconds).
+        Only records at or after this time. Accepts ISO 8601 (UTC unless an offset is specified), an age such as 2h or
+        7d, or a Unix timestamp in seconds (10 digits) or milliseconds (13 digits).
       schema: {type: string}
       example: "2026-01-31T12:00:00Z"
     until:
       name: until
       in: query
-      description: Only records with an earlier time, written as for `since`.
+      description: Only records before this time, in the same formats as `since`.
       schema: {type: string}
       example: "2126-01-31"
     include_system:
       name: include_system
       in: query
-      description: Also return each new master's first record, and audit records. Without these, the offsets have gaps.
-        A filter on a `replicad:` id or header, or on a `node:` author, always includes them.
+      description: >-
+        Include audit records and each new master's first record. Omitting them leaves gaps in the returned offsets.
+        They are always included when you filter on a `replicad:` ID or header, or on a `node:` author.
       schema: {type: boolean, default: false}
     consumer: {name: name, in: path, required: true, schema: {type: string, pattern: "^[a-z0-9][a-z0-9._-]{0,63}$"}}
-    owner: {name: owner, in: query, description: A principal with the role reader that may commit., schema: {type: string}}
+    owner: {name: owner, in: query, description: A principal with the `reader` role that may commit the position., schema: {type: string}}
     warn_after_ms:
       name: warn_after_ms
       in: query
-      description: The status is a warning while a record has waited longer. At first three hours.
+      description: >-
+        The cluster status reports a warning while a record has been unprocessed for longer than this. Defaults to three
+        hours for a new consumer.
       schema: {type: integer, minimum: 1, maximum: 1000000000000}
     cosigners:
       name: cosigners
@@ -661,27 +691,35 @@ components:
     all_voters:
       name: all_voters
       in: query
-      description: Also wait for the other voters, for up to two seconds. Set it for a proof that you store.
+      description: >-
+        Wait up to two seconds for the remaining voters to cosign. Use this for proofs that you intend to keep.
       schema: {type: boolean, default: false}
     bare:
       name: bare
       in: query
-      description: Leave out the salt. The receipt then proves neither payload nor headers.
+      description: Omit the salt, so that the receipt proves neither the payload nor the headers.
       schema: {type: boolean, default: false}
 
   headers:
     Query:
-      description: For CSV and /v1/stream, the `query` of the Explanation, percent-encoded. After at most 1,400 bytes it ends with " (cut)".
+      description: >-
+        For CSV and /v1/stream, the Explanation's `query`, percent-encoded. Long values are truncated after at most
+        1,400 bytes and end with " (cut)".
       schema: {type: string}
-    Clock: {description: "For CSV and /v1/stream, its `clock`.", schema: {type: string}}
-    Streams: {description: "For CSV and /v1/stream, its `streams` if it has any, with commas between them.", schema: {type: string}}
+    Clock: {description: "For CSV and /v1/stream, the Explanation's `clock`.", schema: {type: string}}
+    Streams: {description: "For CSV and /v1/stream, the Explanation's comma-separated `streams`, if any.", schema: {type: string}}
+    Hints:
+      description: For CSV and /v1/stream, the distinct codes of the Explanation's `hints`, separated by commas. Omitted if there are none.
+      schema: {type: string}
     Notes:
-      description: For CSV and /v1/stream, its `notes` if it has any, as lines. Encoded and cut like the query.
+      description: >-
+        For CSV and /v1/stream, the Explanation's `notes`, if any, one per line. Encoded and truncated like
+        Replicad-Query.
       schema: {type: string}
 
   responses:
     Problem:
-      description: An error. Try again if its status is 429, or 500 or higher.
+      description: An error. Retry if the status is 429 or 5xx.
       content: {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
     Stored:
       description: All entries are committed.
@@ -691,27 +729,27 @@ components:
             type: object
             required: [records, duplicates]
             properties:
-              records: {type: integer, description: "One for each entry, or for each part of a large one."}
-              duplicates: {type: integer, description: How many of them were in the log already.}
-              unrecognized: {type: integer, description: "Entries that are stored, but not recognized as events. Absent if none."}
+              records: {type: integer, description: The number of records. Large entries are split into several.}
+              duplicates: {type: integer, description: How many of these records were already in the log.}
+              unrecognized: {type: integer, description: The number of entries stored but not recognized as events. Omitted if 0.}
               first_unrecognized:
                 type: object
                 required: [entry, id, reason, detail]
                 properties:
-                  entry: {type: integer, description: "Its number in the body, from 1."}
-                  id: {type: string, description: The id of its first record.}
+                  entry: {type: integer, description: The entry's 1-based position in the body.}
+                  id: {type: string, description: The ID of the entry's first record.}
                   reason: {type: string, enum: [binary, not_json, no_array, no_id, no_stream, too_large]}
                   detail: {type: string, description: The cause and the remedy.}
     Refused:
       description: >-
-        Some entries may be stored. Send the request again after 429 or 503. A token that the nodes refuse, or that lacks the stream,
-        also gets 503, so that the sender keeps its data.
+        The request failed, but some entries may have been stored. Retry on 429 or 503. The status is also 503 if the
+        nodes reject the token or it cannot access the stream, so that the sender does not discard its data.
       content: {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
     Consumer:
       description: The consumer.
       content: {application/json: {schema: {$ref: "#/components/schemas/Consumer"}}}
     Healthy:
-      description: The check has passed.
+      description: The check passed.
       content:
         application/json:
           schema: {type: object, required: [status], properties: {status: {type: string, enum: [ok]}}}
@@ -720,30 +758,30 @@ components:
     Offset: {type: integer, format: int64, minimum: 0, maximum: 9223372036854775807}
     Stream: {type: string, pattern: "^[a-z0-9._-]{1,64}$"}
     Role: {type: string, enum: [master, worker]}
-    Place: {type: string, description: "`start`, `end`, an offset, or a time as for `since`.", example: start}
+    Place: {type: string, description: "`start`, `end`, an offset, or a time in any `since` format.", example: start}
     Consumer:
       type: object
       required: [name, position, lag, lag_ms, warn_after_ms, owner, note, version, action, origin, commit_size]
       properties:
         name: {type: string}
         position: {type: integer, description: The offset of the next record to process.}
-        lag: {type: integer, description: The number of committed records from the first one that waits.}
-        lag_ms: {type: integer, description: The age of that record.}
+        lag: {type: integer, description: The number of committed records from the oldest unprocessed record onward.}
+        lag_ms: {type: integer, description: The age of the oldest unprocessed record.}
         warn_after_ms: {type: integer}
         owner: {type: string}
-        note: {type: string, description: From the last commit.}
-        version: {type: string, description: For the next commit.}
+        note: {type: string, description: The note stored with the last commit.}
+        version: {type: string, description: The value to pass with the next commit.}
         action: {type: string, enum: [add, commit, reset, change, remove], description: The last change.}
-        origin: {type: string, description: Of the log when the position was set.}
+        origin: {type: string, description: The log's origin when the position was set.}
         commit_size: {type: integer, description: The number of committed records.}
-        released: {type: integer, nullable: true, description: The archiver has found the kept records below it intact. Null without an archiver.}
-        release_age_ms: {type: integer, description: How long ago that was.}
-        fault: {type: string, description: A break in the archive that the archiver cannot mend.}
-        plain: {type: boolean, description: "It is no archive: retention follows its position, and needs no release."}
-        given_up: {type: integer, description: Retention may drop the records below it without this consumer.}
-        limited: {type: boolean, description: A token with streams has committed. Retention does not follow the position until an admin resets it.}
-        begin: {type: integer, description: The oldest offset that all nodes keep.}
-        expired: {type: integer, description: "The records below it have expired, and wait for no other consumer's position."}
+        released: {type: integer, nullable: true, description: The deletion approval. The archiver found the retained records below this offset intact. Null without an archiver.}
+        release_age_ms: {type: integer, description: The age of the deletion approval.}
+        fault: {type: string, description: An archive fault that the archiver cannot repair.}
+        plain: {type: boolean, description: "True if the consumer is not an archiver, so retention follows its position without deletion approval."}
+        given_up: {type: integer, description: Retention may delete records below this offset without waiting for this consumer.}
+        limited: {type: boolean, description: True if a stream-limited token has committed. Retention does not follow the position until an admin resets it.}
+        begin: {type: integer, description: The oldest offset that all nodes retain.}
+        expired: {type: integer, description: Records below this offset have expired and are not held back by any other consumer's position.}
     Posted:
       type: object
       required: [id, offset, duplicate, nodes]
@@ -758,19 +796,19 @@ components:
       properties:
         offset: {$ref: "#/components/schemas/Offset"}
         epoch: {type: integer, format: int64, description: Each new master has a higher epoch.}
-        time: {type: string, format: date-time, description: When the master appended it.}
+        time: {type: string, format: date-time, description: When the master appended the record.}
         id: {type: string}
-        stream: {type: string, description: The part of the id before its first colon. Empty if that is no name of a stream.}
+        stream: {type: string, description: The part of the ID before the first colon. Empty if that is not a valid stream name.}
         author: {type: string, description: The name of the token or certificate that posted it.}
         headers: {type: object, additionalProperties: {type: string}}
-        committed: {type: boolean, description: False only at level local.}
-        encrypted: {type: boolean, description: The writer has encrypted the payload.}
-        decrypted: {type: boolean, description: Always false; the gateway has no keys.}
+        committed: {type: boolean, description: Can be false only with level=local.}
+        encrypted: {type: boolean, description: True if the writer encrypted the payload.}
+        decrypted: {type: boolean, description: "Always false, because the gateway holds no decryption keys."}
         payload: {type: string, format: byte}
-        text: {type: string, description: The payload as text. Missing if it is not UTF-8 or is encrypted.}
+        text: {type: string, description: The payload as text. Omitted if it is encrypted or not UTF-8.}
         fields:
           type: array
-          description: Only with `with_fields`. Pairs of a field's name and its values, as a query sees them.
+          description: The record's searchable fields, as [name, values] pairs. Present only if `with_fields` is set.
           items:
             type: array
             minItems: 2
@@ -781,64 +819,79 @@ components:
       required: [records, next_offset, has_more, stale, size, begin, explanation]
       properties:
         records: {type: array, items: {$ref: "#/components/schemas/Record"}}
-        next_offset: {type: integer, format: int64, description: "The `from` of the next page; newest first, its `before`."}
-        has_more: {type: boolean, description: False if this page reaches the end of the records to read.}
+        next_offset: {type: integer, format: int64, description: "Pass as `from` to fetch the next page, or as `before` with `newest_first`."}
+        has_more: {type: boolean, description: False if this is the last page.}
         stale:
           type: boolean
-          description: True if the gateway reaches no node that is in sync with a master. The log may have more records.
-        size: {type: integer, format: int64, description: The size of the log that the node has seen at this level.}
-        begin: {type: integer, format: int64, description: The oldest offset that the node keeps.}
+          description: >-
+            True if the gateway cannot reach a node that is in sync with a master, in which case the log may contain
+            more records.
+        size: {type: integer, format: int64, description: The log size that the node observed at this read level.}
+        begin: {type: integer, format: int64, description: The node's start offset.}
         explanation: {$ref: "#/components/schemas/Explanation"}
     Explanation:
       type: object
       description: How the node interpreted the filters.
-      required: [query, clock, notes, unknown_fields, has_undated, streams]
+      required: [query, clock, notes, hints, unknown_fields, has_undated, streams]
       properties:
-        query: {type: string, description: "All filters as one query, with all parentheses."}
+        query: {type: string, description: All filters combined into one fully parenthesized query.}
         clock: {type: string, enum: [arrival, event]}
-        notes: {type: array, items: {type: string}, description: What the answer may not show; for people.}
-        unknown_fields: {type: array, items: {type: string}, description: Fields of the request that no recent record has.}
-        has_undated: {type: boolean, description: "The arrival was used for some records, because their event has no time."}
+        notes: {type: array, items: {type: string}, description: Human-readable hints about what the result may be missing.}
+        hints:
+          type: array
+          description: The entries of `notes` in the same order, with machine-readable codes and values.
+          items:
+            type: object
+            required: [code, text, values]
+            properties:
+              code: {type: string, description: "A stable name, listed in docs/use/search.md. Empty if the hint came from a 0.5 node."}
+              text: {type: string, description: A human-readable message. Its wording may change.}
+              values: {type: object, additionalProperties: {type: string}, description: Details that depend on the code.}
+        unknown_fields: {type: array, items: {type: string}, description: Requested fields that do not occur in any recent record.}
+        has_undated: {type: boolean, description: True if the arrival time was used for records that have no event time.}
         streams:
           type: array
           items: {type: string}
-          description: The answer covers only these; empty for all records. Do not join answers that differ in them.
+          description: >-
+            The streams that the result covers, or empty for all records. Do not combine results that cover different
+            streams.
     Counts:
       type: object
       required: [total, by, every_ms, rows, distinct, missing, from_offset, before_offset, since, until, stale, explanation]
       properties:
-        total: {type: integer, format: int64, description: The number of matches. One with several values is in several rows.}
+        total: {type: integer, format: int64, description: The number of matching records. A record with several values is counted in several rows.}
         by: {type: array, items: {type: string}}
-        every_ms: {type: integer, format: int64, description: The width of the buckets; 0 without buckets. A calendar year is given as 366 days.}
+        every_ms: {type: integer, format: int64, description: "The bucket width, or 0 without buckets. A calendar year is reported as 366 days."}
         rows:
           type: array
-          description: The oldest bucket first, then the most frequent values. No row has the count 0.
+          description: >-
+            Sorted by bucket (oldest first), then by descending frequency. Rows with a count of 0 are omitted.
           items:
             type: object
             required: [time, values, count]
             properties:
-              time: {type: string, nullable: true, description: "The start of the bucket, in RFC 3339."}
+              time: {type: string, nullable: true, description: "The start of the bucket, in RFC 3339 format."}
               values:
                 type: array
-                description: One for each field of `by`; null for the records without that field.
+                description: One value per `by` field, or null for records without that field.
                 items: {type: string, nullable: true}
               count: {type: integer, format: int64}
-        distinct: {type: integer, description: "The number of different `values`, also those that `top` or `rarest` has cut."}
+        distinct: {type: integer, description: "The number of distinct `values`, including those excluded by `top` or `rarest`."}
         missing:
           type: integer
           format: int64
-          description: The number of matches whose `values` are all null, also if their rows were cut.
+          description: The number of matches whose `values` are all null, even if their rows were excluded.
         from_offset: {$ref: "#/components/schemas/Offset"}
-        before_offset: {type: integer, format: int64, description: "To count only later records, pass it as `from`."}
-        since: {type: string, nullable: true, description: "That of the request, in RFC 3339."}
-        until: {type: string, nullable: true, description: "That of the request, in RFC 3339."}
-        stale: {type: boolean, description: As for a Page.}
+        before_offset: {type: integer, format: int64, description: Pass as `from` to count only later records.}
+        since: {type: string, nullable: true, description: "The request's `since`, in RFC 3339 format."}
+        until: {type: string, nullable: true, description: "The request's `until`, in RFC 3339 format."}
+        stale: {type: boolean, description: See the Page schema.}
         explanation: {$ref: "#/components/schemas/Explanation"}
     Fields:
       type: object
       required: [total, fields, explanation]
       properties:
-        total: {type: integer, description: The number of examined records.}
+        total: {type: integer, description: The number of records examined.}
         fields:
           type: array
           description: Sorted by name.
@@ -847,12 +900,14 @@ components:
             required: [name, count, example]
             properties:
               name: {type: string}
-              count: {type: integer, description: The number of examined records that have it.}
-              example: {type: string, description: The first 64 characters of its value in the newest of them.}
+              count: {type: integer, description: The number of examined records that contain the field.}
+              example: {type: string, description: The first 64 characters of the field's most recent value.}
         explanation: {$ref: "#/components/schemas/Explanation"}
     Status:
       type: object
-      description: The fields from `cluster` to `master` are those of one node; the one that the gateway uses, if it answers.
+      description: >-
+        The fields from `cluster` through `master` describe a single node: the one that the gateway is using, provided
+        that it responds.
       required:
         [condition, reason, summary, remedy, accepts_posts, failover, spare, cluster, log_id, node, version, role, detail,
          size, commit_size, master, nodes]
@@ -864,26 +919,29 @@ components:
             critical: a post with the default write concern cannot commit, or the log has forked. warning: something needs attention.
         reason:
           type: string
-          description: A stable name of the problem, such as no_majority; empty if the condition is ok. More may be added.
-        summary: {type: string, description: The condition as one sentence for people.}
+          description: >-
+            A stable problem code such as no_majority, or empty if the condition is ok. New codes may be added.
+        summary: {type: string, description: "A one-sentence, human-readable summary."}
         remedy: {type: string, description: What to do; empty if the condition is ok.}
         accepts_posts: {type: boolean, description: True if a post with the default write concern can commit.}
-        failover: {type: string, description: Whether another node can take over; for people.}
-        retention: {type: string, description: "Where the log begins, and what retention waits for; for people."}
-        begin: {type: integer, format: int64, description: The oldest offset that the node keeps.}
+        failover: {type: string, description: A human-readable statement of whether another node can take over.}
+        retention: {type: string, description: A human-readable summary of the start offset and what retention is waiting for.}
+        begin: {type: integer, format: int64, description: The node's start offset.}
         spare:
           type: integer
           nullable: true
-          description: How many more voters may fail; negative if too many have; null if no master reports it.
+          description: >-
+            Fault tolerance: how many more voters can fail. Negative if too many have already failed, and null if no
+            master reports it.
         cluster: {type: string}
-        log_id: {type: string, description: It changes when the log is restored from a backup.}
-        origin: {type: string, description: The name of the log in checkpoints. Empty until a master has begun the log.}
+        log_id: {type: string, description: Changes when the log is restored from a backup.}
+        origin: {type: string, description: The name of the log in checkpoints. Empty until a master has initialized the log.}
         node: {type: string}
         version: {type: string}
         role: {$ref: "#/components/schemas/Role"}
         detail: {type: string, description: What the node is doing.}
-        size: {type: integer, format: int64, description: The number of records on its disk.}
-        commit_size: {type: integer, format: int64, description: The number of records that it knows to be committed.}
+        size: {type: integer, format: int64, description: The log size on the node's disk.}
+        commit_size: {type: integer, format: int64, description: The number of records that the node knows to be committed.}
         master: {type: string, description: Empty if the node has no contact with a master.}
         nodes: {type: array, items: {$ref: "#/components/schemas/Node"}}
     Node:
@@ -892,7 +950,7 @@ components:
       required:
         [name, address, role, voter, condition, state, health, lag, epoch, size, commit_size, version, uptime_ms, note]
       properties:
-        name: {type: string, description: '"?" for an address of the gateway that does not answer and that no node knows.'}
+        name: {type: string, description: "The node name, or '?' if a configured address is unresponsive and unknown to the other nodes."}
         address: {type: string}
         role: {type: string, nullable: true, enum: [master, worker, null]}
         voter: {type: boolean}
@@ -900,24 +958,24 @@ components:
           type: array
           nullable: true
           items: {type: string}
-          description: The reasons of the problems that the node has found by itself, such as disk_slow. More may be added.
+          description: Codes for the problems that the node has detected, such as disk_slow. New codes may be added.
         condition:
           type: string
           enum: [ok, warning, critical]
-          description: "critical: unreachable or UNHEALTHY. warning: not HEALTHY, or `note` names a problem."
+          description: "critical: unreachable or UNHEALTHY. warning: not HEALTHY, or `note` reports a problem."
         state:
           type: string
           description: >-
-            open: a master that accepts posts. following: a worker that is connected to it. unreachable: it does not
-            answer the gateway. For other states, see `note`.
-        health: {type: string, enum: [HEALTHY, DEGRADED, SUSPECTED, UNHEALTHY, unknown], description: As the master reports it.}
-        lag: {type: integer, format: int64, nullable: true, description: The number of the master's records that it lacks.}
+            open: an active master that accepts posts. following: a worker connected to the master. unreachable: the
+            node is not responding to the gateway. For other states, see `note`.
+        health: {type: string, enum: [HEALTHY, DEGRADED, SUSPECTED, UNHEALTHY, unknown], description: As reported by the master.}
+        lag: {type: integer, format: int64, nullable: true, description: How many records the node is behind the master.}
         epoch: {type: integer, format: int64, nullable: true}
         size: {type: integer, format: int64, nullable: true}
         commit_size: {type: integer, format: int64, nullable: true}
         version: {type: string, nullable: true}
         uptime_ms: {type: integer, format: int64, nullable: true}
-        note: {type: string, description: What the operator should know or do; empty for a healthy voter.}
+        note: {type: string, description: Information or advice for the operator. Empty for a healthy voter.}
     Problem:
       type: object
       description: Problem details (RFC 9457).
@@ -926,20 +984,20 @@ components:
         type: {type: string}
         title: {type: string}
         status: {type: integer}
-        name: {type: string, description: replicad's name of the error., example: ID_CONFLICT}
+        name: {type: string, description: The replicad error name., example: ID_CONFLICT}
         detail: {type: string}
-        offset: {type: integer, format: int64, description: For a post; the offset of the record with this id.}
-        position: {type: integer, description: "For an invalid `q`; the place of the fault, in Unicode characters from 1."}
+        offset: {type: integer, format: int64, description: "For posts, the offset of the record with this ID."}
+        position: {type: integer, description: "For an invalid `q`, the 1-based position of the error in Unicode characters."}
     PostProblem:
       allOf:
         - $ref: "#/components/schemas/Problem"
         - type: object
           required: [applied]
           properties:
-            id: {type: string, description: The id of the message. Missing only if the Idempotency-Key is invalid.}
+            id: {type: string, description: The message ID. Omitted only if the Idempotency-Key is invalid.}
             applied:
               type: string
               enum: ["no", "yes", unknown]
               description: >-
-                no: this request did not append the message. yes: the master has it, but fewer nodes than requested, so it
-                may still be lost. unknown: it may be in the log.
+                no: this request did not append the message. yes: the master stored the message, but it reached fewer
+                nodes than requested and may still be lost. unknown: the message may be in the log.

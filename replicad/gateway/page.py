@@ -1,4 +1,4 @@
-"""The files of the status page (docs/operate/status-page.md). They need no token: the page asks for one."""
+"""Static files for the web UI (docs/operate/status-page.md). They are public; the UI prompts for a token."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from aiohttp import web
 from replicad.gateway.problems import HEADERS
 from replicad.gateway.verifier import verifier_page
 
-#: Records are untrusted. Only the page's own files may run, and no script can turn a text into HTML.
+#: Record content is untrusted, so only the UI's own scripts may run, and they cannot convert strings to HTML.
 POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none';"
     " form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
@@ -25,20 +25,20 @@ _TYPES = {"html": "text/html", "css": "text/css", "js": "text/javascript", "svg"
 
 
 class PageFile(NamedTuple):
-    """A file of the page, in memory."""
+    """A static file held in memory."""
 
     content_type: str
     content: bytes
     policy: str = POLICY
 
     def response(self) -> web.Response:
-        """Return a response with this file."""
+        """Return a response that serves this file."""
         headers = {**_HEADERS, "Content-Security-Policy": self.policy}
         return web.Response(body=self.content, content_type=self.content_type, charset="utf-8", headers=headers)
 
 
 def page_files() -> dict[str, PageFile]:
-    """Return the files by the path of their URL."""
+    """Load the static files, keyed by URL path."""
     by_path = {}
     for file in files("replicad.gateway").joinpath("static").iterdir():
         _, _, extension = file.name.rpartition(".")

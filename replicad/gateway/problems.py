@@ -1,4 +1,4 @@
-"""JSON responses, and errors as problem details (RFC 9457)."""
+"""JSON responses and RFC 9457 problem details."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from replicad.gateway.compression import Coding
 from replicad.process.logger import get_logger
 from replicad.wire.json_text import to_json
 
-#: Of every response: records are private, and a browser must not take them for a page or a script.
+#: Sent with every response. Records are private, and browsers must not interpret them as HTML or scripts.
 HEADERS = {"Cache-Control": "no-store", "X-Content-Type-Options": "nosniff", "Server": "replicad-gateway"}
 
 _log = get_logger("replicad.gateway")
@@ -25,41 +25,41 @@ class MethodNotAllowed(BadRequest):
     name = "METHOD_NOT_ALLOWED"
 
     def __init__(self, allowed: str) -> None:
-        super().__init__(f"this path does not have that method; use {allowed}")
+        super().__init__(f"method not allowed for this path; use {allowed}")
         self.allowed = allowed
 
 
 class RequestTimeout(BadRequest):
-    """The client was too slow, or has left."""
+    """The client was too slow or disconnected."""
 
     code = 408
     name = "REQUEST_TIMEOUT"
 
 
 class IncompleteBody(BadRequest):
-    """The connection ended, or its framing was wrong, before the end of the body."""
+    """The connection closed or a framing error occurred before the body was complete."""
 
 
 class UnsupportedEncoding(BadRequest):
-    """The gateway cannot decode the compression or the type of the body."""
+    """The body's compression or content type is not supported."""
 
     code = 415
     name = "UNSUPPORTED_ENCODING"
 
 
 def service_error(exc: Exception) -> ServiceError:
-    """Return the error to answer with. An unexpected one is logged, and its text is not for the caller."""
+    """Convert an exception to a client-facing error. Unexpected exceptions are logged and their details withheld."""
     if not isinstance(exc, ServiceError):
         _log.error("call_failed", f"{type(exc).__name__} while handling a request", exc=exc)
     _forget_frames(exc)
-    return exc if isinstance(exc, ServiceError) else InternalError("internal error of the gateway; see its log")
+    return exc if isinstance(exc, ServiceError) else InternalError("internal error; see the gateway's log")
 
 
 def _forget_frames(exc: BaseException | None) -> None:
-    """Drop the tracebacks, to free the request's buffers now.
+    """Clear the tracebacks so that the request's buffers are freed immediately.
 
-    A stack frame that refers to its own exception is a reference cycle. It would keep its local variables until the
-    garbage collector runs, which service.py makes rare.
+    A stack frame that references its own exception forms a cycle, which keeps its locals alive until the next garbage
+    collection. service.py configures collections to be infrequent.
     """
     while exc is not None:
         exc.__traceback__ = None
@@ -67,12 +67,12 @@ def _forget_frames(exc: BaseException | None) -> None:
 
 
 def json_response(text: str, *, status: int = 200, content_type: str = "application/json") -> web.Response:
-    """Return a response with this JSON text."""
+    """Wrap serialized JSON in a response."""
     return web.Response(body=f"{text}\n".encode(), status=status, content_type=content_type, headers=HEADERS)
 
 
 def problem_json(error: ServiceError, *, is_post: bool = False) -> str:
-    """Return the problem details of an error; for a post, with ``applied`` and the id."""
+    """Serialize an error as problem details, including ``applied`` and the ID for posts."""
     fields: dict[str, object] = {
         "type": "about:blank",
         "title": HTTPStatus(error.code).phrase,
@@ -85,7 +85,7 @@ def problem_json(error: ServiceError, *, is_post: bool = False) -> str:
     if error.id:
         fields["id"] = error.id
     if error.variant == ErrorVariant.INVALID_QUERY:
-        fields["position"] = (error.offset or 0) + 1  # from 1, as in the message
+        fields["position"] = (error.offset or 0) + 1  # 1-based, as in the error message
     elif error.offset is not None:
         fields["offset"] = error.offset
     return to_json(fields)

@@ -1,7 +1,7 @@
-"""Send responses, and drop clients that do not read them.
+"""Send responses and disconnect clients that do not read them.
 
-The endpoints send a response themselves, instead of returning it to aiohttp. So sending has a timeout, and a large
-response counts for the limits of its token until the client has it.
+Endpoints send their own responses instead of leaving that to aiohttp. This allows a send timeout, and keeps a large
+response counted against the token's limits until it has been delivered.
 """
 
 from __future__ import annotations
@@ -18,19 +18,19 @@ from replicad.gateway.problems import (
     json_response,
 )
 
-WRITE_BYTES = 64 << 10  # this much of a response is encoded and sent at a time
+WRITE_BYTES = 64 << 10  # chunk size for encoding and sending responses
 
 
 def text_response(text: str) -> web.Response:
-    """Return a response of the type text/plain."""
+    """Return a text/plain response."""
     return web.Response(text=text, headers=HEADERS)
 
 
 async def send_json(request: web.BaseRequest, parts: Iterable[str]) -> web.StreamResponse:
-    """Send a JSON text. A large one is encoded only as fast as the client reads it."""
+    """Send a JSON document. Large documents are encoded only as fast as the client reads them."""
     chunks = in_chunks(parts)
     first = next(chunks)
-    # Only the last chunk can be short, so this one is the whole text.
+    # Only the last chunk can be short, so a short first chunk is the entire document.
     if len(first) < WRITE_BYTES:
         return await send(request, json_response(first.decode()))
     response = web.StreamResponse(headers={**HEADERS, "Content-Type": "application/json"})
@@ -40,29 +40,28 @@ async def send_json(request: web.BaseRequest, parts: Iterable[str]) -> web.Strea
 
 
 async def write_all(request: web.BaseRequest, response: web.StreamResponse, chunks: Iterable[bytes]) -> bool:
-    """Send parts of a response. Return False if the client has left or does not read."""
+    """Send response chunks. Return False if the client has disconnected or stopped reading."""
     for chunk in chunks:
         if not await write(request, response, chunk):
             return False
-        await asyncio.sleep(0)  # lets other requests run: a write to a fast client never waits
+        await asyncio.sleep(0)  # yield to other requests, since writes to a fast client never block
     return True
 
 
 async def send(request: web.BaseRequest, response: web.StreamResponse) -> web.StreamResponse:
-    """Send a response, or the end of a stream."""
+    """Send a complete response, or finish a streaming one."""
     if response.status == 401 and not request.headers.get("Authorization", "").lower().startswith("bearer"):
-        # Basic is not offered after a bearer token: on the status page, the browser would show its own password dialog.
+        # Do not offer Basic to bearer token clients, or the browser would show a password dialog over the web UI.
         response.headers.add("WWW-Authenticate", 'Basic realm="replicad"')
     if not request.content.is_eof():
-        # The body is unread, and the client may or may not send its rest. We could not tell where the next request
-        # begins.
+        # The client may or may not send the rest of the unread body, so we cannot tell where the next request starts.
         response.force_close()
     await write(request, response, None)
     return response
 
 
 async def write(request: web.BaseRequest, response: web.StreamResponse, data: bytes | None) -> bool:
-    """Send a part of a response; None ends it. Return False, and drop the client, if it has left or does not read."""
+    """Send a chunk, or EOF if ``data`` is None. If the client is gone or stalled, abort and return False."""
     transport = request.transport
     if transport is None or transport.is_closing():
         return False
@@ -73,7 +72,7 @@ async def write(request: web.BaseRequest, response: web.StreamResponse, data: by
                 await response.write_eof()
             else:
                 await response.write(data)
-    except OSError:  # also TimeoutError
+    except OSError:  # includes TimeoutError
         transport.abort()
         return False
     return True

@@ -1,8 +1,4 @@
-"""Start, reload and stop the gateway.
-
-The *id key* is a secret that all gateways share. They hash each event with it to make the event's id, so a retry gets
-the same id, but an outsider cannot use that id to test guesses of the content.
-"""
+"""Start, reload and stop the gateway."""
 
 from __future__ import annotations
 
@@ -28,7 +24,7 @@ from replicad.process.logger import get_logger
 from replicad.process.systemd import Notifier
 from replicad.security import certificates
 
-# The gateway warns of its certificate's expiry as early and as often as a node does by default.
+# Certificate expiry warnings follow the same schedule as a node's defaults.
 WARN_BEFORE_S = 7 * DAY_S
 WARN_EVERY_S = 6 * 3600.0
 
@@ -50,15 +46,15 @@ async def serve(settings: Settings, hangup: EarlySighup, tuning: GatewayTuning) 
     def reload() -> None:
         notifier.reloading()
         try:
-            if settings.ca:  # only to report an error: the connections read a valid bundle as soon as it changes
+            if settings.ca:  # validation only: connections pick up a valid bundle as soon as it changes
                 certificates.load_client(settings.ca, "", "", now_s=time.time())
             api.id_key.reload()
             listener.tls = _server_tls(settings, api.meter)
         except OperatorError as exc:
-            _log.error("reload_refused", f"the gateway keeps its certificate, key and CA bundle: {exc}")
-            notifier.status(f"{status}; reload refused: {exc}")
+            _log.error("reload_refused", f"reload failed; keeping the current certificate, key and CA bundle: {exc}")
+            notifier.status(f"{status}; reload rejected: {exc}")
         else:
-            _log.info("reloaded", "the gateway has read its certificate, keys and CA bundle again")
+            _log.info("reloaded", "reloaded the certificate, keys and CA bundle")
             notifier.status(status)
         _warn_of_expiry(settings, api.meter)
         notifier.ready()
@@ -75,12 +71,12 @@ async def serve(settings: Settings, hangup: EarlySighup, tuning: GatewayTuning) 
     async with asyncio.TaskGroup() as tasks:
         connecting = tasks.create_task(cluster.run())
         accepting = tasks.create_task(listener.run(server))
-        _log.info("listening", f"the gateway listens on {url}", address=url)
+        _log.info("listening", f"the gateway is listening on {url}", address=url)
         _warn_without_id_key(settings)
         notifier.status(status)
         notifier.ready()
         warn_regularly()
-        if hangup.received:  # a SIGHUP came during the start
+        if hangup.received:  # SIGHUP arrived during startup
             reload()
         await stop.wait()
         _log.info("stopping", "the gateway is stopping")
@@ -92,9 +88,9 @@ async def serve(settings: Settings, hangup: EarlySighup, tuning: GatewayTuning) 
 
 
 def _make_collections_rare() -> None:
-    """Tune the garbage collector. The objects of open requests alone would start it every few requests."""
-    gc.freeze()  # it skips the objects of the start from now on
-    # A collection starts after this many new objects; the default of Python 3.11 is 700.
+    """Tune the garbage collector, which in-flight requests would otherwise trigger every few requests."""
+    gc.freeze()  # exclude objects allocated during startup from future collections
+    # Number of new objects that triggers a collection. The default in Python 3.11 is 700.
     gc.set_threshold(20_000)
 
 
@@ -102,8 +98,8 @@ def _warn_without_id_key(settings: Settings) -> None:
     if not settings.id_key:
         _log.warning(
             "no_id_key",
-            "the gateway has no --id-key, so the id of an event from a source lets anybody test guesses of its"
-            ' content; see "The id key" in docs/operate/gateway.md',
+            "--id-key is not set, so anyone who sees the ID of an ingested event can test guesses about its"
+            ' content; see "The ID key" in docs/operate/gateway.md',
         )
 
 
@@ -115,20 +111,20 @@ def _warn_of_expiry(settings: Settings, meter: GatewayMeter) -> None:
 
 
 def _server_tls(settings: Settings, meter: GatewayMeter) -> ssl.SSLContext | None:
-    """Return the context for HTTPS, and give ``meter`` the expiry of its certificate. Raises OperatorError."""
+    """Create the HTTPS context and record the certificate's expiry time in ``meter``. Raises OperatorError."""
     if not settings.tls_cert:
         return None
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)  # TLS 1.2 or later
     try:
-        context.load_cert_chain(settings.tls_cert, settings.tls_key, password="")  # never ask on the terminal
+        context.load_cert_chain(settings.tls_cert, settings.tls_key, password="")  # never prompt for a password
         pem = Path(settings.tls_cert).read_bytes()
     except OSError as exc:
         raise OperatorError(
-            f"cannot use {settings.tls_cert} and {settings.tls_key}: {exc.strerror}; give --tls-cert and --tls-key a"
-            " certificate and its unencrypted key, as PEM files that the gateway can read"
+            f"cannot use {settings.tls_cert} and {settings.tls_key}: {exc.strerror}; --tls-cert and --tls-key must be"
+            " readable PEM files containing a certificate and its unencrypted key"
         ) from exc
     try:
         meter.certificate_expires_s = certificates.not_after_s(certificates.parse_certificates(pem)[0])
-    except (ValueError, IndexError):  # OpenSSL accepts more forms than our parser; only the expiry is unknown then
+    except (ValueError, IndexError):  # OpenSSL accepts more formats than our parser; continue without the expiry
         meter.certificate_expires_s = None
     return context

@@ -1,8 +1,7 @@
-"""The response of GET /v1/status.
+"""Build the response to GET /v1/status.
 
-A *row* is what is known about one node after all nodes were asked for their status. The *verdict* is the condition of
-the whole cluster. *Sources*, such as webhooks, send events whose ids the gateway derives with the secret *id key*. With
-another key than the other gateways, it would store a repeated event twice.
+In addition to the cluster's verdict, the response reports an ID key mismatch, because a gateway whose key differs from
+the other gateways' would store retried events twice.
 """
 
 from __future__ import annotations
@@ -11,9 +10,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 
 from replicad.admin.status import (
-    Answer,
     Condition,
     Row,
+    StatusResult,
     Verdict,
     failover_text,
     fault_tolerance_of,
@@ -27,7 +26,7 @@ from replicad.client.types import Status
 from replicad.errors import Unavailable
 from replicad.gateway.ids import IdKeyFile
 
-#: The top-level fields that come from the status of the first node that answers.
+#: Top-level fields copied from the first node that responds.
 _FIRST_NODE_FIELDS = (
     "cluster",
     "log_id",
@@ -41,7 +40,7 @@ _FIRST_NODE_FIELDS = (
     "master",
 )
 
-#: The fields of each node that are the same as in `replicad-cli status`.
+#: Per-node fields shared with `replicad-cli status`.
 _NODE_FIELDS = (
     "address",
     "role",
@@ -59,10 +58,10 @@ _NODE_FIELDS = (
 )
 
 
-def status_fields(answers: Mapping[str, Answer], id_key: IdKeyFile) -> dict[str, object]:
-    """Return the schema Status of openapi.yaml, from the answers by address. At least one must be a Status."""
-    first = next(answer for answer in answers.values() if isinstance(answer, Status))
-    rows = rows_of(answers)
+def status_fields(responses: Mapping[str, StatusResult], id_key: IdKeyFile) -> dict[str, object]:
+    """Build openapi.yaml's Status object from node responses keyed by address. At least one must be a Status."""
+    first = next(response for response in responses.values() if isinstance(response, Status))
+    rows = rows_of(responses)
     verdict = _verdict(rows, id_key)
     return {
         **asdict(verdict),
@@ -77,20 +76,20 @@ def status_fields(answers: Mapping[str, Answer], id_key: IdKeyFile) -> dict[str,
 
 
 def _verdict(rows: Sequence[Row], id_key: IdKeyFile) -> Verdict:
-    """Return the cluster's verdict. If that is OK, add what only this gateway knows."""
+    """Return the cluster's verdict, downgrading OK to a warning if this gateway's ID key does not match."""
     verdict = verdict_of(rows)
     master = open_master(rows)
     if verdict.condition is Condition.OK and master and master.status:
         try:
             id_key.check(master.status.id_key_fingerprint)
         except Unavailable as error:
-            summary = "This gateway refuses events from sources: its id key is not that of the nodes"
+            summary = "This gateway rejects events from sources because its ID key does not match the nodes' key"
             return Verdict(Condition.WARNING, "id_key_differs", summary, error.message)
     return verdict
 
 
 def _node_object(row: Row) -> dict[str, object]:
-    """Return the schema Node of openapi.yaml, in which ``voter`` and ``state`` are never null."""
+    """Build openapi.yaml's Node object, in which ``voter`` and ``state`` are never null."""
     fields = node_fields(row)
     return {
         "name": row.name,

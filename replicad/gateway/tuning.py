@@ -1,8 +1,8 @@
-"""Periods and limits of the gateway that are not among its options, and that tests of a real gateway must change.
+"""Gateway timeouts and limits that are not user-configurable but that integration tests need to override.
 
-A test passes its own values to :func:`replicad.gateway.command.main`, so that it need not wait for minutes or open
-hundreds of connections. A value that no such test changes is a constant beside the code that uses it. The constants
-here are defaults that other limits share.
+Tests pass their own values to :func:`replicad.gateway.command.main` to avoid waiting for minutes or opening hundreds of
+connections. Values that no test overrides are defined next to the code that uses them. The constants in this module are
+defaults shared with other limits.
 """
 
 from __future__ import annotations
@@ -11,52 +11,52 @@ from dataclasses import dataclass
 
 from replicad.config.tuning import Tuning
 
-TIMEOUT_S = 20.0  # for each wait of a request: several elections, and less than the 30 s of many HTTP clients
-CONNECTIONS = 1000  # each has at most one call to a node, which allows 1024 calls on a connection
-ADDRESS_CONNECTIONS = 250  # of one address that is not a trusted proxy
-BUFFER_BYTES = 16 << 10  # aiohttp stops reading a body that has twice as many unread bytes
+TIMEOUT_S = 20.0  # per wait within a request; covers several elections but is below the common 30 s client timeout
+CONNECTIONS = 1000  # each runs at most one RPC, and a node allows 1024 concurrent RPCs per connection
+ADDRESS_CONNECTIONS = 250  # per address; trusted proxies are exempt
+BUFFER_BYTES = 16 << 10  # aiohttp pauses reading a body once twice this amount is buffered
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GatewayTuning:
-    """The defaults are what every installed gateway uses."""
+    """Gateway timeouts and limits. Production gateways always use the defaults."""
 
     # --- HTTP connections ---
-    #: Open connections of one address that is not a trusted proxy.
+    #: Maximum open connections per address. Trusted proxies are exempt.
     address_connections: int = ADDRESS_CONNECTIONS
-    #: For the TLS handshake, and for the head of a request.
+    #: Timeout for the TLS handshake, and for receiving a request head.
     head_s: float = 10.0
-    #: For the body of a post to arrive: the largest payload of 64 MiB at 30 Mbit/s.
+    #: Timeout for receiving a post's body. Allows for the maximum payload of 64 MiB at 30 Mbit/s.
     body_s: float = 20.0
-    #: For the client to read a response, or a part of a stream.
+    #: Timeout for the client to read a response or one chunk of a stream.
     send_s: float = 60.0
-    #: Between two requests: longer than the 60 s after which most proxies close their side.
+    #: Idle timeout between requests. Exceeds the 60 s after which most proxies close the connection.
     idle_s: float = 75.0
-    #: For open requests to end when the gateway stops: long enough for a failover.
+    #: Grace period for in-flight requests at shutdown, long enough to cover a failover.
     stop_s: float = 8.0
 
-    # --- the shares of tokens ---
-    #: Open requests, of which each token gets a share. Each connection has at most one.
+    # --- per-token limits ---
+    #: Maximum concurrent requests, shared among tokens. Each connection handles one request at a time.
     requests: int = CONNECTIONS
-    #: Open streams of all tokens. A stream whose client does not read holds about 5 MiB.
+    #: Maximum open event streams across all tokens. A stalled stream holds about 5 MiB.
     streams: int = 256
-    #: Open streams of one token.
+    #: Maximum open event streams per token.
     token_streams: int = 64
-    #: Counts and lists of fields that one token runs at a time; further ones wait. The status page starts three.
+    #: Concurrent count and field queries per token; additional queries wait. The web UI runs three at a time.
     token_counts: int = 3
-    #: The size of a token's posts and pages in flight. In memory they take several times as much.
+    #: Total size of a token's in-flight posts and pages. Actual memory use is several times higher.
     token_bodies_bytes: int = 16 << 20
-    #: A body up to this size counts for no memory limit, because each connection may buffer as much anyway.
+    #: Bodies up to this size are exempt from the memory limits, because any connection can buffer this much anyway.
     uncounted_bytes: int = BUFFER_BYTES
 
-    # --- calls to the nodes ---
-    #: For all attempts of a call that has no timeout of its own.
+    # --- RPCs to the nodes ---
+    #: Default RPC timeout, including retries.
     call_s: float = TIMEOUT_S
-    #: For all calls of a count or a list of fields, and for its wait behind others.
+    #: Total timeout for a count or field query, including time spent queued.
     count_s: float = 30.0
-    #: Without an answer to a health check in this time, the node counts as failed and its calls end.
+    #: Health check timeout, after which the node is considered down and its RPCs are aborted.
     health_check_s: float = 3.0
-    #: The longest time for which a node delays its answer to a wrong token.
+    #: Maximum time that a node delays its response to an invalid token.
     node_auth_delay_s: float = Tuning().auth_delay_s
-    #: After this time, the name, the roles and the streams of a token are read again.
+    #: How long a token's name, roles and streams are cached.
     principal_fresh_s: float = 10.0

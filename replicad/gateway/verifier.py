@@ -1,8 +1,8 @@
-"""``verify.html``: one file that checks a receipt in a browser, without a network (docs/use/receipts.md).
+"""Build ``verify.html``, a self-contained page that verifies receipts offline (docs/use/receipts.md).
 
-It has the same scripts as the status page. A browser loads no modules from a local file, so they are joined here,
-with their comments: each module becomes a function that returns its exports. The result depends only on the source
-files and the version, so the gateway serves the same bytes as the release has.
+The page shares its scripts with the web UI. Browsers do not load modules from local files, so the modules are bundled
+here, comments included, by wrapping each in a function that returns its exports. The output depends only on the source
+files and the version, so the gateway's copy is byte-identical to the release artifact.
 
 ``python -m replicad.gateway.verifier`` prints the file.
 """
@@ -23,19 +23,19 @@ from replicad.errors import invariant
 _STYLES = ("theme.css", "proof.css", "verify.css")
 _IMPORT = re.compile(r'^import (?P<names>\{[\w$,\s]+\}) from "\./(?P<module>[\w.-]+)";$', re.MULTILINE)
 _EXPORT = re.compile(r"^export (?=(?:const|class|function|async function) (?P<name>[\w$]+))", re.MULTILINE)
-# Other forms of import and export, and text that changes where HTML ends a script.
+# Other import and export syntax, and sequences that affect where the HTML parser ends a script.
 _UNSUPPORTED = re.compile(r"^import\b|^export\b|</script|<!--", re.MULTILINE | re.IGNORECASE)
 
 
 class VerifierPage(NamedTuple):
-    """The file, and the Content-Security-Policy that it contains."""
+    """The generated page and its embedded Content-Security-Policy."""
 
     content: bytes
     policy: str
 
 
 def verifier_page() -> VerifierPage:
-    """Return verify.html with its styles and scripts in it."""
+    """Return verify.html with its styles and scripts inlined."""
     style = "".join(f"\n{_source(name)}" for name in _STYLES)
     script = "\nconst modules = {};\n" + "".join(map(_as_function, _with_imports("verify.js")))
     policy = (
@@ -51,7 +51,7 @@ def _source(name: str) -> str:
 
 
 def _with_imports(module: str) -> list[str]:
-    """Return a module and all that it needs, each once and after its own imports."""
+    """Return a module and its transitive imports in dependency order, without duplicates."""
     needed = []
     for statement in _IMPORT.finditer(_source(module)):
         needed += _with_imports(statement["module"])
@@ -59,16 +59,16 @@ def _with_imports(module: str) -> list[str]:
 
 
 def _as_function(module: str) -> str:
-    """Return a statement that runs a module in a scope of its own, and stores its exports in ``modules``."""
+    """Return a statement that runs a module in a private scope and stores its exports in ``modules``."""
     source = _source(module)
     exports = ", ".join(_EXPORT.findall(source))
     body = _IMPORT.sub(r'const \g<names> = modules["\g<module>"];', _EXPORT.sub("", source))
-    invariant(not _UNSUPPORTED.search(body), f"{module} has syntax that cannot be joined into verify.html")
+    invariant(not _UNSUPPORTED.search(body), f"{module} uses syntax that cannot be bundled into verify.html")
     return f'\nmodules["{module}"] = (() => {{\n{body}\nreturn {{ {exports} }};\n}})();\n'
 
 
 def _hash_source(text: str) -> str:
-    """Return the term of a Content-Security-Policy that allows exactly this inline script or style."""
+    """Return the Content-Security-Policy hash source that allows this inline script or style."""
     digest = sha256(text.encode()).digest()
     return f"'sha256-{b64encode(digest).decode()}'"
 

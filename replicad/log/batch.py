@@ -1,8 +1,4 @@
-"""A batch: the unit of group commit, signing and replication.
-
-An *epoch* is the number of a master's term. The *tree* is the Merkle tree over all records of the log, and its *root*
-identifies their content.
-"""
+"""Batches, the unit of group commit, signing and replication."""
 
 from __future__ import annotations
 
@@ -12,23 +8,23 @@ from dataclasses import dataclass
 from replicad.log.record import Records
 from replicad.log.voters import EpochLists
 
-SIGNED_CONTEXT = b"replicad batch v1\n"  # so that no other signature of the same key is valid for a batch
+SIGNED_CONTEXT = b"replicad batch v1\n"  # domain separation from other signatures made with the same key
 _SIGNED_NUMBERS = struct.Struct(">QQIQ")
 
 
 @dataclass(frozen=True, slots=True)
 class Batch:
-    """One or more consecutive records of one epoch, signed by the node that was master in it.
+    """One or more consecutive records from a single epoch, signed by that epoch's master.
 
-    1. It holds offsets ``first_offset`` to ``end - 1``; count >= 1.
-    2. ``root`` is the tree's root over all records below ``end``.
-    3. ``body`` is the encoded Records message. A store keeps only the records, and encodes the same bytes again.
+    1. The batch spans offsets ``first_offset`` to ``end - 1``, and count >= 1.
+    2. ``root`` is the Merkle root of all records below ``end``.
+    3. ``body`` is the encoded Records message. Only the records are stored; re-encoding them yields the same bytes.
     """
 
     epoch: int
     first_offset: int
     count: int
-    time_ms: int  # when the master made the batch; all its leaves have this time
+    time_ms: int  # when the master created the batch; shared by all of its leaves
     root: bytes
     signer: str
     signature: bytes
@@ -41,9 +37,9 @@ class Batch:
 
 
 def signed_bytes(batch: Batch, *, cluster: str) -> bytes:
-    """Return the bytes that the batch's signature covers (docs/understand/formats.md).
+    """Return the bytes covered by the batch signature (docs/understand/formats.md).
 
-    The body is not included: the root covers all records. Names are prefixed with their lengths, to avoid ambiguity.
+    The body is omitted because the root already covers every record. Names are length-prefixed to avoid ambiguity.
     """
     cluster_name = cluster.encode()
     signer_name = batch.signer.encode()
@@ -62,9 +58,9 @@ def signed_bytes(batch: Batch, *, cluster: str) -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class Tile:
-    """Up to 256 consecutive node hashes of one tree level, as in C2SP tlog-tiles.
+    """Up to 256 consecutive node hashes from one tree level, as in C2SP tlog-tiles.
 
-    The tree level is ``8 * level``. The first hash is that of node ``256 * index``; each has 32 bytes.
+    The hashes are 32 bytes each and start at node ``256 * index`` of tree level ``8 * level``.
     """
 
     level: int
@@ -74,13 +70,13 @@ class Tile:
 
 @dataclass(frozen=True, slots=True)
 class Append:
-    """A batch with everything that a store writes in the same transaction.
+    """A batch and the derived data that the store writes in the same transaction.
 
-    1. ``ids`` are the records' ids, in order; the store adds them to its index of ids.
-    2. ``tiles`` are the tiles that this batch fills, and every tile above level 0 that it changes. A tile replaces an
-       earlier, shorter version of itself.
-    3. ``records`` are the decoded body, so that the store need not decode it again.
-    4. ``lists`` are the lists of voters in an epoch's first record, if the batch begins with one.
+    1. ``ids`` lists the record IDs in order, for the ID index.
+    2. ``tiles`` contains the tiles that the batch completes, plus any tile above level 0 that it extends. Each
+       replaces its earlier, shorter version.
+    3. ``records`` is the decoded body, which saves the store from decoding it a second time.
+    4. ``lists`` holds the voter lists if the batch starts with an epoch's first record.
     """
 
     batch: Batch

@@ -1,16 +1,16 @@
-"""A block: consecutive records without their leaves, in columns. Nodes store and search records in this form.
+"""Blocks, the columnar format in which nodes store and search records.
 
-A *leaf* is the part of a record that the Merkle tree covers (:mod:`replicad.log.record`). Half of it are two digests,
-which do not compress, and which can be computed from the rest. So a block leaves them out, and :meth:`Block.records`
-restores the leaves byte for byte. Blocks do not depend on batches: one can hold many batches, or a part of one.
+Blocks omit the Merkle leaves (:mod:`replicad.log.record`), because half of each leaf consists of two incompressible
+digests that can be recomputed. :meth:`Block.records` reconstructs the leaves byte for byte. Block boundaries are
+independent of batches, so a block may hold many batches or only part of one.
 
-The *content* of a block is everything except the salts, which are random:
+The random salts are kept separate. Everything else is the block's *content*, laid out as follows:
 
-1. the lengths of all ids, of all encoded headers, and of all payloads (u32, little-endian);
-2. all ids, then all headers, then all payloads. Similar texts are neighbors, so they compress well, and one
-   ``bytes.find`` searches a whole column;
-3. *runs* of records with the same arrival, until they cover the block: the number of records (u16), the leaf version
-   (u8), the epoch and the time (u64), the author's length (u8), all big-endian; then the author.
+1. The lengths of all IDs, then of all encoded headers, then of all payloads (u32, little-endian).
+2. All IDs, then all headers, then all payloads. Grouping similar values improves compression and lets a single
+   ``bytes.find`` search an entire column.
+3. The run-length-encoded :class:`Arrival` values. Each run consists of the record count (u16), leaf version (u8),
+   epoch (u64), timestamp (u64) and author length (u8), all big-endian, followed by the author.
 """
 
 from __future__ import annotations
@@ -33,33 +33,33 @@ from replicad.log.record import (
     payload_digest,
 )
 
-#: No stored block crosses an offset that is a multiple of this. With 128 records, a log is 3 to 20 % smaller, and each
-#: match of a search costs up to twice as much.
+#: Stored blocks never span a multiple of this offset. A value of 128 would shrink the log by 3 to 20%, but make each
+#: search match up to twice as expensive.
 BLOCK_RECORDS = 64
-#: A block ends with the record at which its headers and payloads reach this size, so that one record is cheap to read.
+#: A block is closed once its headers and payloads reach this size, which keeps single-record reads cheap.
 BLOCK_BYTES = 64 << 10
 
-_COLUMNS = 3  # ids, headers and payloads
+_COLUMNS = 3  # IDs, headers and payloads
 _LENGTH_BYTES = 4
 _RUN = struct.Struct(">HBQQB")
-_MAX_LEAF_ID_BYTES = 255  # a leaf has one byte for the length
+_MAX_LEAF_ID_BYTES = 255  # a leaf stores the ID length in one byte
 
 
 class Arrival(NamedTuple):
-    """When and from whom the master received a record. Neighboring records often have the same arrival."""
+    """When and from whom the master received a record. Adjacent records often share these values."""
 
-    version: int  # of the leaf
+    version: int  # leaf version
     epoch: int
     time_ms: int
-    author: bytes  # in UTF-8
+    author: bytes  # UTF-8
 
 
 @dataclass(frozen=True, slots=True)
 class Block:
-    """Consecutive records as parallel lists. All lists have the same length n, and ``salts`` has 16 n bytes."""
+    """Consecutive records as parallel lists of equal length. ``salts`` holds 16 bytes per record."""
 
     first_offset: int
-    ids: Sequence[bytes]  # in ASCII
+    ids: Sequence[bytes]  # ASCII
     headers: Sequence[bytes]  # encoded
     payloads: Sequence[bytes]
     arrivals: Sequence[Arrival]
@@ -72,11 +72,11 @@ class Block:
 
     @property
     def size_bytes(self) -> int:
-        """The size of all headers and payloads."""
+        """The combined size of the headers and payloads."""
         return sum(map(len, self.headers)) + sum(map(len, self.payloads))
 
     def cut(self, start: int, stop: int) -> Block:
-        """Return those of its records that have offsets from ``start`` up to ``stop``."""
+        """Return the part of the block containing offsets in ``[start, stop)``."""
         first = max(start - self.first_offset, 0)
         last = max(stop - self.first_offset, 0)
         return Block(
@@ -89,7 +89,7 @@ class Block:
         )
 
     def encode(self) -> EncodedBlock:
-        """Return the block with its columns joined. It must have fewer than 65,536 records."""
+        """Serialize the block, which must contain fewer than 65,536 records."""
         values = [*self.ids, *self.headers, *self.payloads]
         parts = [struct.pack(f"<{len(values)}I", *map(len, values)), *values]
         for arrival, run in groupby(self.arrivals):
@@ -100,7 +100,7 @@ class Block:
         return EncodedBlock(self.first_offset, len(self.ids), self.salts, b"".join(parts))
 
     def records(self) -> Records:
-        """Return the records with the leaves that the master made. This hashes all payloads and headers."""
+        """Return the records with their original leaves, which requires hashing all payloads and headers."""
         leaves = []
         offset = self.first_offset
         salt_at = 0
@@ -128,7 +128,7 @@ class Block:
 
 @dataclass(frozen=True, slots=True)
 class EncodedBlock:
-    """A block whose content is not parsed yet. The methods raise ValueError if it is malformed."""
+    """A serialized block. Its methods raise ValueError if the content is malformed."""
 
     first_offset: int
     count: int
@@ -141,25 +141,25 @@ class EncodedBlock:
         return self.first_offset + self.count
 
     def borders(self) -> list[int]:
-        """Return where in the content each id, then each record's headers, then each payload, then the runs begin."""
+        """Return the start position in ``content`` of each value, column by column, and finally of the runs."""
         values = _COLUMNS * self.count
         lengths_bytes = _LENGTH_BYTES * values
         if not 0 < lengths_bytes <= len(self.content):
-            raise ValueError(f"a block of {self.count} records has {len(self.content)} bytes")
+            raise ValueError(f"invalid block size: {len(self.content)} bytes for {self.count} records")
         lengths = struct.unpack_from(f"<{values}I", self.content)
         if max(lengths[: self.count]) > _MAX_LEAF_ID_BYTES:
-            raise ValueError("an id in a block is too long")
+            raise ValueError("the block contains an ID that is too long")
         borders = list(accumulate(lengths, initial=lengths_bytes))
         if borders[-1] > len(self.content):
-            raise ValueError(f"a block has {len(self.content)} bytes, its records need {borders[-1]}")
+            raise ValueError(f"truncated block: {len(self.content)} bytes, expected at least {borders[-1]}")
         return borders
 
     def ids(self) -> list[bytes]:
-        """Return only the ids."""
+        """Decode only the ID column."""
         return [self.content[start:stop] for start, stop in pairwise(self.borders()[: self.count + 1])]
 
     def only(self, indexes: Sequence[int]) -> EncodedBlock:
-        """Return the block with empty ids, headers and payloads, except for the records at these ascending indexes."""
+        """Return a copy with all IDs, headers and payloads blanked except at ``indexes``, which must be sorted."""
         content = memoryview(self.content)
         borders = self.borders()
         lengths = [0] * (_COLUMNS * self.count)
@@ -174,23 +174,23 @@ class EncodedBlock:
         return EncodedBlock(self.first_offset, self.count, self.salts, b"".join([head, *values, runs]))
 
     def arrivals(self, runs_at: int) -> list[Arrival]:
-        """Return the arrival of each record. ``runs_at`` is the last of the :meth:`borders`."""
+        """Decode each record's Arrival. ``runs_at`` is the last element of :meth:`borders`."""
         content = self.content
         arrivals: list[Arrival] = []
         at = runs_at
         while len(arrivals) < self.count and at + _RUN.size <= len(content):
             count, version, epoch, time_ms, author_length = _RUN.unpack_from(content, at)
             if version not in LEAF_VERSIONS or not count:
-                raise ValueError(f"a block has a run of {count} records with leaf version {version}")
+                raise ValueError(f"invalid run in block: {count} records with leaf version {version}")
             author_at = at + _RUN.size
             at = author_at + author_length
             arrivals += [Arrival(version, epoch, time_ms, content[author_at:at])] * count
         if len(arrivals) != self.count or at != len(content):
-            raise ValueError(f"the runs of a block do not cover exactly its {self.count} records")
+            raise ValueError(f"the block's run lengths do not match its {self.count} records")
         return arrivals
 
     def decode(self, offsets: range | None = None) -> Block:
-        """Return all records, or only those at these consecutive offsets, which the block must have."""
+        """Decode all records, or only the contiguous range ``offsets``, which must lie within the block."""
         if offsets is None:
             offsets = range(self.first_offset, self.end)
         first = offsets.start - self.first_offset
@@ -213,10 +213,10 @@ class EncodedBlock:
 
 
 def block_of(append: Append) -> Block:
-    """Return all records of a checked batch as one block."""
+    """Convert a verified batch to a single block."""
     batch = append.batch
     records = append.records
-    version = records.leaves[0][VERSION_AT]  # all leaves of a batch have the same version, epoch and time
+    version = records.leaves[0][VERSION_AT]  # all leaves in a batch share a version, epoch and timestamp
     arrivals: list[Arrival] = []
     for author, run in groupby(records.authors()):
         arrivals += [Arrival(version, batch.epoch, batch.time_ms, author)] * len(list(run))
@@ -226,7 +226,7 @@ def block_of(append: Append) -> Block:
 
 
 def join_blocks(blocks: Sequence[Block]) -> Block:
-    """Return one block with the records of one or more consecutive blocks."""
+    """Concatenate one or more consecutive blocks."""
     if len(blocks) == 1:
         return blocks[0]
     ids: list[bytes] = []

@@ -1,9 +1,7 @@
-"""Encode and decode the body of a batch.
+"""Encode and decode batch bodies.
 
-Nodes replicate records in this form. They store them in another one: :mod:`replicad.log.block`.
-
-A *leaf* is the part of a record that the Merkle tree covers: its metadata, and hashes of its payload and headers. A
-*body* has, for each record, its leaf, the random salt of those hashes, its payload and its headers.
+A body contains each record's leaf, salt, payload and headers. This is the replication format; see
+:mod:`replicad.log.block` for the storage format.
 """
 
 from __future__ import annotations
@@ -21,38 +19,39 @@ from replicad.log.v1 import body_pb2
 
 
 def encode_records(records: Records) -> bytes:
-    """Encode the body of a batch: a Records message."""
+    """Encode a batch body as a Records message."""
     return body_pb2.Records(
         leaves=records.leaves, salts=records.salts, payloads=records.payloads, headers=records.headers
     ).SerializeToString()
 
 
 def decode_records(body: bytes) -> Records:
-    """Decode the body of a batch. The leaves stay bytes, and are not checked. Raises PeerError("malformed").
+    """Decode a batch body without parsing or verifying its leaves. Raises PeerError("malformed").
 
-    The body must have exactly the length that its records need. The signed root does not cover bytes that belong to no
-    record (an unknown field, a repeated one), so without this check an attacker could add some in transit.
+    The body must be exactly as long as its records require. The signed root does not cover extra bytes such as unknown
+    or duplicate fields, so an attacker could otherwise inject them in transit.
     """
     message = parse_peer(body_pb2.Records, body)
-    leaves = message.leaves[:]  # a slice of a repeated field is a plain list
+    leaves = message.leaves[:]  # slicing a repeated field returns a plain list
     payloads = message.payloads[:]
     headers = message.headers[:]
     salts = message.salts
     count = len(leaves)
     if len(payloads) != count or len(salts) != SALT_BYTES * count or len(headers) not in (0, count):
         raise malformed(
-            f"{count} leaves with {len(payloads)} payloads, {len(salts)} bytes of salts and {len(headers)} headers"
+            f"inconsistent batch body: {count} leaves, {len(payloads)} payloads, {len(salts)} salt bytes "
+            f"and {len(headers)} headers"
         )
     length = _list_bytes(leaves) + _list_bytes(payloads) + _list_bytes(headers)
-    if salts:  # protobuf leaves an empty field out
+    if salts:  # protobuf omits empty fields
         length += field_bytes(len(salts))
     if len(body) != length:
-        raise malformed(f"a body has {len(body)} bytes, its records need {length}")
+        raise malformed(f"the batch body is {len(body)} bytes long, but its records need {length}")
     return Records(leaves, salts, payloads, headers)
 
 
 def decode_body(batch: Batch) -> Records:
-    """Return the records of a stored batch. It was checked before it was stored, so an error is CorruptionError."""
+    """Decode a stored batch. Batches are verified before they are stored, so any failure raises CorruptionError."""
     try:
         records = decode_records(batch.body)
     except PeerError as exc:
@@ -72,6 +71,6 @@ def leaf_hashes_of(batch: Batch) -> list[bytes]:
 def _list_bytes(values: Sequence[bytes]) -> int:
     """Return the encoded size of a repeated bytes field."""
     lengths = set(map(len, values))
-    if len(lengths) == 1:  # most batches; twice as fast
+    if len(lengths) == 1:  # fast path for most batches; halves the time
         return len(values) * field_bytes(lengths.pop())
     return sum(count * field_bytes(length) for length, count in Counter(map(len, values)).items())

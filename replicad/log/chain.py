@@ -1,9 +1,4 @@
-"""Check consecutive batches, each against the log that the earlier ones have built.
-
-An *epoch* is the number of a master's term. Retention drops old records. The *begin* is the oldest offset that is kept,
-and the *base* has the hashes that stand for the records below it. An *Append* is a batch with the ids and tree hashes
-that a store writes with it.
-"""
+"""Verify a sequence of batches, each against the log formed by its predecessors."""
 
 from __future__ import annotations
 
@@ -15,32 +10,32 @@ from replicad.log.tree import Tree
 
 
 class BatchChain:
-    """The end of a log whose batches have all passed :func:`replicad.log.check.check_batch`.
+    """Tracks the end of a log as batches pass :func:`replicad.log.check.check_batch`.
 
-    A call that raises changes nothing, so the caller can try another copy of the batch.
+    A failed call leaves the state unchanged, so the caller can retry with another copy of the batch.
 
     Attributes:
-        tree: The Merkle tree over all records so far. Each batch replaces it by a new one.
-        last_epoch: The epoch of the last record; 0 if there is none.
+        tree: The Merkle tree of all records so far. It is replaced, not mutated, for each batch.
+        last_epoch: The last record's epoch, or 0 if the log is empty.
     """
 
     def __init__(self, *, cluster: str, keyring: Keyring, tree: Tree | None = None, last_epoch: int = 0) -> None:
-        """Begin after the records of ``tree``; without one, at offset 0."""
+        """Start at the end of ``tree``, or at offset 0 by default."""
         self._cluster = cluster
         self._keyring = keyring
         self.tree = Tree() if tree is None else tree
         self.last_epoch = last_epoch
 
     def add(self, batch: Batch) -> Append:
-        """Check the next batch, and return it in the form that a store takes. Raises PeerError."""
+        """Verify the next batch and return it ready to be stored. Raises PeerError."""
         append, self.tree = check_batch(
             batch, tree=self.tree, last_epoch=self.last_epoch, cluster=self._cluster, keyring=self._keyring
         )
         self.last_epoch = batch.epoch
         return append
 
-    def begin_at(self, base: Base, first: Batch) -> Append:
-        """Start again with a log whose oldest records were dropped: its base and its first batch. Raises PeerError."""
+    def start_at(self, base: Base, first: Batch) -> Append:
+        """Restart the chain from a log base and the first retained batch. Raises PeerError."""
         append, self.tree = check_base(base, first, cluster=self._cluster, keyring=self._keyring)
         self.last_epoch = first.epoch
         return append

@@ -1,10 +1,7 @@
-"""The checks that every batch from another node or from disk must pass before it is used.
+"""Verify batches received from a peer or read from disk before they are used.
 
-They form a chain: the signature covers the root of the Merkle tree, the root covers the *leaf* of each record, and a
-leaf has the digests of the record's payload and headers (:mod:`replicad.log.record`).
-
-An *epoch* is the number of a master's term. An *Append* is a batch with the ids and tree hashes that a store writes
-with it.
+The checks form a chain of trust: the signature covers the Merkle root, the root covers every leaf, and each leaf
+contains the digests of its record's payload and headers (:mod:`replicad.log.record`).
 """
 
 from __future__ import annotations
@@ -37,31 +34,31 @@ def check_batch(
     cluster: str,
     keyring: Keyring,
 ) -> tuple[Append, Tree]:
-    """Check the batch that follows a log with ``tree``. Return its Append and the new tree; ``tree`` is not changed.
+    """Verify that a batch extends ``tree``. Return its Append and a new tree, leaving ``tree`` unchanged.
 
-    The checks, in an order that refuses forged batches at little cost:
+    The checks are ordered so that forged batches are cheap to reject:
 
-    1. The batch begins at the end of the log.
-    2. Its epoch is not below that of the last record.
-    3. Its signer is a node of the config, and the signature is by a key of that node that is valid at these offsets.
-    4. Each record's leaf matches its position, payload and headers.
-    5. The lists of voters in an epoch's first record are valid.
-    6. The root is that of the tree with these records.
+    1. The batch starts at the end of the log.
+    2. Its epoch is at least the last record's epoch.
+    3. It is signed by a configured node, with a key that is valid at these offsets.
+    4. Each leaf matches its record's position, payload and headers.
+    5. If the batch starts an epoch, its voter lists are valid.
+    6. Appending the records to the tree produces the signed root.
 
-    Raises PeerError with the reason gap, epoch, signer, signature, revoked, malformed, leaf, payload, headers or root.
+    Raises PeerError with reason gap, epoch, signer, signature, revoked, malformed, leaf, payload, headers or root.
     """
     if batch.first_offset != tree.size:
-        raise PeerError("gap", f"the batch begins at offset {batch.first_offset}, but the log ends at {tree.size}")
+        raise PeerError("gap", f"the batch starts at offset {batch.first_offset}, but the log ends at {tree.size}")
     if batch.epoch < last_epoch or batch.epoch < 1:
-        raise PeerError("epoch", f"a batch of epoch {batch.epoch} follows a record of epoch {last_epoch}")
+        raise PeerError("epoch", f"a batch from epoch {batch.epoch} cannot follow a record from epoch {last_epoch}")
     keyring.check(batch, signed_bytes(batch, cluster=cluster))
     records = decode_records(batch.body)
     ids = check_records(batch, records)
-    if records.headers and not any(records.headers):  # the same records must always have the same body
+    if records.headers and not any(records.headers):  # the encoding must be canonical
         raise PeerError(
-            "malformed", f"the batch at offset {batch.first_offset} has a list of headers, but all are empty"
+            "malformed", f"the batch at offset {batch.first_offset} has a header list with only empty entries"
         )
-    # Only the first batch of an epoch names the voters.
+    # Only an epoch's first batch lists the voters.
     lists = _voter_lists(batch, ids[0], records) if batch.epoch > last_epoch else None
     after = tree.copy()
     tiles = after.append(leaf_hashes(records.leaves))
@@ -74,29 +71,29 @@ def check_batch(
 
 
 def _voter_lists(batch: Batch, first_id: str, records: Records) -> EpochLists | None:
-    """Return the lists of voters in the first batch of an epoch. Raises PeerError."""
+    """Parse the voter lists in an epoch's first batch. Raises PeerError."""
     if first_id != epoch_record_id(batch.epoch):
         return None
     try:
         return parse_lists(records.payloads[0])
     except ValueError as exc:
-        text = f"invalid lists of voters in the first record of epoch {batch.epoch}, offset {batch.first_offset}: {exc}"
+        text = f"invalid voter lists in the first record of epoch {batch.epoch}, offset {batch.first_offset}: {exc}"
         raise PeerError("malformed", text) from exc
 
 
 def check_records(batch: Batch, records: Records) -> list[str]:
-    """Check each record's leaf, payload and headers, and return the ids in order. Raises PeerError with the offset.
+    """Verify each record's leaf, payload and headers, and return the IDs in order.
 
-    This loop is most of a worker's cost per message. So it compares the fixed beginning of a leaf as bytes, and only
-    the lengths of the rest.
+    This loop dominates a worker's per-message cost, so it compares the fixed leaf prefix as raw bytes and checks only
+    the lengths of the variable fields. Raises PeerError, naming the offset.
     """
     if len(records) != batch.count or batch.count < 1:
         raise PeerError(
             "malformed",
-            f"the batch at offset {batch.first_offset} declares {batch.count} records, but has {len(records)}",
+            f"the batch at offset {batch.first_offset} declares {batch.count} records but contains {len(records)}",
         )
     ids = []
-    # Local names, so that the loop looks up no attributes.
+    # Avoid attribute lookups in the loop.
     unpack_head = LEAF_HEAD.unpack_from
     pack_position = LEAF_POSITION.pack
     head_bytes = LEAF_HEAD.size
@@ -107,15 +104,15 @@ def check_records(batch: Batch, records: Records) -> list[str]:
     offset = batch.first_offset
     salt_at = 0
     headers = records.headers or [NO_HEADERS] * batch.count
-    version = 2 if records.leaves[0].startswith(b"\x02") else 1  # all leaves must have the version of the first
+    version = 2 if records.leaves[0].startswith(b"\x02") else 1  # all leaves must use the same version
     for leaf, payload, encoded_headers in zip(records.leaves, records.payloads, headers, strict=True):
         if len(leaf) < head_bytes or not leaf.startswith(pack_position(version, epoch, offset, time_ms)):
             raise PeerError(
-                "leaf", f"the leaf at offset {offset} has another version, epoch, offset or time than its batch"
+                "leaf", f"the leaf at offset {offset} does not match its batch's version, epoch, offset or timestamp"
             )
         _, _, _, _, length, payload_digest, digest_of_headers, id_length, author_length = unpack_head(leaf)
         if len(leaf) != head_bytes + id_length + author_length or not id_length:
-            raise PeerError("leaf", f"the leaf at offset {offset} has {len(leaf)} bytes, which does not match its head")
+            raise PeerError("leaf", f"the leaf at offset {offset} has an invalid length ({len(leaf)} bytes)")
         salt = salts[salt_at : salt_at + SALT_BYTES]
         if length != len(payload) or sha256(salt + payload).digest() != payload_digest:
             raise PeerError("payload", f"the payload at offset {offset} does not match its hash")
@@ -125,7 +122,7 @@ def check_records(batch: Batch, records: Records) -> list[str]:
         try:
             ids.append(leaf[head_bytes : head_bytes + id_length].decode("ascii"))
         except UnicodeDecodeError as exc:
-            raise PeerError("leaf", f"the id at offset {offset} is not ASCII") from exc
+            raise PeerError("leaf", f"the ID at offset {offset} is not ASCII") from exc
         offset += 1
         salt_at += SALT_BYTES
     return ids

@@ -1,11 +1,11 @@
-"""Checkpoints: signed notes with the origin, size and root of a log (docs/understand/formats.md).
+"""Checkpoints: signed notes that state a log's origin, size and root (docs/understand/formats.md).
 
-A note has three lines of text, an empty line, and a line for each signature. The *origin* is the name of the log. The
-master signs in the name of the log. Each voter that has the records adds a *cosignature* in its own name, with a time.
-A policy (:mod:`replicad.log.policy`) decides which signatures are enough.
+A note consists of three lines of text, a blank line, and one line per signature. The master signs on behalf of the log,
+and each voter that has stored the records adds a timestamped cosignature under its own name. A policy
+(:mod:`replicad.log.policy`) determines which signatures are sufficient.
 
-Sources: C2SP signed-note 1.0.0, tlog-checkpoint 1.0.0 and tlog-cosignature 1.0.1. Every value has exactly one encoding,
-so no byte of a note can change unnoticed.
+The format follows C2SP signed-note 1.0.0, tlog-checkpoint 1.0.0 and tlog-cosignature 1.0.1. Only canonical encodings
+are accepted, so no byte of a note can change undetected.
 """
 
 from __future__ import annotations
@@ -21,22 +21,22 @@ from replicad.log.limits import MAX_INT64
 from replicad.log.public_key import COSIGNATURE, KEY_ID_BYTES, Verifier, make_verifier
 from replicad.log.tree import HASH_BYTES, is_consistent
 
-MAX_TEXT_BYTES = 1 << 20  # of a note, a receipt or a policy; with 31 nodes, each has less than 32 KiB
-MAX_SIGNATURES = 100  # of a note; each known one costs a verification
-TIME_BYTES = 8  # of a cosignature
+MAX_TEXT_BYTES = 1 << 20  # per note, receipt or policy; each is under 32 KiB even with 31 nodes
+MAX_SIGNATURES = 100  # per note, because every signature from a known key must be verified
+TIME_BYTES = 8  # size of a cosignature's timestamp
 MAX_TIME_S = 253_402_300_799  # the end of the year 9999
 
 _SIGNATURE_LINE = re.compile(r"— ([^\s+]+) (\S+)")
 _ORIGIN = re.compile(r"replicad/(?P<cluster>[^/\s+]+)/[0-9a-f]{16}-[0-9a-f]{16}")
-# Control characters except the line feed, and the surrogates that stand for bytes that are not UTF-8.
+# Matches control characters other than LF, and the surrogate escapes produced by invalid UTF-8.
 _CONTROL = re.compile(r"[\x00-\x09\x0b-\x1f\x7f-\x9f\ud800-\udfff]")
 
-#: Returns the signature of a private key over these bytes.
+#: Signs the given bytes with a private key.
 Sign = Callable[[bytes], bytes]
 
 
 class Signature(NamedTuple):
-    """A signature line of a note. The ``value`` of a cosignature begins with its time."""
+    """One signature line in a note. For a cosignature, ``value`` starts with the timestamp."""
 
     name: str
     key_id: bytes
@@ -48,30 +48,30 @@ class Signature(NamedTuple):
 
     @property
     def time_s(self) -> int:
-        """The time of a cosignature, in seconds since 1970 UTC."""
+        """The cosignature's timestamp, as Unix time in seconds."""
         return int.from_bytes(self.value[:TIME_BYTES], "big")
 
     def is_by(self, key: Verifier) -> bool:
-        """Return whether the line names this key. That does not show that it is valid."""
+        """Return whether the line refers to ``key``, without verifying the signature."""
         return (self.name, self.key_id) == (key.name, key.key_id)
 
 
 @dataclass(frozen=True, slots=True)
 class Checkpoint:
-    """The statement that the log ``origin`` has this Merkle root over its first ``size`` records.
+    """A statement that the first ``size`` records of the log ``origin`` have the Merkle root ``root``.
 
-    It proves nothing until a policy has verified its signatures. ``note`` is the text to keep.
+    Do not trust a checkpoint until its signatures have been verified against a policy. To save one, store ``note``.
     """
 
     origin: str
     size: int
     root: bytes
     signatures: tuple[Signature, ...] = ()
-    extensions: tuple[str, ...] = ()  # further signed lines; replicad writes none
+    extensions: tuple[str, ...] = ()  # additional signed lines, which replicad never writes
 
     @property
     def text(self) -> str:
-        """The part that is signed."""
+        """The text covered by the signatures."""
         return "".join(f"{line}\n" for line in (self.origin, self.size, to_base64(self.root), *self.extensions))
 
     @property
@@ -81,44 +81,43 @@ class Checkpoint:
         return f"{self.text}\n{signature_lines}"
 
     def with_signatures(self, more: Iterable[Signature]) -> Checkpoint:
-        """Return a copy that also has these signatures."""
+        """Return a copy with the given signatures appended."""
         return replace(self, signatures=(*self.signatures, *more))
 
     def sign(self, public_key: bytes, sign: Sign) -> Signature:
-        """Return the log's signature with this key."""
+        """Sign the checkpoint on behalf of the log and return the signature."""
         return Signature(self.origin, make_verifier(self.origin, public_key).key_id, sign(self.text.encode()))
 
     def cosign(self, key: Verifier, sign: Sign, *, time_s: int) -> Signature:
-        """Return a cosignature with this key, which comes from ``cosigner_key``."""
+        """Create a cosignature. ``key`` must come from :func:`cosigner_key`."""
         value = time_s.to_bytes(TIME_BYTES, "big") + sign(self._bytes_to_cosign(time_s))
         return Signature(key.name, key.key_id, value)
 
     def has_cosignature(self, signature: Signature, key: Verifier) -> bool:
-        """Return whether this is a valid cosignature of this checkpoint by the key."""
+        """Return whether ``signature`` is a valid cosignature on this checkpoint by ``key``."""
         is_valid = key.verify(signature.value[TIME_BYTES:], self._bytes_to_cosign(signature.time_s))
         return signature.is_by(key) and signature.time_s <= MAX_TIME_S and is_valid
 
     def _bytes_to_cosign(self, time_s: int) -> bytes:
-        """Return the bytes that a cosignature of this time covers."""
         return f"cosignature/v1\ntime {time_s}\n{self.text}".encode()
 
     def check_extends(self, old: Checkpoint, proof: Sequence[bytes]) -> None:
-        """Check that this log begins with the log of ``old``, whose size must not be 0.
+        """Verify that this checkpoint extends ``old``, which must have a nonzero size.
 
-        Raises VerificationError for the check origin or consistency.
+        Raises VerificationError with check "origin" or "consistency".
         """
         if self.origin != old.origin:
             text = f"the log is {self.origin}, not {old.origin}: it was restored or replaced, or data loss was accepted"
             raise VerificationError("origin", text)
         if self.size < old.size:
-            raise VerificationError("consistency", f"the log has {self.size} records, but it had {old.size}")
+            raise VerificationError("consistency", f"the log has shrunk from {old.size} to {self.size} records")
         if not is_consistent(proof, old_size=old.size, old_root=old.root, size=self.size, root=self.root):
-            text = f"the log of {self.size} records does not begin with the {old.size} records that it had"
+            text = f"the log of {self.size} records is not an extension of the earlier log of {old.size} records"
             raise VerificationError("consistency", text)
 
 
 class Consistency(NamedTuple):
-    """A checkpoint with the proof that its log begins with a log of ``old_size`` records."""
+    """A checkpoint together with a consistency proof from ``old_size`` to the checkpoint's size."""
 
     old_size: int
     proof: Sequence[bytes]
@@ -126,7 +125,7 @@ class Consistency(NamedTuple):
 
     @property
     def text(self) -> str:
-        """The encoding of a request to a witness: C2SP tlog-witness, add-checkpoint."""
+        """The proof and checkpoint, encoded as a C2SP tlog-witness add-checkpoint request."""
         hashes = "".join(f"{to_base64(node)}\n" for node in self.proof)
         return f"old {self.old_size}\n{hashes}\n{self.checkpoint.note}"
 
@@ -140,7 +139,7 @@ class Consistency(NamedTuple):
 
 
 def parse_consistency(text: str) -> Consistency:
-    """Parse :attr:`Consistency.text`, or a note alone, which covers its own size. Raises VerificationError."""
+    """Parse :attr:`Consistency.text` or a plain note, for which old_size == size. Raises VerificationError."""
     if not text.startswith("old "):
         checkpoint = parse_checkpoint(text)
         return Consistency(checkpoint.size, (), checkpoint)
@@ -150,32 +149,33 @@ def parse_consistency(text: str) -> Consistency:
 
 
 def origin_of(cluster: str, log_id: int, history: str) -> str:
-    """Return the name of a log in checkpoints.
+    """Return the origin that identifies a log in checkpoints.
 
-    ``history`` is random, and new whenever committed records may have been lost. So under one name, a log only grows.
+    A new random ``history`` is chosen whenever committed records may have been lost, so the log is append-only for any
+    given origin.
     """
     return f"replicad/{cluster}/{log_id:016x}-{history}"
 
 
 def cluster_of(origin: str) -> str:
-    """Return the cluster that an origin names; "" if replicad has not made it."""
+    """Extract the cluster name from an origin, or return "" if it is not a replicad origin."""
     match = _ORIGIN.fullmatch(origin)
     return match["cluster"] if match else ""
 
 
 def cosigner_key(cluster: str, node_key: Verifier) -> Verifier:
-    """Return a node's key under the name and type with which it cosigns."""
+    """Return a node's public key with the name and key type used for cosigning."""
     return make_verifier(f"replicad/{cluster}/{node_key.name}", node_key.public_key, COSIGNATURE)
 
 
 def parse_checkpoint(note: str | bytes) -> Checkpoint:
-    """Parse a signed note, without verifying it. Raises VerificationError for the check format."""
+    """Parse a signed note without verifying it. Raises VerificationError with check "format"."""
     text, _, signed = checked_text(note, "checkpoint").partition("\n\n")
     lines = text.split("\n")
     signatures = signed.split("\n")
-    unfinished_line = signatures.pop()  # empty if the note ends with a line feed, as it must
+    unfinished_line = signatures.pop()  # empty if the note has the required trailing newline
     if len(lines) < 3 or not lines[0] or unfinished_line or not 1 <= len(signatures) <= MAX_SIGNATURES:
-        text = f"not a checkpoint: it must have origin, size, root, an empty line and 1 to {MAX_SIGNATURES} signatures"
+        text = f"not a checkpoint: expected an origin, size, root, blank line and 1 to {MAX_SIGNATURES} signatures"
         raise VerificationError("format", text)
     origin, size, root, *extensions = lines
     return Checkpoint(
@@ -184,7 +184,7 @@ def parse_checkpoint(note: str | bytes) -> Checkpoint:
 
 
 def parse_signature(line: str) -> Signature:
-    """Parse a signature line without its line feed. Raises VerificationError for the check format."""
+    """Parse a signature line, excluding the newline. Raises VerificationError with check "format"."""
     if match := _SIGNATURE_LINE.fullmatch(line):
         name, encoded = match.groups()
         data = from_base64(encoded, "signature")
@@ -194,29 +194,29 @@ def parse_signature(line: str) -> Signature:
 
 
 def checked_text(data: str | bytes, what: str) -> str:
-    """Return UTF-8 text that has no control characters except line feeds. Raises VerificationError."""
+    """Decode ``data`` as UTF-8, rejecting control characters other than LF. Raises VerificationError."""
     text = data if isinstance(data, str) else data.decode(errors="surrogateescape")
     if len(data) > MAX_TEXT_BYTES:
-        raise VerificationError("format", f"not a {what}: it has more than {MAX_TEXT_BYTES} bytes")
+        raise VerificationError("format", f"not a {what}: larger than {MAX_TEXT_BYTES} bytes")
     if "\r\n" in text:
-        raise VerificationError("format", f"the line ends of the {what} were changed to CR LF; change them back to LF")
+        raise VerificationError("format", f"the {what} has CRLF line endings; convert them back to LF")
     if _CONTROL.search(text):
-        raise VerificationError("format", f"not a {what}: it is not UTF-8, or has control characters")
+        raise VerificationError("format", f"not a {what}: contains invalid UTF-8 or control characters")
     return text
 
 
 def parse_number(text: str, what: str) -> int:
-    """Parse a decimal number without sign or leading zeros. Raises VerificationError, which calls it ``what``."""
+    """Parse an unsigned decimal with no leading zeros. ``what`` names the field in any VerificationError."""
     if not re.fullmatch("0|[1-9][0-9]{0,18}", text) or int(text) > MAX_INT64:
         raise VerificationError("format", f"the {what} {text[:40]!r} is not a number")
     return int(text)
 
 
 def parse_hash(text: str) -> bytes:
-    """Parse a hash in base64. Raises VerificationError."""
+    """Parse a base64-encoded hash. Raises VerificationError."""
     data = from_base64(text, "hash")
     if len(data) != HASH_BYTES:
-        raise VerificationError("format", f"the hash {text[:60]!r} does not have {HASH_BYTES} bytes")
+        raise VerificationError("format", f"the hash {text[:60]!r} is not {HASH_BYTES} bytes long")
     return data
 
 
@@ -225,7 +225,7 @@ def to_base64(data: bytes) -> str:
 
 
 def from_base64(text: str, what: str) -> bytes:
-    """Decode base64, but only the one spelling that :func:`to_base64` gives. Raises VerificationError."""
+    """Decode base64, accepting only the canonical encoding. Raises VerificationError."""
     try:
         data = base64.b64decode(text)
         if to_base64(data) == text:

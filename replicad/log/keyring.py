@@ -1,7 +1,7 @@
-"""The public keys of a cluster's nodes, and the check of a batch's signature against them.
+"""Verify batch signatures against the public keys of the cluster's nodes.
 
-A node may have several keys, because keys are replaced. A former key is valid only below an offset (``until`` in the
-config), so that a stolen old key cannot sign new records.
+Key rotation can leave a node with several keys. A retired key is valid only below its configured ``until`` offset, so
+it cannot be used to sign new records if it is stolen.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ from replicad.log.batch import Batch
 
 
 class SignatureCheck(Protocol):
-    """What a keyring needs of a public key, such as a :class:`replicad.log.public_key.Verifier`."""
+    """The public key interface required by a keyring; see :class:`replicad.log.public_key.Verifier`."""
 
     def verify(self, signature: bytes, statement: bytes) -> bool: ...
 
 
 @dataclass(frozen=True, slots=True)
 class TrustedKey:
-    """A node's public key. It is valid for batches that end at or below the size ``until``; for all if that is None."""
+    """A node's public key. If ``until`` is set, the key is valid only for batches with ``end <= until``."""
 
     key_id: str
     verifier: SignatureCheck
@@ -33,19 +33,19 @@ class TrustedKey:
 
 
 class Keyring:
-    """The public keys of all nodes. The result of a check depends only on the keys, never on earlier checks."""
+    """The public keys of all nodes. Results depend only on the keys, never on previous calls."""
 
     def __init__(self, keys: Mapping[str, Sequence[TrustedKey]]) -> None:
-        """``keys`` are the keys of each node, newest first."""
+        """``keys`` maps each node name to its keys, newest first."""
         self._keys = {name: tuple(node_keys) for name, node_keys in keys.items()}
-        # Each node's key that matched last. It is tried first, so that most batches need one verification.
+        # Each node's most recently matched key is tried first, so most batches need only one verification.
         self._matched: dict[str, TrustedKey] = {}
 
     def check(self, batch: Batch, statement: bytes) -> None:
-        """Check that ``batch.signature`` over ``statement`` is by a key of the batch's signer that is valid there.
+        """Verify ``batch.signature`` over ``statement``, using the signer's keys that are valid for this batch.
 
-        Raises PeerError with the reason signer (not a node of the config), revoked (signed with a key of the signer
-        that is not valid at these offsets) or signature (no known key of the signer matches).
+        Raises PeerError with reason "signer" (the node is not in the config), "revoked" (the key is not valid at these
+        offsets) or "signature" (none of the signer's known keys match).
         """
         keys = self._keys.get(batch.signer)
         if keys is None:
@@ -61,23 +61,23 @@ class Keyring:
             if key is not matched and key.may_sign(batch) and key.verifier.verify(batch.signature, statement):
                 self._matched[batch.signer] = key
                 return
-        raise _refusal(batch, statement, keys)
+        raise _signature_error(batch, statement, keys)
 
 
-def _refusal(batch: Batch, statement: bytes, keys: Sequence[TrustedKey]) -> PeerError:
-    """Return the error for a batch that no valid key has signed."""
+def _signature_error(batch: Batch, statement: bytes, keys: Sequence[TrustedKey]) -> PeerError:
+    """Build the error that explains why a batch signature was rejected."""
     signer = batch.signer
     first = batch.first_offset
     for key in keys:
         if not key.may_sign(batch) and key.verifier.verify(batch.signature, statement):
             text = (
                 f"the batch at offsets {first} to {batch.end - 1} is signed with key {key.key_id} of {signer},"
-                f" which is valid only below offset {key.until} (until, under former_keys)"
+                f" which is valid only below offset {key.until} (see `until` in former_keys)"
             )
             return PeerError("revoked", text)
     known = ", ".join(key.key_id for key in keys if key.may_sign(batch))
     text = (
-        f"the signature of {signer} on the batch at offset {first} matches no key that is valid there ({known});"
+        f"{signer}'s signature on the batch at offset {first} matches no key valid at that offset ({known});"
         f" if {signer} has a new key, add its public key to this node's config and reload this node;"
         " if it lost its old key, add the old public key to its former_keys"
     )
@@ -85,7 +85,7 @@ def _refusal(batch: Batch, statement: bytes, keys: Sequence[TrustedKey]) -> Peer
 
 
 class NoKeyring(Keyring):
-    """Accepts every signature. For a copy of the log that a checkpoint proves: its root covers all records."""
+    """Accepts any signature. Used when a checkpoint's root already authenticates every record in a copy of the log."""
 
     def __init__(self) -> None:
         super().__init__({})

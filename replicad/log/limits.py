@@ -1,14 +1,14 @@
 """Limits and names that apply to every log, regardless of its config. This module imports nothing."""
 
-MAX_INT64 = (1 << 63) - 1  # the largest offset, size, epoch or time in ms: the largest integer of SQLite
+MAX_INT64 = (1 << 63) - 1  # SQLite's largest integer, which bounds offsets, sizes, epochs and timestamps
 MAX_UINT32 = (1 << 32) - 1  # the largest timeout in ms that a request can carry
-MAX_PAYLOAD_BYTES = 64 << 20  # the largest limits.payload: a node holds several copies of a payload in memory
-LEVELS = ("committed", "local", "linearizable")  # of a read; a tail has only the first two
+MAX_PAYLOAD_BYTES = 64 << 20  # upper bound for limits.payload, because a node holds several copies in memory
+LEVELS = ("committed", "local", "linearizable")  # read consistency levels; tail supports only the first two
 
-#: The format of the log that a worker reports in its promise: it knows histories and leaves of version 2. A master
-#: refuses a worker with a lower one.
+#: The log format version that a worker reports in its promise. Version 2 supports histories and version 2 leaves. The
+#: master rejects workers that report an older format.
 FORMAT = 2
 
-#: Epochs that a restored node skips. The cluster may have used some after the backup, and other records must not get
-#: the same epoch. A master uses one epoch at each start, so this number is enough for years.
+#: The number of epochs that a restored node skips to avoid reusing any that the cluster used after the backup. Each
+#: master start consumes one epoch, so this is enough for years.
 EPOCHS_SKIPPED = 1_000_000

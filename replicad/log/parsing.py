@@ -1,7 +1,7 @@
 """Parse untrusted protobuf messages.
 
-To bound the cost of parsing, the fields of a large request are counted first by walking the encoding: each field is a
-tag (its number and wire type) followed by a value. See https://protobuf.dev/programming-guides/encoding/.
+To bound parsing cost, we first count the fields in a large request by walking its wire encoding, in which each field is
+a tag (field number and wire type) followed by a value. See https://protobuf.dev/programming-guides/encoding/.
 """
 
 from __future__ import annotations
@@ -23,11 +23,11 @@ _LENGTH_DELIMITED = 2
 _START_GROUP = 3
 _END_GROUP = 4
 _FIXED_32 = 5
-_FIXED_BYTES = {_FIXED_64: 8, _START_GROUP: 0, _END_GROUP: 0, _FIXED_32: 4}  # the size of a value
+_FIXED_BYTES = {_FIXED_64: 8, _START_GROUP: 0, _END_GROUP: 0, _FIXED_32: 4}  # value size by wire type
 _FIELD_NUMBER_MASK = (1 << 29) - 1  # some parsers ignore the higher bits of a tag
 
-REQUEST_FIELDS = 256  # of a request that is not a frame; each of its 64 headers has three
-SMALL_BYTES = 2048  # so few bytes are parsed quickly, whatever they are
+REQUEST_FIELDS = 256  # field limit for requests other than frames; each of up to 64 headers counts as three
+SMALL_BYTES = 2048  # requests up to this size are cheap to parse regardless of content
 
 
 class ParseError(ValueError):
@@ -38,7 +38,7 @@ def parse(kind: type[M], data: bytes) -> M:
     """Parse ``data`` as a message of type ``kind``. Raises ParseError."""
     try:
         return kind.FromString(data)
-    except (DecodeError, ValueError) as exc:  # ValueError: text that is not UTF-8, in the pure Python runtime
+    except (DecodeError, ValueError) as exc:  # the pure Python runtime raises ValueError for invalid UTF-8
         raise ParseError(f"{len(data)} bytes are not a valid {kind.DESCRIPTOR.name} message") from exc
 
 
@@ -51,10 +51,11 @@ def parse_peer(kind: type[M], data: bytes) -> M:
 
 
 def parse_request(kind: type[M], data: bytes, *, fields: int = REQUEST_FIELDS, small_bytes: int = SMALL_BYTES) -> M:
-    """Parse a client's request. Raises BadRequest, or TooLarge if it has more than ``fields`` fields at all depths.
+    """Parse a client request.
 
-    The cost of parsing depends on the number of fields, and millions fit into a request. So they are counted first,
-    unless the request has at most ``small_bytes``.
+    Parsing cost grows with the number of fields, and a request can contain millions, so the fields are counted first if
+    the request exceeds ``small_bytes``. Raises TooLarge if there are more than ``fields``, including nested ones, and
+    BadRequest if the request is malformed.
     """
     try:
         if len(data) > small_bytes and _fields_left(kind.DESCRIPTOR, memoryview(data), fields) < 0:
@@ -65,9 +66,9 @@ def parse_request(kind: type[M], data: bytes, *, fields: int = REQUEST_FIELDS, s
 
 
 def _fields_left(kind: Any, data: memoryview, left: int) -> int:
-    """Subtract the number of a message's fields, nested ones too, from ``left``, and return the rest.
+    """Count a message's fields recursively against the budget ``left`` and return the remainder.
 
-    ``kind`` is the message's descriptor. The count stops once the rest is negative. Raises ParseError.
+    ``kind`` is the message descriptor. Counting stops as soon as the budget is negative. Raises ParseError.
     """
     known = kind.fields_by_number
     for number, content in fields_in(data, kind.name):
@@ -80,7 +81,7 @@ def _fields_left(kind: Any, data: memoryview, left: int) -> int:
 
 
 def fields_in(data: memoryview, name: str) -> Iterator[tuple[int, memoryview | None]]:
-    """Yield the number of each field of the message ``name``, and its content if it has a length. Raises ParseError."""
+    """Yield each field's number and, if length-delimited, its content. Raises ParseError, mentioning ``name``."""
     at = 0
     try:
         while at < len(data):
@@ -98,15 +99,15 @@ def fields_in(data: memoryview, name: str) -> Iterator[tuple[int, memoryview | N
             if at > len(data):
                 raise IndexError(at)
             yield (tag >> 3) & _FIELD_NUMBER_MASK, content
-    except LookupError as exc:  # the data ends within a field, or a wire type is unknown
+    except LookupError as exc:  # truncated field or unknown wire type
         raise ParseError(f"{len(data)} bytes are not a valid {name} message") from exc
 
 
 def varint_at(data: bytes | memoryview, at: int) -> tuple[int, int]:
-    """Return the integer that begins at index ``at``, and the index after it. Raises IndexError."""
+    """Decode the varint at index ``at`` and return its value and the next index. Raises IndexError."""
     value = 0
     shift = 0
-    while (byte := data[at]) & 0x80:  # each byte has 7 bits, the lowest first; its top bit says that more follow
+    while (byte := data[at]) & 0x80:  # 7 bits per byte, least significant first; 0x80 is the continuation bit
         value |= (byte & 0x7F) << shift
         shift += 7
         at += 1

@@ -1,10 +1,7 @@
-"""Position records: the state of named consumers, in the log itself (docs/understand/formats.md).
+"""Position records, which store consumer state in the log itself (docs/understand/formats.md).
 
-The records of a name are numbered, and the number is part of the id. The log has each id only once, so a post of the
-next number is a compare-and-set.
-
-A *consumer* is a reader whose progress the cluster keeps, such as the archiver. If two processes have read state 7 and
-both post state 8, only the first succeeds.
+Each consumer's records carry a sequence number in their ID. Because IDs are unique, posting the next number acts as a
+compare-and-set: if two processes read state 7 and both post state 8, only the first succeeds.
 """
 
 from __future__ import annotations
@@ -19,42 +16,43 @@ from replicad.log.record import RESERVED_HEADER_PREFIX, RESERVED_ID_PREFIX, TYPE
 POSITION_PREFIX = f"{RESERVED_ID_PREFIX}consumer:"
 CONSUMER_HEADER = f"{RESERVED_HEADER_PREFIX}consumer"
 NAME = re.compile(r"[a-z0-9][a-z0-9._-]{0,63}")
-NOTE_CHARS = 512  # of a note, and of a fault
+NOTE_CHARS = 512  # maximum length of the `note` and `fault` fields
 
-# The actions that lead to a new state.
+# Actions that produce a new state.
 ADD = "add"
 COMMIT = "commit"  # the consumer has processed records
-RESET = "reset"  # it was moved to another position
-CHANGE = "change"  # the position is the same
+RESET = "reset"  # the consumer was moved to a different position
+CHANGE = "change"  # something other than the position changed
 REMOVE = "remove"
 
-#: The fields of a record's payload, with their types.
+#: Payload fields and their types.
 _REQUIRED = {"action": str, "origin": str, "position": int, "owner": str, "warn_after_ms": int, "note": str}
 _OPTIONAL = {"released": int, "released_ms": int, "fault": str, "plain": bool, "given_up": int, "limited": bool}
 
 
 class Position(NamedTuple):
-    """The whole state of a consumer. Consumer in proto/replicad/v1/log.proto describes the fields."""
+    """A consumer's complete state. See Consumer in proto/replicad/v1/log.proto for field descriptions."""
 
     name: str
-    number: int  # from 1
+    number: int  # sequence number, starting at 1
     action: str
-    origin: str  # the name of the log when the position was set; a restore changes it
+    origin: str  # the log's origin when the position was set; changes on restore
     position: int  # the offset of the next record to process
     owner: str  # the principal that may commit
-    warn_after_ms: int  # the lag at which the cluster warns
+    warn_after_ms: int  # lag threshold for warnings
     note: str = ""
-    released: int | None = None  # an archiver has found the records below it in its archive; None without an archiver
-    released_ms: int = 0  # when, by the master's clock
-    fault: str = ""  # a break in the archive that the archiver cannot mend
-    plain: bool = False  # this is no archive: retention follows `position`, and needs no release
-    given_up: int = 0  # retention may drop the records below it without this consumer
-    limited: bool = False  # a token with streams has moved `position`, past records that it cannot read
+    released: int | None = None  # deletion is approved below this offset; None if the consumer is not an archiver
+    released_ms: int = 0  # time of the approval, by the master's clock
+    fault: str = ""  # an archive fault that the archiver cannot repair
+    plain: bool = False  # not an archiver, so retention follows `position` without deletion approval
+    given_up: int = 0  # retention may delete records below this offset without waiting for the consumer
+    limited: bool = False  # a stream-limited token advanced `position` past records that it cannot read
 
     def moved(self, action: str, position: int, *, origin: str, note: str = "") -> Position:
-        """Return the state at another position.
+        """Return a copy of this state at a new position.
 
-        ``released`` is lowered to that position. With another origin it becomes 0, because it was about another log.
+        ``released`` is capped at the new position. If the origin changes, it is reset to 0 because the approval applied
+        to a different log.
         """
         released = self.released
         if released is not None:
@@ -73,12 +71,12 @@ class Position(NamedTuple):
 
 
 def position_id(name: str, number: int) -> str:
-    """Return the id of a position record. The ids of one name sort by their numbers."""
+    """Return a position record's ID. Each consumer's IDs sort by sequence number."""
     return f"{POSITION_PREFIX}{name}:{number:020}"
 
 
 def parse_position(record_id: str, payload: bytes) -> Position:
-    """Parse a position record. Fields of later releases are ignored. Raises ValueError."""
+    """Parse a position record, ignoring fields added by later releases. Raises ValueError."""
     name, _, number = record_id.removeprefix(POSITION_PREFIX).partition(":")
     try:
         fields = json.loads(payload)

@@ -1,14 +1,10 @@
-"""Receipts: the proof that one record is in a log, as a text (docs/use/receipts.md).
+"""Receipts: text proofs that a record is in a log (docs/use/receipts.md).
 
-A receipt has the record's *leaf* (its metadata and digests), a signed checkpoint of the log, and the hashes that lead
-from the leaf to the checkpoint's root. The digests include a random *salt*. A *bare* receipt lacks it, so its reader
-cannot test guesses of the content.
+A receipt contains the record's leaf, a signed checkpoint, and an inclusion proof that links the two. The digests in the
+leaf are salted. A *bare* receipt omits the salt so that its holder cannot confirm guesses about the content.
 
-Source: C2SP tlog-proof at commit 5ba5ee8. Its line ``extra`` has the record's leaf, and then its salt.
-Browsers have the same checks in replicad/gateway/static/receipt.js; change both together.
-
-A *checkpoint* is a size and Merkle root of the log that the nodes have signed. A *policy* has the public keys that the
-user trusts. An *origin* is the name of a log in checkpoints; a restore changes it.
+The format follows C2SP tlog-proof at commit 5ba5ee8, with the leaf and then the salt in the ``extra`` line. Keep this
+module in sync with the browser implementation in replicad/gateway/static/receipt.js.
 """
 
 from __future__ import annotations
@@ -45,23 +41,23 @@ FIRST_LINE = "c2sp.org/tlog-proof@v1"
 
 
 class Verified(NamedTuple):
-    """What a receipt has proved. ``id``, ``author`` and ``time_ms`` are statements of the master."""
+    """The facts that a receipt proves. ``id``, ``author`` and ``time_ms`` are as asserted by the master."""
 
     origin: str
     offset: int
     id: str
     author: str
-    time_ms: int  # since 1970 UTC
-    size: int  # of the log, in the receipt's checkpoint
-    cosigners: Mapping[str, int]  # by node: when it had the record on disk, in seconds since 1970 UTC
-    nodes: int  # in the policy
+    time_ms: int  # Unix time
+    size: int  # log size in the receipt's checkpoint
+    cosigners: Mapping[str, int]  # node name -> Unix time (seconds) at which it had the record on disk
+    nodes: int  # number of nodes in the policy
     payload_checked: bool
-    headers_checked: bool  # also True if the record has none
+    headers_checked: bool  # also True if the record has no headers
 
 
 @dataclass(frozen=True, slots=True)
 class RecordProof:
-    """The content of a receipt. ``leaf`` is valid; ``salt`` has 16 bytes, or none in a bare receipt."""
+    """A parsed receipt. ``leaf`` is well formed, and ``salt`` is 16 bytes long, or empty for a bare receipt."""
 
     leaf: bytes
     salt: bytes
@@ -70,73 +66,75 @@ class RecordProof:
     checkpoint: Checkpoint
 
     def encode(self, *, bare: bool = False) -> str:
-        """Return the receipt; with ``bare``, without the salt."""
+        """Return the receipt text, omitting the salt if ``bare`` is set."""
         extra = to_base64(self.leaf + (b"" if bare else self.salt))
         lines = (FIRST_LINE, f"extra {extra}", f"index {self.index}", *map(to_base64, self.hashes), "")
         return "".join(f"{line}\n" for line in lines) + self.checkpoint.note
 
     def check(self, *, payload: bytes | None = None, headers: Mapping[str, str] | None = None) -> Leaf:
-        """Check all but the signatures, and return the leaf.
+        """Verify everything except the signatures and return the parsed leaf.
 
-        Raises VerificationError for the check inclusion, offset, salt, payload or headers.
+        Raises VerificationError with check "inclusion", "offset", "salt", "payload" or "headers".
         """
         size = self.checkpoint.size
         leaf = parse_leaf(self.leaf)
         if not is_included(self.leaf, self.hashes, index=self.index, size=size, root=self.checkpoint.root):
-            text = f"the proof does not show this record at offset {self.index} in the checkpoint's {size} records"
+            text = f"the inclusion proof for offset {self.index} does not match the checkpoint of {size} records"
             raise VerificationError("inclusion", text)
         if leaf.offset != self.index:
-            raise VerificationError("offset", f"the record at offset {self.index} claims the offset {leaf.offset}")
+            raise VerificationError("offset", f"the record at offset {self.index} claims to be at offset {leaf.offset}")
         has_salted_headers = bool(headers) and leaf.version > 1
         if not self.salt and (payload is not None or has_salted_headers):
-            raise VerificationError("salt", "a bare receipt cannot prove payload or headers; get one that is not bare")
+            raise VerificationError(
+                "salt", "a bare receipt cannot prove the payload or headers; request a full receipt"
+            )
         if payload is not None:
             self._check_payload(leaf, payload)
         if headers is not None and not self._has_headers(leaf, headers):
-            text = "these are not the headers of the record; give all of them, each with its exact value"
+            text = "the headers do not match the record; specify all headers with their exact values"
             raise VerificationError("headers", text)
         return leaf
 
     def _check_payload(self, leaf: Leaf, payload: bytes) -> None:
         if len(payload) != leaf.payload_length:
-            text = f"this is not the payload of the record: it has {len(payload)} bytes, not {leaf.payload_length}"
+            text = f"the payload does not match the record: expected {leaf.payload_length} bytes, got {len(payload)}"
             raise VerificationError("payload", text)
         if payload_digest(self.salt, payload) != leaf.payload_digest:
-            raise VerificationError("payload", "this is not the payload of the record: its hash differs")
+            raise VerificationError("payload", "the payload does not match the record: its hash differs")
 
     def _has_headers(self, leaf: Leaf, headers: Mapping[str, str]) -> bool:
         try:
             return headers_digest(leaf.version, self.salt, encode_headers(headers)) == leaf.headers_digest
-        except ValueError:  # no record can have them
+        except ValueError:  # invalid headers cannot match any record
             return False
 
 
 def parse_receipt(receipt: str | bytes) -> RecordProof:
-    """Parse a receipt, without verifying it. Raises VerificationError for the check format."""
+    """Parse a receipt without verifying it. Raises VerificationError with check "format"."""
     head, _, note = checked_text(receipt, "receipt").partition("\n\n")
     match head.split("\n"):
         case [first, extra, index, *hashes] if (
             first == FIRST_LINE and extra.startswith("extra ") and index.startswith("index ")
         ):
-            leaf, salt = _leaf_and_salt(from_base64(extra.removeprefix("extra "), "line extra"))
+            leaf, salt = _leaf_and_salt(from_base64(extra.removeprefix("extra "), "`extra` line"))
             offset = parse_number(index.removeprefix("index "), "index")
             path = tuple(parse_hash(line) for line in hashes)
             return RecordProof(leaf, salt, offset, path, parse_checkpoint(note))
-    raise VerificationError("format", f"not a receipt: it must begin with the lines {FIRST_LINE}, extra and index")
+    raise VerificationError("format", f"not a receipt: it must start with the lines {FIRST_LINE}, extra and index")
 
 
 def _leaf_and_salt(extra: bytes) -> tuple[bytes, bytes]:
-    """Split the content of the line ``extra``. Raises VerificationError."""
-    id_and_author_bytes = sum(extra[ID_LENGTH_AT:ID_AT])  # a slice, because `extra` may be too short
+    """Split the decoded ``extra`` line into leaf and salt. Raises VerificationError."""
+    id_and_author_bytes = sum(extra[ID_LENGTH_AT:ID_AT])  # slicing tolerates a truncated `extra`
     end = ID_AT + id_and_author_bytes
     leaf = extra[:end]
     salt = extra[end:]
     try:
         parse_leaf(leaf)
     except ValueError as exc:
-        raise VerificationError("format", f"the line extra does not begin with a leaf: {exc}") from exc
+        raise VerificationError("format", f"the `extra` line does not start with a valid leaf: {exc}") from exc
     if len(salt) not in (0, SALT_BYTES):
-        raise VerificationError("format", f"the salt in the line extra has {len(salt)} bytes, not {SALT_BYTES}")
+        raise VerificationError("format", f"the salt in the `extra` line is {len(salt)} bytes long, not {SALT_BYTES}")
     return leaf, salt
 
 
@@ -150,16 +148,16 @@ def verify_receipt(
     """Verify a receipt offline.
 
     Args:
-        receipt: The ``text`` from ``receipt()`` of a client.
-        policy: The text from ``policy()`` of a client.
-        payload: The payload to prove; text is encoded as UTF-8. For an encrypted record it is the ciphertext.
-        headers: All headers of the record, to prove them.
+        receipt: The ``text`` attribute of a receipt returned by the client's ``receipt()`` method.
+        policy: The policy text returned by the client's ``policy()`` method.
+        payload: The payload to verify. Strings are encoded as UTF-8. For an encrypted record, pass the ciphertext.
+        headers: The headers to verify, which must include all of the record's headers.
 
     Returns:
-        What the receipt proves.
+        The facts that the receipt proves.
 
     Raises:
-        VerificationError: Verification failed. The error's ``check`` names the check that failed.
+        VerificationError: Verification failed. The ``check`` attribute identifies the failed check.
         KeyFileError: The policy is invalid.
 
     Example:

@@ -1,14 +1,13 @@
-"""Messages, records and leaves. A message is what a client posts; in the log it becomes a record.
+"""Messages, records and Merkle leaves.
 
-A *leaf* is the part of a record that the Merkle tree is built over. Its fields, big-endian:
+A leaf consists of a fixed-size, big-endian *head* followed by the ID and the author. The head contains:
 
-- version (u8), epoch (u64), offset (u64), and time (u64, ms since 1970 UTC);
-- the payload's length (u32), :func:`payload_digest` and :func:`headers_digest` (32 bytes each);
-- the lengths of id and author (u8 each). The fields up to here are the *head*;
-- id and author.
+- the version (u8), epoch (u64), offset (u64) and timestamp (u64, Unix time in ms);
+- the payload length (u32), :func:`payload_digest` and :func:`headers_digest` (32 bytes each);
+- the ID length and author length (u8 each).
 
-Leaves are hashed and sent as these bytes. The payload is sent beside the leaf, so that leaves stay small. A node does
-not store leaves, but computes them again (:mod:`replicad.log.block`).
+Leaves are hashed and transmitted in this encoding. Payloads are sent separately to keep leaves small. Nodes recompute
+leaves on demand instead of storing them (:mod:`replicad.log.block`).
 """
 
 from __future__ import annotations
@@ -22,19 +21,19 @@ from typing import NamedTuple
 
 from replicad.log.streams import SYSTEM_STREAM, without_stream
 
-LEAF_VERSIONS = (1, 2)  # a master writes 2; leaves of version 1 stay in the trees of logs that began before 0.5
+LEAF_VERSIONS = (1, 2)  # new leaves use version 2; version 1 remains in logs created before 0.5
 SALT_BYTES = 16  # per record, so that a short payload cannot be guessed from its digest
-MAX_ID_BYTES = 128  # after its stream, so that every id fits into every stream
+MAX_ID_BYTES = 128  # excludes the stream prefix, so that any ID is valid in any stream
 MAX_AUTHOR_BYTES = 255  # one length byte
 MAX_HEADERS = 64  # per message; headers are labels, not a second payload
 MAX_HEADER_KEY_BYTES = 255  # one length byte
 MAX_HEADER_VALUE_BYTES = 4096
 
-#: The beginning of every leaf; id and author follow.
+#: The fixed-size part of a leaf, which precedes the ID and author.
 LEAF_HEAD = struct.Struct(">BQQQI32s32sBB")
 #: The first fields of the head: version, epoch, offset, time.
 LEAF_POSITION = struct.Struct(">BQQQ")
-#: The indexes of some fields in a leaf, for loops that are too hot for :func:`parse_leaf`.
+#: Byte positions of leaf fields, for hot loops that cannot afford :func:`parse_leaf`.
 VERSION_AT = 0
 EPOCH_AT = 1
 OFFSET_AT = 9
@@ -47,24 +46,24 @@ ID_AT = LEAF_HEAD.size
 NO_HEADERS = b""
 NO_HEADERS_DIGEST = sha256(NO_HEADERS).digest()
 
-#: Ids with this prefix are reserved for replicad's own records, such as the first one of each epoch.
+#: IDs with this prefix are reserved for internal records, such as the first record of each epoch.
 RESERVED_ID_PREFIX = f"{SYSTEM_STREAM}:"
 EPOCH_PREFIX = f"{RESERVED_ID_PREFIX}epoch:"
-READ_PREFIX = f"{RESERVED_ID_PREFIX}read:"  # of the audit records that say who has read the log
+READ_PREFIX = f"{RESERVED_ID_PREFIX}read:"  # audit records of reads
 
 
 def epoch_record_id(epoch: int) -> str:
-    """Return the id of an epoch's first record."""
+    """Return the ID of an epoch's first record."""
     return f"{EPOCH_PREFIX}{epoch}"
 
 
-#: The gateway stores a large event as several records. The second of three has this header with "2/3".
+#: Numbers the parts of a large event that the gateway split into several records, for example "2/3".
 PART_HEADER = "part"
-#: Header keys with this prefix are reserved. Of these, a posted message may have only ENCRYPTION_HEADER.
+#: Header keys with this prefix are reserved. ENCRYPTION_HEADER is the only one allowed in a posted message.
 RESERVED_HEADER_PREFIX = "replicad:"
-#: The kind of one of replicad's own records.
+#: Identifies the type of an internal record.
 TYPE_HEADER = f"{RESERVED_HEADER_PREFIX}type"
-#: Marks an encrypted payload. The value is "fernet:" and a tag of the plain content
+#: Marks an encrypted payload. The value is "fernet:" followed by a tag derived from the plaintext
 #: (docs/understand/formats.md).
 ENCRYPTION_HEADER = "replicad:encrypted"
 _ENCRYPTION_VALUE = re.compile(r"fernet:[A-Za-z0-9_-]{43}")
@@ -73,7 +72,7 @@ _ENCRYPTION_HEADER_BYTES = ENCRYPTION_HEADER.encode()
 
 
 class Leaf(NamedTuple):
-    """A parsed leaf; lengths in bytes, ``time_ms`` in ms since 1970 UTC."""
+    """A parsed leaf. Lengths are in bytes, and ``time_ms`` is Unix time in milliseconds."""
 
     version: int
     epoch: int
@@ -89,14 +88,14 @@ class Leaf(NamedTuple):
 def parse_leaf(leaf: bytes) -> Leaf:
     """Parse a leaf. Raises ValueError if the bytes are not exactly one leaf of a known version."""
     if len(leaf) < LEAF_HEAD.size:
-        raise ValueError(f"leaf of {len(leaf)} bytes is shorter than its head of {LEAF_HEAD.size}")
+        raise ValueError(f"leaf is too short: expected at least {LEAF_HEAD.size} bytes, got {len(leaf)}")
     head = LEAF_HEAD.unpack_from(leaf)
     version, epoch, offset, time_ms, length, payload_digest, headers_digest, id_len, author_len = head
     if version not in LEAF_VERSIONS:
-        raise ValueError(f"leaf version {version} is not supported, only 1 and 2")
+        raise ValueError(f"leaf version {version} is not supported: expected 1 or 2")
     end_of_id = LEAF_HEAD.size + id_len
     if len(leaf) != end_of_id + author_len:
-        raise ValueError(f"leaf of {len(leaf)} bytes, but its head declares {end_of_id + author_len}")
+        raise ValueError(f"leaf is {len(leaf)} bytes long but declares {end_of_id + author_len}")
     return Leaf(
         version,
         epoch,
@@ -116,27 +115,32 @@ def payload_digest(salt: bytes, payload: bytes) -> bytes:
 
 
 def headers_digest(version: int, salt: bytes, headers: bytes) -> bytes:
-    """Return the digest of encoded headers in a leaf. From version 2 on it has the salt, so nobody can test a guess."""
+    """Return a leaf's digest of the encoded headers. Since version 2, it is salted to prevent guessing."""
     if not headers:
         return NO_HEADERS_DIGEST
     return sha256(headers if version == 1 else salt + headers).digest()
 
 
 def encode_headers(headers: Mapping[str, str]) -> bytes:
-    """Encode headers in canonical form: sorted by key, each as key length u8, key, value length u16, value (UTF-8).
+    """Encode headers in canonical form, sorted by key.
 
-    No headers give b"". Raises ValueError if a limit is exceeded.
+    Each header is encoded as key length (u8), key, value length (u16) and value, with strings in UTF-8. An empty
+    mapping encodes to b"". Raises ValueError if a limit is exceeded.
     """
     if len(headers) > MAX_HEADERS:
-        raise ValueError(f"{len(headers)} headers, at most {MAX_HEADERS} are allowed")
+        raise ValueError(f"too many headers ({len(headers)}): at most {MAX_HEADERS} are allowed")
     parts: list[bytes] = []
-    for key_text, value_text in sorted(headers.items()):  # UTF-8 keeps the order of the characters
+    for key_text, value_text in sorted(headers.items()):  # UTF-8 preserves code point order
         key = key_text.encode()
         value = value_text.encode()
         if not 1 <= len(key) <= MAX_HEADER_KEY_BYTES:
-            raise ValueError(f"header key {key_text[:32]!r} has {len(key)} bytes, 1 to {MAX_HEADER_KEY_BYTES} allowed")
+            raise ValueError(
+                f"header key {key_text[:32]!r} must be 1 to {MAX_HEADER_KEY_BYTES} bytes long, not {len(key)}"
+            )
         if len(value) > MAX_HEADER_VALUE_BYTES:
-            raise ValueError(f"header {key_text!r} has {len(value)} bytes, at most {MAX_HEADER_VALUE_BYTES} allowed")
+            raise ValueError(
+                f"header {key_text!r} must be at most {MAX_HEADER_VALUE_BYTES} bytes long, not {len(value)}"
+            )
         parts += (bytes((len(key),)), key, len(value).to_bytes(2, "big"), value)
     return b"".join(parts)
 
@@ -144,9 +148,9 @@ def encode_headers(headers: Mapping[str, str]) -> bytes:
 def encode_each_once(
     all_headers: Sequence[Mapping[str, str] | None], encode: Callable[[Mapping[str, str]], bytes]
 ) -> list[bytes]:
-    """Return the headers of many messages as :class:`Messages` has them: encoded, or an empty list if none has any.
+    """Encode each message's headers for :class:`Messages`. Return an empty list if no message has headers.
 
-    Most messages of a bulk post repeat the headers of another one, so ``encode`` is called only for the first.
+    Most messages in a bulk post share their headers, so ``encode`` is called only once per distinct set.
     """
     if not any(all_headers):
         return []
@@ -178,22 +182,22 @@ def decode_headers(encoded: bytes) -> dict[str, str]:
         if not key or value_end > len(encoded) or len(value) > MAX_HEADER_VALUE_BYTES:
             raise ValueError(f"headers are malformed at byte {at}")
         if headers and key <= previous_key:
-            raise ValueError(f"headers are not sorted by key, or have a duplicate key, at byte {at}")
+            raise ValueError(f"header keys are duplicated or not sorted at byte {at}")
         headers[key.decode("utf-8")] = value.decode("utf-8")
         at = value_end
         previous_key = key
         if len(headers) > MAX_HEADERS:
-            raise ValueError(f"{len(headers)} headers or more, at most {MAX_HEADERS} are allowed")
+            raise ValueError(f"too many headers: at most {MAX_HEADERS} are allowed")
     return headers
 
 
 def check_encoded_headers(encoded: bytes) -> int:
-    """Check the headers of a posted message: canonical encoding, and no reserved key except a valid ENCRYPTION_HEADER.
+    """Validate a posted message's headers and return how many there are.
 
-    Return their number. Raises ValueError.
+    Raises ValueError if the encoding is not canonical or a reserved key other than a valid ENCRYPTION_HEADER is used.
     """
     headers = decode_headers(encoded)
-    if _RESERVED_HEADER_BYTES not in encoded:  # the usual case, which needs no look at each key
+    if _RESERVED_HEADER_BYTES not in encoded:  # fast path: no need to inspect each key
         return len(headers)
     for key, value in headers.items():
         if key == ENCRYPTION_HEADER:
@@ -207,40 +211,40 @@ def check_encoded_headers(encoded: bytes) -> int:
 
 
 def header_key_fault(key: str) -> str | None:
-    """Return why clients may not set a header with this key; None if they may."""
+    """Return an error message if clients may not set this header key, otherwise None."""
     if not key.startswith(RESERVED_HEADER_PREFIX):
         return None
-    return f"header {key[:32]!r} begins with {RESERVED_HEADER_PREFIX!r}, which is reserved; rename it"
+    return f"header {key[:32]!r} starts with {RESERVED_HEADER_PREFIX!r}, which is reserved; rename it"
 
 
 def is_marked_encrypted(encoded_headers: bytes) -> bool:
     """Return whether these encoded headers mark the payload as encrypted."""
-    # The search in the bytes is fast, but would also match a value. So a match is confirmed by decoding.
+    # The substring search is fast but can also match a value, so confirm a hit by decoding.
     return _ENCRYPTION_HEADER_BYTES in encoded_headers and ENCRYPTION_HEADER in decode_headers(encoded_headers)
 
 
 def has_id_length(record_id: str) -> bool:
-    """Return whether an id is not empty, and has at most 128 characters after its stream."""
+    """Return whether an ID is nonempty and at most 128 characters long, excluding its stream prefix."""
     if len(record_id) <= MAX_ID_BYTES:
         return bool(record_id)
     return len(without_stream(record_id)) <= MAX_ID_BYTES
 
 
 def id_fault(message_id: str) -> str | None:
-    """Return why an id is invalid; None if it is printable ASCII, is not reserved, and has a valid length."""
+    """Return an error message if an ID is the wrong length, reserved or not printable ASCII, otherwise None."""
     if not has_id_length(message_id):
-        return f"id has {len(without_stream(message_id))} characters, 1 to {MAX_ID_BYTES} are allowed"
+        return f"ID must be 1 to {MAX_ID_BYTES} characters long, not {len(without_stream(message_id))}"
     if not (message_id.isascii() and message_id.isprintable()):
-        return f"id {message_id[:32]!r} is not printable ASCII"
+        return f"ID {message_id[:32]!r} is not printable ASCII"
     if message_id.startswith(RESERVED_ID_PREFIX):
-        return f"id {message_id[:32]!r} begins with {RESERVED_ID_PREFIX!r}, which is reserved; use another id"
+        return f"ID {message_id[:32]!r} starts with {RESERVED_ID_PREFIX!r}, which is reserved; use a different ID"
     return None
 
 
 def are_valid_ids(ids: Sequence[str]) -> bool:
-    """Return whether no id has an :func:`id_fault`. It checks the list as a whole, which is several times as fast."""
+    """Return whether all IDs are valid. Several times faster than calling :func:`id_fault` on each."""
     joined = "".join(ids)
-    # The prefix is allowed inside an id, and a stream does not count for the length.
+    # These cases may still be valid: the prefix is allowed mid-ID, and the length limit excludes the stream.
     if RESERVED_ID_PREFIX in joined or max(map(len, ids), default=0) > MAX_ID_BYTES:
         return not any(map(id_fault, ids))
     return joined.isascii() and joined.isprintable() and all(ids)
@@ -248,24 +252,24 @@ def are_valid_ids(ids: Sequence[str]) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class Messages:
-    """The messages of one post, as parallel lists.
+    """The messages in one post, as parallel lists.
 
-    1. ``ids`` and ``payloads`` have the same length, at least 1. ``headers`` has it, too, or is empty if no message has
-       headers; each entry is encoded.
-    2. All ids are valid by :func:`id_fault`, and no payload exceeds the size limit.
+    1. ``ids`` and ``payloads`` are nonempty and of equal length. ``headers`` holds one encoded entry per message, or
+       is empty if no message has headers.
+    2. All IDs pass :func:`id_fault`, and no payload exceeds the size limit.
     """
 
     ids: Sequence[str]
     payloads: Sequence[bytes]
     headers: Sequence[bytes]
-    size_bytes: int  # of all payloads and headers together
+    size_bytes: int  # combined size of the payloads and headers
 
     def __len__(self) -> int:
         return len(self.ids)
 
 
 class StoredRecord(NamedTuple):
-    """One record with all that a node stores of it. The properties parse the leaf, and raise ValueError."""
+    """A complete record as read from the store. The properties parse the leaf and may raise ValueError."""
 
     offset: int
     leaf: bytes
@@ -292,10 +296,11 @@ class StoredRecord(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Records:
-    """Consecutive records as parallel lists: the content of a batch's body.
+    """A decoded batch body: consecutive records as parallel lists.
 
-    1. ``leaves`` and ``payloads`` have the same length n; ``salts`` has 16 n bytes; ``headers`` has length n or 0.
-    2. ``headers`` is empty if no record has headers, so that each log has exactly one encoding.
+    1. ``leaves`` and ``payloads`` have one entry per record, and ``salts`` holds 16 bytes per record.
+    2. ``headers`` also has one entry per record, but must be empty if no record has headers, so that the encoding is
+       canonical.
     """
 
     leaves: Sequence[bytes]
@@ -307,13 +312,13 @@ class Records:
         return len(self.leaves)
 
     def at(self, index: int, *, offset: int) -> StoredRecord:
-        """Return the record at this index of the lists, which has this offset in the log."""
+        """Return the record at list position ``index``, whose log offset is ``offset``."""
         salt = self.salts[SALT_BYTES * index : SALT_BYTES * (index + 1)]
         headers = self.headers[index] if self.headers else NO_HEADERS
         return StoredRecord(offset, self.leaves[index], salt, headers, self.payloads[index])
 
     def authors(self) -> list[bytes]:
-        """Return the author of each record, in UTF-8."""
+        """Return each record's author as UTF-8 bytes."""
         return [leaf[ID_AT + leaf[ID_LENGTH_AT] :] for leaf in self.leaves]
 
     def cut(self, start: int, stop: int) -> Records:

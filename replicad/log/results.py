@@ -1,7 +1,4 @@
-"""The outcome of posted messages, as the master decides it and as clients receive it.
-
-A *frame* is a group of messages that a client sends together.
-"""
+"""Post results, as determined by the master and returned to clients."""
 
 from __future__ import annotations
 
@@ -14,16 +11,19 @@ from replicad.errors import ServiceError
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """Consecutive messages of a frame that have consecutive offsets in the log."""
+    """Consecutive messages in a frame that are stored at consecutive offsets."""
 
-    first_index: int  # of the first message in the frame
+    first_index: int  # index of the run's first message within the frame
     count: int
     first_offset: int
-    duplicate: bool  # the messages were in the log before
+    duplicate: bool  # the messages were already in the log
 
 
 class Comparison(NamedTuple):
-    """A message that conflicts with a record, or duplicates another author's. Either result can confirm a guess."""
+    """A message that conflicts with a stored record or duplicates another author's record.
+
+    Either result lets the sender test a guess about the record's content.
+    """
 
     id: str
     offset: int
@@ -34,9 +34,9 @@ class Comparison(NamedTuple):
 class FrameResult:
     """The outcome of a frame. Each message is in exactly one run or error, unless ``error`` applies to all of them."""
 
-    sequence: int = 0  # the client's number for the frame; the transport sets it
+    sequence: int = 0  # the client's frame number, set by the transport
     runs: Sequence[Run] = ()
-    errors: Sequence[tuple[int, ServiceError]] = ()  # with the index of the message
+    errors: Sequence[tuple[int, ServiceError]] = ()  # (message index, error) pairs
     error: ServiceError | None = None
     nodes: int = 0  # nodes that had the records on disk when the result was sent
     comparisons: Sequence[Comparison] = field(default=(), compare=False, repr=False)  # not sent to the client

@@ -1,9 +1,4 @@
-"""Make a signed batch from messages: leaves, Merkle root and signature.
-
-A *leaf* is the part of a record that the Merkle tree covers: its metadata, and hashes of its payload and headers. An
-*epoch* is the number of a master's term. An *Append* is a batch with the ids and tree hashes that a store writes with
-it.
-"""
+"""Turn messages into a signed batch by computing the leaves, Merkle root and signature."""
 
 from __future__ import annotations
 
@@ -20,7 +15,7 @@ from replicad.log.voters import EpochLists
 
 
 class Part(NamedTuple):
-    """The messages of one author in a batch."""
+    """The messages that one author contributes to a batch."""
 
     messages: Messages
     author: str
@@ -28,12 +23,12 @@ class Part(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Sealer:
-    """A master's key, and the functions that it needs to make batches."""
+    """Creates and signs batches on the master."""
 
     cluster: str
-    signer: str  # the name of the node
+    signer: str  # node name
     sign: Callable[[bytes], bytes]
-    random_bytes: Callable[[int], bytes]  # as os.urandom; a simulation passes a seeded one
+    random_bytes: Callable[[int], bytes]  # like os.urandom; simulations pass a seeded generator
 
     def seal(
         self,
@@ -45,10 +40,10 @@ class Sealer:
         lists: EpochLists | None = None,
         version: int = 2,
     ) -> Append:
-        """Return the next batch, with the parts' messages from offset ``tree.size`` on. Appends them to ``tree``.
+        """Create the next batch, starting at offset ``tree.size``, and append its leaves to ``tree``.
 
-        ``lists`` are the lists of voters in the batch's first record, if that is an epoch's first record.
-        ``version`` is that of the leaves. A master always uses the default.
+        Pass the voter lists as ``lists`` if the batch starts with an epoch's first record. ``version`` is the leaf
+        version; the master always uses the default.
         """
         first_offset = tree.size
         count = sum(len(part.messages) for part in parts)
@@ -66,13 +61,13 @@ class Sealer:
 def make_records(
     parts: Sequence[Part], salts: bytes, *, first_offset: int, epoch: int, time_ms: int, version: int
 ) -> Records:
-    """Return the records of all parts. This loop is most of the master's cost per message."""
+    """Build the records for all parts. This loop dominates the master's per-message cost."""
     payloads: list[bytes] = []
     headers: list[bytes] = []
     leaves: list[bytes] = []
-    # If no message has headers, the batch has no list of headers.
+    # The header list is omitted if no message has headers.
     with_headers = any(any(part.messages.headers) for part in parts)
-    pack_head = LEAF_HEAD.pack  # a local name, so that the loop need not look it up
+    pack_head = LEAF_HEAD.pack  # avoid an attribute lookup in the loop
     offset = first_offset
     salt_at = 0
     for messages, author_name in parts:

@@ -1,20 +1,21 @@
-"""Protobuf encoding by hand, for the few messages that contain a batch's body.
+"""Hand-written protobuf encoding for the few messages that contain a batch body.
 
-A protobuf runtime copies every bytes field into its own memory and out again; one current version takes more than 1 ms
-for a message of 1 MiB. Here the parts are joined once. Format: https://protobuf.dev/programming-guides/encoding/
+Protobuf runtimes copy every bytes field in and out of their own buffers, which takes one current version over 1 ms for
+a 1 MiB message. These functions instead return parts for the caller to join once. See
+https://protobuf.dev/programming-guides/encoding/ for the format.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 
-# Wire types. A field begins with its tag: its number, and the wire type in the lowest three bits.
+# Wire types, stored in the lowest three bits of a tag, below the field number.
 _VARINT = 0
 _LENGTH_DELIMITED = 2
 
 
 def varint(value: int) -> bytes:
-    """Encode an unsigned integer: 7 bits a byte, lowest first."""
+    """Encode an unsigned integer with 7 bits per byte, least significant first."""
     encoded = bytearray()
     while value > 0x7F:
         encoded.append(value & 0x7F | 0x80)
@@ -24,17 +25,17 @@ def varint(value: int) -> bytes:
 
 
 def field_bytes(length: int) -> int:
-    """Return the encoded size of a field of ``length`` bytes, with tag and length, if its number is below 16."""
+    """Return a bytes field's encoded size, including tag and length prefix, for field numbers below 16."""
     varint_bytes = max(1, (length.bit_length() + 6) // 7)
     return 1 + varint_bytes + length
 
 
 def integer_field(number: int, value: int) -> list[bytes]:
-    """Encode a uint32 or uint64 field, as parts to join."""
+    """Encode a uint32 or uint64 field as a list of byte strings."""
     return [varint(number << 3 | _VARINT), varint(value)]
 
 
 def bytes_field(number: int, parts: Iterable[bytes]) -> list[bytes]:
-    """Encode a bytes, string or message field that contains ``parts``, as parts to join."""
+    """Encode a bytes, string or message field containing ``parts`` as a list of byte strings."""
     content = list(parts)
     return [varint(number << 3 | _LENGTH_DELIMITED), varint(sum(map(len, content))), *content]

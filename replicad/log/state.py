@@ -1,8 +1,4 @@
-"""The state of a node's log on disk, from which the core's state machine starts.
-
-An *epoch* is the number of a master's term. A node's *promise* is the highest epoch (a master's term) that it has
-accepted, with the master of that epoch. The *commit size* is the number of records that a majority is known to have.
-"""
+"""A node's persistent state, used to initialize the core state machine."""
 
 from __future__ import annotations
 
@@ -14,7 +10,7 @@ from replicad.log.tree import Tree
 
 
 class EpochRecord(NamedTuple):
-    """The offset and payload of the first record of the log's last epoch."""
+    """The offset and payload of the record that starts the log's latest epoch."""
 
     offset: int
     payload: bytes
@@ -24,9 +20,9 @@ class EpochRecord(NamedTuple):
 class Membership:
     """Which log a node belongs to, and whether its vote counts."""
 
-    log_id: int = 0  # random, below 2**63; generated for each new or restored cluster; 0 in logs from before 0.3
-    partial: bool = False  # the disk is new or rolled back, and may lack records that this node once acknowledged
-    bootstrap: bool = False  # an operator chose this node to begin the log of a new cluster
+    log_id: int = 0  # random, below 2**63; generated on init or restore; 0 in logs created before 0.3
+    partial: bool = False  # recovering: the disk is new or rolled back, so acknowledged records may be missing
+    bootstrap: bool = False  # an operator chose this node to bootstrap a new cluster
 
 
 #: The membership of a new data directory.
@@ -35,16 +31,17 @@ NEW_MEMBER = Membership(partial=True)
 
 @dataclass(frozen=True, slots=True)
 class Stamps:
-    """What a node stores so that a disk that goes back in time is noticed. :mod:`replicad.core.rollback` has the rules.
+    """The counters that a node persists to detect disk rollbacks; see :mod:`replicad.core.rollback`.
 
-    The defaults are those of a new disk. They never cause an alarm, so they also replace stamps that are damaged.
+    The defaults represent a new disk. They never trigger an alarm, so they are also used if the stored counters are
+    corrupt.
     """
 
     own: int = 0
-    log_id: int = 0  # of the nodes in ``heard``
-    heard: Mapping[str, int] = field(default_factory=dict)  # by node: the highest stamp that it has sent
-    excused: Mapping[str, int] = field(default_factory=dict)  # by node: up to this, it may remember a former disk
-    rollback: str = ""  # describes the rollback from which this node has not recovered yet
+    log_id: int = 0  # log ID of the nodes in ``heard``
+    heard: Mapping[str, int] = field(default_factory=dict)  # highest counter received from each peer
+    excused: Mapping[str, int] = field(default_factory=dict)  # highest counter each peer may recall from an old disk
+    rollback: str = ""  # description of the rollback that this node is still recovering from
 
 
 NO_STAMPS = Stamps()
@@ -55,12 +52,12 @@ class StoreState:
     """The state of a log on disk. commit_size <= size == tree.size, and last_epoch <= promised_epoch."""
 
     size: int  # records on disk
-    last_epoch: int  # of the last record; 0 for an empty log
-    promised_epoch: int  # masters with a lower epoch are refused
-    promised_to: str  # the one node that may be the master of that epoch; "" for none
-    greatest_id: str  # no id in the log is greater in string order, except reserved ones
-    commit_size: int  # as last written; the real one may be higher
-    epoch_record: EpochRecord | None  # of `last_epoch`; None when the log has none
-    tree: Tree  # over all `size` records; the caller may change it
+    last_epoch: int  # epoch of the last record; 0 for an empty log
+    promised_epoch: int  # masters with a lower epoch are rejected
+    promised_to: str  # the only node allowed to be master in that epoch; "" for none
+    greatest_id: str  # lexicographic upper bound on all unreserved IDs in the log
+    commit_size: int  # last persisted value; the true commit size may be higher
+    epoch_record: EpochRecord | None  # first record of `last_epoch`, if any
+    tree: Tree  # covers all `size` records; the caller may modify it
     membership: Membership = Membership()
-    begin: int = 0  # the oldest offset that is kept; at most commit_size, and below size unless both are 0
+    begin: int = 0  # start offset; at most commit_size, and less than size unless both are 0

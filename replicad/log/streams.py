@@ -1,9 +1,10 @@
-"""Streams: the parts of the log to which a token or a filter can be limited.
+"""Streams: subsets of the log to which tokens and filters can be limited.
 
-A record's *stream* is the part of its id before the first colon, if that is a valid name. ``billing:inv-17`` is in the
-stream ``billing``; ``inv-17`` and ``Order:7`` are in none. Nothing creates a stream. It is signed, because the id is.
+A record's stream is the part of its ID before the first colon, provided that is a valid stream name. For example,
+``billing:inv-17`` is in the ``billing`` stream, while ``inv-17`` and ``Order:7`` are not in any stream. Streams exist
+implicitly and, as part of the ID, are covered by signatures.
 
-A *pattern* is a name, or ``NAME.*`` for all streams whose names begin with ``NAME.``, at any depth.
+A *pattern* is either a stream name or ``NAME.*``, which matches every stream that starts with ``NAME.``, at any depth.
 """
 
 from __future__ import annotations
@@ -14,50 +15,50 @@ from dataclasses import dataclass
 from typing import Self
 
 MAX_STREAM_CHARS = 64
-MAX_PATTERNS = 32  # of a token or a filter; each costs a look-up in the search index
-SYSTEM_STREAM = "replicad"  # of replicad's own records
-STREAM_VARIABLE = "REPLICAD_STREAM"  # the default of clients
-ID_HAS_STREAM = "a record in a stream has the id STREAM:ID"  # for answers that find no id without a stream
+MAX_PATTERNS = 32  # per token or filter, because each requires a search index lookup
+SYSTEM_STREAM = "replicad"  # holds internal records
+STREAM_VARIABLE = "REPLICAD_STREAM"  # sets a client's default stream
+ID_HAS_STREAM = "IDs in a stream have the form STREAM:ID"  # hint for a failed lookup with no stream
 
 _NAME = f"[a-z0-9._-]{{1,{MAX_STREAM_CHARS}}}"
-_NAME_RULE = f"1 to {MAX_STREAM_CHARS} of the characters a-z, 0-9, '.', '_' and '-'"
+_NAME_RULE = f"1 to {MAX_STREAM_CHARS} characters from a-z, 0-9, '.', '_' and '-'"
 _IS_NAME = re.compile(_NAME).fullmatch
 _IS_PATTERN = re.compile(rf"{_NAME}(?:\.\*)?").fullmatch
 _STREAM_OF_ID = re.compile(f"({_NAME}):").match
 
 
 def stream_of(record_id: str) -> str:
-    """Return the stream of an id; "" if it has none."""
-    if ":" not in record_id:  # much cheaper than the pattern, and the search index asks for each record
+    """Return the stream that an ID belongs to, or "" if there is none."""
+    if ":" not in record_id:  # much cheaper than the regex, and the search index calls this for every record
         return ""
     start = _STREAM_OF_ID(record_id)
     return start[1] if start else ""
 
 
 def without_stream(record_id: str) -> str:
-    """Return the part of an id after its stream and the colon."""
+    """Strip the ``STREAM:`` prefix, if any, from an ID."""
     start = _STREAM_OF_ID(record_id)
     return record_id[start.end() :] if start else record_id
 
 
 def id_in_stream(record_id: str, *, stream: str) -> str:
-    """Return the id with the stream before it, unless it has that stream already, or ``stream`` is ""."""
+    """Prefix an ID with ``stream``, unless the prefix is already present or ``stream`` is empty."""
     if not stream or record_id.startswith(f"{stream}:"):
         return record_id
     return f"{stream}:{record_id}"
 
 
 def stream_fault(stream: object) -> str | None:
-    """Return why nobody can post to a stream of this name; None if the name is valid."""
+    """Return an error message if ``stream`` is not a valid stream to post to, otherwise None."""
     if not isinstance(stream, str) or not _IS_NAME(stream):
-        return f"{stream!r:.70} is not the name of a stream; use {_NAME_RULE}"
+        return f"{stream!r:.70} is not a valid stream name; use {_NAME_RULE}"
     if stream == SYSTEM_STREAM:
-        return f"the stream {SYSTEM_STREAM} is reserved for replicad's own records; use another name"
+        return f"the stream {SYSTEM_STREAM} is reserved for replicad's own records; use a different name"
     return None
 
 
 def stream_in_environment(env: Mapping[str, str]) -> str:
-    """Return the default stream of clients; "" if the variable is not set. Raises ValueError, also if it is empty."""
+    """Return the default stream from the environment, or "" if unset. Raises ValueError if invalid or empty."""
     if STREAM_VARIABLE not in env:
         return ""
     if fault := stream_fault(env[STREAM_VARIABLE]):
@@ -66,7 +67,7 @@ def stream_in_environment(env: Mapping[str, str]) -> str:
 
 
 def patterns_for(stream: str) -> Iterator[str]:
-    """Yield all patterns that include a stream, or another pattern: for ``a.b.c``, itself, ``a.b.*`` and ``a.*``."""
+    """Yield every pattern that covers a stream or pattern: ``a.b.c`` yields itself, ``a.b.*`` and ``a.*``."""
     yield stream
     parent = stream
     while parent := parent.rpartition(".")[0]:
@@ -75,50 +76,50 @@ def patterns_for(stream: str) -> Iterator[str]:
 
 @dataclass(frozen=True, slots=True)
 class Streams:
-    """A limit to some streams. Without any pattern it is no limit, and also includes the records without a stream.
+    """A restriction to certain streams. With no patterns, it includes all records, even those outside any stream.
 
     Attributes:
-        patterns: Valid, sorted and different.
+        patterns: Valid patterns, sorted and deduplicated.
     """
 
     patterns: tuple[str, ...] = ()
 
     @classmethod
     def of(cls, patterns: Iterable[str]) -> Self:
-        """Return the limit to these patterns. Raises ValueError with a remedy."""
+        """Validate and normalize the patterns. Raises ValueError with a suggested fix."""
         patterns = list(patterns)
         if len(patterns) > MAX_PATTERNS:
-            raise ValueError(f"{len(patterns)} streams are too many; give at most {MAX_PATTERNS}, or use NAME.*")
+            raise ValueError(f"too many streams ({len(patterns)}); specify at most {MAX_PATTERNS}, or use NAME.*")
         for pattern in patterns:
             if not isinstance(pattern, str) or not _IS_PATTERN(pattern):
                 raise ValueError(
-                    f"{pattern!r:.70} is not a stream; give a name with {_NAME_RULE}, or NAME.* for all below a name"
+                    f"{pattern!r:.70} is not a valid stream; use {_NAME_RULE}, or NAME.* for all streams under NAME"
                 )
         return cls(tuple(sorted(set(patterns))))
 
     @property
     def is_limited(self) -> bool:
-        """Whether some records are not included."""
+        """Whether any records are excluded."""
         return bool(self.patterns)
 
     @property
     def only_name(self) -> str:
-        """The stream if exactly one is included; else ""."""
+        """The stream name if exactly one stream is included, otherwise ""."""
         if len(self.patterns) == 1 and _IS_NAME(self.patterns[0]):
             return self.patterns[0]
         return ""
 
     @property
     def id_prefixes(self) -> tuple[str, ...]:
-        """How the ids of each pattern begin: "billing:" or "tenant.". The latter can also begin an id in no stream."""
+        """Each pattern's ID prefix, such as "billing:" or "tenant.". The latter can match IDs outside any stream."""
         return tuple(pattern[:-1] if pattern.endswith("*") else f"{pattern}:" for pattern in self.patterns)
 
     def includes(self, stream: str) -> bool:
-        """Return whether the stream is included, or all streams of a pattern. "" stands for records without one."""
+        """Return whether a stream or an entire pattern is included. Pass "" for records outside any stream."""
         return not self.patterns or any(pattern in self.patterns for pattern in patterns_for(stream))
 
     def includes_id(self, record_id: str) -> bool:
-        """Return whether the record with this id is included."""
+        """Return whether the record with this ID is included."""
         return not self.patterns or self.includes(stream_of(record_id))
 
     def __str__(self) -> str:
@@ -129,7 +130,7 @@ ALL_STREAMS = Streams()
 
 
 def streams_text(patterns: Iterable[str]) -> str:
-    """Return a text such as "the stream billing", "the streams hr, tenant.*" or "all streams"."""
+    """Describe the patterns, for example as "the stream billing", "the streams hr, tenant.*" or "all streams"."""
     streams = Streams(tuple(patterns))
     if not streams.is_limited:
         return "all streams"

@@ -1,23 +1,22 @@
-"""The Merkle tree of RFC 6962, section 2.1 (the same as in RFC 9162).
+"""The Merkle tree defined in RFC 6962, section 2.1, and unchanged in RFC 9162.
 
-The leaf hash is SHA-256(0x00 || leaf), a node's hash is SHA-256(0x01 || left || right), and the empty tree has the root
-SHA-256(""). A node is identified by (level, index): it covers the leaves from index * 2**level up to, but not
-including, (index + 1) * 2**level.
+A leaf hashes to SHA-256(0x00 || leaf), an interior node to SHA-256(0x01 || left || right), and the empty tree to
+SHA-256(""). Node (level, index) covers the leaves in [index * 2**level, (index + 1) * 2**level).
 
-A subtree is *complete* if it has all its 2**level leaves; then its hash never changes. A tree consists of one complete
-subtree for each bit that is set in its size. Their roots are the *peaks*. With 7 leaves::
+A subtree is *complete* once it contains all 2**level leaves, after which its hash never changes. A tree consists of one
+complete subtree for each set bit in its size, and their roots are called *peaks*. For example, with 7 leaves::
 
     leaves   0 1 2 3   4 5      6
     peaks    (2, 0)    (1, 2)   (0, 6)
 
-The peaks are enough to append, and to compute the current root (:class:`Tree`).
+The peaks are sufficient to append leaves and compute the current root (:class:`Tree`).
 
-Earlier roots and proofs need more hashes. As in C2SP tlog-tiles, only every eighth level is stored: *tile level* n is
-tree level 8 * n. A *tile* has 256 neighbors of such a level, and the levels between are computed from it. The *edge*
-is the last tile of each tile level, which is not full yet. The peaks can be computed from it.
+Proofs and earlier roots require more hashes. As in C2SP tlog-tiles, only every eighth level is stored, in tiles of 256
+adjacent hashes, and the levels in between are recomputed. Tile level n corresponds to tree level 8 * n. The rightmost,
+partial tiles of all tile levels form the *edge*, from which the peaks can be derived.
 
-An *inclusion proof* shows that a leaf is in a tree, and a *consistency proof* that a tree begins with an older one
-(RFC 9162, sections 2.1.3 and 2.1.4). Both consist of the hashes of the siblings along a path to the root.
+An inclusion proof shows that a tree contains a leaf, and a consistency proof shows that a tree extends an older one
+(RFC 9162, sections 2.1.3 and 2.1.4). Both consist of the sibling hashes along a path to the root.
 """
 
 from __future__ import annotations
@@ -31,14 +30,14 @@ from replicad.log.batch import Tile
 
 HASH_BYTES = 32
 EMPTY_ROOT = sha256(b"").digest()
-TILE_HEIGHT = 8  # tree levels in a tile
+TILE_HEIGHT = 8  # tree levels per tile
 TILE_WIDTH = 1 << TILE_HEIGHT
-CACHED_NODES = 1024  # each with at most half a tile as its key: 4 MiB at worst, and usually less than 1
-_UNDIVIDED_BYTES = 4 * HASH_BYTES  # the halves of so few hashes are not worth a place in that cache
+CACHED_NODES = 1024  # keys are at most half a tile, so the cache uses up to 4 MiB, and typically under 1 MiB
+_UNDIVIDED_BYTES = 4 * HASH_BYTES  # subtrees this small are not worth splitting into cached halves
 
 #: Returns the hash of the complete subtree (level, index). Raises LookupError if it is not complete.
 Hashes = Callable[[int, int], bytes]
-#: The leaves of a subtree, from start up to stop.
+#: A subtree's leaf range, [start, stop).
 _Span = tuple[int, int]
 
 
@@ -51,23 +50,23 @@ def node_hash(left: bytes, right: bytes) -> bytes:
 
 
 def leaf_hashes(leaves: Iterable[bytes]) -> list[bytes]:
-    """Return the hash of each leaf. Faster than :func:`leaf_hash` for each."""
+    """Hash many leaves. Faster than calling :func:`leaf_hash` in a loop."""
     return [sha256(b"\x00" + leaf).digest() for leaf in leaves]
 
 
 def single_hashes(joined: bytes) -> list[bytes]:
-    """Return the single hashes of a tile, or of a part of one."""
+    """Split a full or partial tile into individual hashes."""
     return [joined[at : at + HASH_BYTES] for at in range(0, len(joined), HASH_BYTES)]
 
 
 def _parents(nodes: Sequence[bytes]) -> list[bytes]:
-    """Return the hashes of the level above an even number of neighbours."""
-    pairs = iter(nodes)  # zip takes from the same iterator twice
+    """Hash an even number of adjacent nodes in pairs to produce the next level up."""
+    pairs = iter(nodes)  # zipping an iterator with itself yields pairs
     return [sha256(b"\x01" + left + right).digest() for left, right in zip(pairs, pairs, strict=True)]
 
 
 def _fold(peaks: Iterable[bytes]) -> bytes:
-    """Return the root from the hashes of its complete subtrees, the smallest (rightmost) first."""
+    """Compute the root from the peaks, given smallest (rightmost) first."""
     root = b""
     for peak in peaks:
         root = node_hash(peak, root) if root else peak
@@ -75,11 +74,11 @@ def _fold(peaks: Iterable[bytes]) -> bytes:
 
 
 class Tree:
-    """The tree's right edge, in O(log size) memory: enough to append, and to compute the current root.
+    """The right edge of a Merkle tree, which supports appends and root computation in O(log size) memory.
 
-    1. The tree consists of one complete subtree for each bit that is set in ``size``. ``_peaks[level]`` is the root of
-       the one with 2**level leaves, or b"" if that bit is not set.
-    2. ``_edge[tile_level]`` has the 0 to 255 hashes of the last tile on that level, which is not full yet.
+    1. ``_peaks[level]`` is the root of the complete subtree with 2**level leaves if that bit is set in ``size``, and
+       b"" otherwise.
+    2. ``_edge[tile_level]`` holds the 0 to 255 hashes of that level's partial tile.
     """
 
     __slots__ = ("_edge", "_peaks", "size")
@@ -91,7 +90,7 @@ class Tree:
 
     @classmethod
     def restore(cls, size: int, edge: Sequence[Sequence[bytes]]) -> Tree:
-        """Return the tree of ``size`` leaves, given the hashes of the last tile on each tile level, lowest first."""
+        """Rebuild a tree of ``size`` leaves from each tile level's partial tile, lowest level first."""
         tree = cls()
         tree.size = size
         tree._edge = [list(hashes) for hashes in edge] or [[]]
@@ -99,7 +98,7 @@ class Tree:
         for tile_level, hashes in enumerate(tree._edge):
             invariant(
                 len(hashes) == edge_length(size, tile_level),
-                f"the last tile on tile level {tile_level} has a wrong number of hashes",
+                f"the last tile at tile level {tile_level} has the wrong number of hashes",
             )
             nodes = list(hashes)
             level = TILE_HEIGHT * tile_level
@@ -111,7 +110,7 @@ class Tree:
         return tree
 
     def copy(self) -> Tree:
-        """Return an independent copy, to append a batch that may turn out to be invalid."""
+        """Return an independent copy, for appending a batch that may turn out to be invalid."""
         copy = Tree()
         copy.size = self.size
         copy._peaks = self._peaks.copy()
@@ -119,17 +118,17 @@ class Tree:
         return copy
 
     def edge(self) -> tuple[bytes, ...]:
-        """Return the joined hashes of the last tile on each tile level, lowest first."""
+        """Return each tile level's partial tile as concatenated hashes, lowest level first."""
         return tuple(b"".join(hashes) for hashes in self._edge[: tile_levels(self.size)])
 
     def root(self) -> bytes:
-        """Return the root: MTH over all leaves in RFC 6962."""
+        """Return the root hash, called MTH in RFC 6962."""
         return _fold(peak for peak in self._peaks if peak)
 
     def append(self, hashes: Sequence[bytes]) -> list[Tile]:
-        """Append leaf hashes. Return the tiles that are full now, and the changed ones above tile level 0."""
+        """Append leaf hashes. Return the newly completed tiles and any changed tiles above level 0."""
         tiles: list[Tile] = []
-        nodes = list(hashes)  # the new complete nodes of `level`
+        nodes = list(hashes)  # newly completed nodes at `level`
         level = 0
         old_size = self.size
         self.size += len(nodes)
@@ -137,23 +136,23 @@ class Tree:
         while nodes:
             if level % TILE_HEIGHT == 0:
                 tiles += self._extend_edge(level // TILE_HEIGHT, old_size >> level, nodes)
-            if self._peaks[level]:  # the left neighbour of the first new node
+            if self._peaks[level]:  # left sibling of the first new node
                 nodes.insert(0, self._peaks[level])
                 self._peaks[level] = b""
-            if len(nodes) % 2:  # the last node has no right neighbour yet
+            if len(nodes) % 2:  # the last node has no right sibling yet
                 self._peaks[level] = nodes.pop()
             nodes = _parents(nodes)
             level += 1
         return tiles
 
     def _extend_edge(self, tile_level: int, first: int, nodes: Sequence[bytes]) -> list[Tile]:
-        """Add nodes to one tile level. ``first`` is the index of the first one. Return the tiles to store."""
+        """Add nodes to a tile level, starting at node index ``first``, and return the tiles to store."""
         if tile_level == len(self._edge):
             self._edge.append([])
         edge = self._edge[tile_level]
         index = first // TILE_WIDTH
         invariant(
-            first % TILE_WIDTH == len(edge), f"the last tile on tile level {tile_level} does not end at node {first}"
+            first % TILE_WIDTH == len(edge), f"the last tile at tile level {tile_level} does not end at node {first}"
         )
         edge.extend(nodes)
         tiles = []
@@ -161,28 +160,28 @@ class Tree:
             tiles.append(Tile(tile_level, index, b"".join(edge[:TILE_WIDTH])))
             del edge[:TILE_WIDTH]
             index += 1
-        if edge and tile_level > 0:  # a partial tile of level 0 is not stored: it would change with every append
+        if edge and tile_level > 0:  # partial level 0 tiles are not stored because every append changes them
             tiles.append(Tile(tile_level, index, b"".join(edge)))
         return tiles
 
 
 def edge_start(size: int, tile_level: int) -> int:
-    """Return the index of the first node in the last tile on that tile level."""
+    """Return the index of the first node in a tile level's partial tile."""
     return (size >> (TILE_HEIGHT * tile_level)) // TILE_WIDTH * TILE_WIDTH
 
 
 def edge_length(size: int, tile_level: int) -> int:
-    """Return the number of nodes in the last tile on that tile level."""
+    """Return the number of nodes in a tile level's partial tile."""
     return (size >> (TILE_HEIGHT * tile_level)) % TILE_WIDTH
 
 
 def tile_levels(size: int) -> int:
-    """Return the number of tile levels of a tree of that size, at least 1."""
+    """Return the number of tile levels in a tree of ``size`` leaves, which is at least 1."""
     return max(1, (size.bit_length() + TILE_HEIGHT - 1) // TILE_HEIGHT)
 
 
 def edge_of(hashes: Hashes, size: int) -> list[bytes]:
-    """Return the joined hashes of the last tile on each tile level, lowest first, of the first ``size`` leaves."""
+    """Return the tree's edge at ``size`` leaves: the partial tile of each tile level, lowest first."""
     edge = []
     for tile_level in range(tile_levels(size)):
         level = TILE_HEIGHT * tile_level
@@ -192,14 +191,14 @@ def edge_of(hashes: Hashes, size: int) -> list[bytes]:
 
 
 def tree_from_edge(size: int, edge: Sequence[bytes]) -> Tree:
-    """Return the tree with this result of :func:`edge_of`. Raises ValueError if its lengths are wrong."""
+    """Rebuild a tree from the result of :func:`edge_of`. Raises ValueError if the edge does not match ``size``."""
     if list(map(len, edge)) != [HASH_BYTES * edge_length(size, level) for level in range(tile_levels(size))]:
-        raise ValueError(f"the edge is not that of a tree of {size} leaves")
+        raise ValueError(f"the edge does not match a tree of {size} leaves")
     return Tree.restore(size, [single_hashes(tile) for tile in edge])
 
 
 def subtree_root(nodes: Sequence[bytes]) -> bytes:
-    """Return the root of a complete subtree, given all nodes of one of its levels."""
+    """Compute the root of a complete subtree from all nodes at any one of its levels."""
     while len(nodes) > 1:
         nodes = _parents(nodes)
     return nodes[0]
@@ -207,20 +206,20 @@ def subtree_root(nodes: Sequence[bytes]) -> bytes:
 
 def tile_node(tile: bytes, level: int, index: int) -> bytes:
     """Return the hash of the complete subtree (level, index) from its tile. Raises LookupError if it is missing."""
-    above = level % TILE_HEIGHT  # the node is so many levels above the tile, so it covers 2**above of its hashes
+    above = level % TILE_HEIGHT  # height above the tile; the node covers 2**above of the tile's hashes
     start = (index << above) % TILE_WIDTH * HASH_BYTES
     stop = start + (HASH_BYTES << above)
     if stop > len(tile):
-        raise LookupError(f"tile does not hold node ({level}, {index}) yet")
+        raise LookupError(f"tile does not contain node ({level}, {index}) yet")
     return _node_above(tile[start:stop]) if above else tile[start:stop]
 
 
 @lru_cache(maxsize=CACHED_NODES)
 def _node_above(joined: bytes) -> bytes:
-    """Return the root of a complete subtree, given the joined hashes of one of its levels.
+    """Compute the root of a complete subtree from the concatenated hashes at one of its levels.
 
-    Proofs of neighboring records need nearly the same nodes. The key of the cache is the content, not the position,
-    so no truncation or repair can outdate an entry, and none hides damage.
+    Results are cached because proofs for nearby records share most of their nodes. The cache is keyed by content rather
+    than position, so it cannot mask corruption or go stale after a truncation or repair.
     """
     if len(joined) <= _UNDIVIDED_BYTES:
         return subtree_root(single_hashes(joined))
@@ -229,7 +228,7 @@ def _node_above(joined: bytes) -> bytes:
 
 
 def tile_of(level: int, index: int) -> tuple[int, int]:
-    """Return the tile level and tile index of the tile with the complete subtree (level, index)."""
+    """Return the (tile level, tile index) of the tile that contains node (level, index)."""
     tile_level, above = divmod(level, TILE_HEIGHT)
     return tile_level, (index << above) // TILE_WIDTH
 
@@ -240,22 +239,22 @@ def root_at(hashes: Hashes, size: int) -> bytes:
 
 
 def _root_of(hashes: Hashes, start: int, stop: int) -> bytes:
-    """Return the root of the subtree with the leaves ``start`` to ``stop - 1``."""
+    """Return the root of the subtree covering leaves ``[start, stop)``."""
     peaks = []
     while start < stop:
-        level = (stop - start).bit_length() - 1  # of the largest complete subtree that fits
+        level = (stop - start).bit_length() - 1  # level of the largest complete subtree that fits
         peaks.append(hashes(level, start >> level))
         start += 1 << level
     return _fold(reversed(peaks))
 
 
 def _split(start: int, stop: int) -> int:
-    """Return the first leaf of a subtree's right child. The left one has the largest power of two below the count."""
+    """Return where a subtree's right child starts: after the largest power of two below the leaf count."""
     return start + (1 << ((stop - start - 1).bit_length() - 1))
 
 
 def _siblings(index: int, size: int) -> list[_Span]:
-    """Return the leaves (start, stop) of each subtree beside the path from leaf ``index`` up to the root."""
+    """Return the leaf range of each sibling on the path from leaf ``index`` to the root."""
     siblings = []
     start = 0
     stop = size
@@ -272,13 +271,13 @@ def _siblings(index: int, size: int) -> list[_Span]:
 
 
 def inclusion_proof(hashes: Hashes, index: int, size: int) -> list[bytes]:
-    """Return the proof that leaf ``index`` is in the tree of ``size`` leaves: hashes from its sibling upwards."""
-    invariant(0 <= index < size, f"no leaf {index} in a tree of {size}")
+    """Return the inclusion proof for leaf ``index`` in a tree of ``size`` leaves, ordered bottom-up."""
+    invariant(0 <= index < size, f"no leaf {index} in a tree of size {size}")
     return [_root_of(hashes, start, stop) for start, stop in _siblings(index, size)]
 
 
 def is_included(leaf: bytes, proof: Sequence[bytes], *, index: int, size: int, root: bytes) -> bool:
-    """Return whether the proof shows this leaf at ``index`` in the tree with this size and root."""
+    """Return whether ``proof`` places ``leaf`` at ``index`` in the tree with the given size and root."""
     siblings = _siblings(index, size)
     if not 0 <= index < size or not _has_hashes(proof, len(siblings)):
         return False
@@ -289,32 +288,32 @@ def is_included(leaf: bytes, proof: Sequence[bytes], *, index: int, size: int, r
 
 
 def _consistency_subtrees(old_size: int, size: int) -> list[_Span]:
-    """Return the last complete subtree of the old tree, and the subtrees beside its path to the new root."""
-    width = old_size & -old_size  # the lowest bit that is set: the number of leaves in that subtree
+    """Return the old tree's last complete subtree, followed by the siblings on its path to the new root."""
+    width = old_size & -old_size  # the lowest set bit is that subtree's leaf count
     level = width.bit_length() - 1
-    # The path is that of the last old leaf, without the steps inside the subtree.
+    # Follow the last old leaf's path, skipping the steps inside the subtree.
     siblings = _siblings(old_size - 1, size)[level:]
     return [(old_size - width, old_size), *siblings]
 
 
 def consistency_proof(hashes: Hashes, old_size: int, size: int) -> list[bytes]:
-    """Return the proof that the tree of ``size`` leaves begins with that of ``old_size``; none for equal sizes."""
+    """Return the consistency proof from ``old_size`` to ``size``, which is empty if the sizes are equal."""
     invariant(0 < old_size <= size, f"no consistency proof from size {old_size} to {size}")
     return [_root_of(hashes, start, stop) for start, stop in _proof_subtrees(old_size, size)]
 
 
 def _proof_subtrees(old_size: int, size: int) -> list[_Span]:
-    """Return the leaves (start, stop) that each hash of a consistency proof covers. The verifier has the old root."""
+    """Return the leaf range of each hash in a consistency proof, omitting the old root, which the verifier has."""
     if old_size == size:
         return []
     return [span for span in _consistency_subtrees(old_size, size) if span != (0, old_size)]
 
 
 def inclusion_beyond(hashes: Hashes, index: int, *, old_size: int, size: int, proof: Sequence[bytes]) -> list[bytes]:
-    """Return :func:`inclusion_proof` for ``size`` leaves, from the hashes of only the first ``old_size``.
+    """Compute an inclusion proof at ``size`` when ``hashes`` covers only the first ``old_size`` leaves.
 
-    This is for an archive that ends before its checkpoint. ``proof`` is the valid consistency proof between the two
-    sizes. Its hashes cover all leaves beyond ``old_size``.
+    This is needed for an archive that ends before its checkpoint. ``proof`` must be a valid consistency proof between
+    the two sizes; it supplies the hashes that cover the remaining leaves.
     """
     known = proof_nodes(proof, old_size=old_size, size=size)
 
@@ -330,25 +329,25 @@ def inclusion_beyond(hashes: Hashes, index: int, *, old_size: int, size: int, pr
 
 
 def proof_nodes(proof: Sequence[bytes], *, old_size: int, size: int) -> dict[_Span, bytes]:
-    """Return the hashes of a valid consistency proof by the leaves (start, stop) that each covers."""
+    """Return the hashes of a valid consistency proof, keyed by the leaf range that each covers."""
     return dict(zip(_proof_subtrees(old_size, size), proof, strict=True))
 
 
 def consistency_from_nodes(nodes: Mapping[_Span, bytes], old_size: int, size: int) -> list[bytes]:
-    """Return :func:`consistency_proof` from the :func:`proof_nodes` of two proofs, one from each size.
+    """Assemble a consistency proof from the :func:`proof_nodes` of one proof from ``old_size`` and one from ``size``.
 
-    Both must lead to trees of more than ``size`` leaves, but not to the same one. The old tree ends in one of the
-    complete subtrees of which the new one consists. The first proof has the hashes within that subtree, and the second
-    has the other subtrees.
+    Both proofs must lead to trees larger than ``size``, though not necessarily the same tree. The old tree ends within
+    one of the new tree's complete subtrees. The first proof supplies the hashes inside that subtree, and the second
+    supplies the other subtrees.
     """
     return consistency_proof(lambda level, index: nodes[index << level, (index + 1) << level], old_size, size)
 
 
 def hashes_after(edge: Sequence[bytes], first: int, leaves: Sequence[bytes]) -> Hashes:
-    """Return the hashes of a part of the tree, such as one file of an archive.
+    """Return a hash lookup function for part of the tree, such as one archive file.
 
-    ``leaves`` are the leaf hashes from index ``first`` on, and ``edge`` is from :func:`edge_of` for that size. The
-    result knows the subtrees that end in these leaves, and their left siblings.
+    ``leaves`` holds the leaf hashes starting at index ``first``, and ``edge`` is the result of :func:`edge_of` at that
+    size. The function can resolve any subtree that ends within these leaves, as well as its left sibling.
     """
 
     def node(level: int, index: int) -> bytes:
@@ -364,17 +363,17 @@ def hashes_after(edge: Sequence[bytes], first: int, leaves: Sequence[bytes]) -> 
 
 
 def is_consistent(proof: Sequence[bytes], *, old_size: int, old_root: bytes, size: int, root: bytes) -> bool:
-    """Return whether the proof shows that the new tree begins with the old one. An empty old tree proves nothing."""
+    """Return whether ``proof`` shows that the new tree extends the old one. Always False for an empty old tree."""
     if not 0 < old_size <= size:
         return False
     if old_size == size:
         return not proof and old_root == root
     first, *siblings = _consistency_subtrees(old_size, size)
-    # If the old tree is one complete subtree, the proof leaves its hash out.
+    # The proof omits the old root if the old tree is a single complete subtree.
     nodes = [old_root, *proof] if first == (0, old_size) else proof
     if not _has_hashes(nodes, 1 + len(siblings)):
         return False
-    # Compute both roots. A sibling on the left is in both trees; one on the right is only in the new one.
+    # Compute both roots. Left siblings belong to both trees, right siblings only to the new one.
     old = nodes[0]
     new = nodes[0]
     for (start, _), sibling in zip(siblings, nodes[1:], strict=True):

@@ -1,12 +1,9 @@
-"""Lists of voters and their quorums.
+"""Voter lists and their quorums.
 
-An operator may change the voters in the config at any time, one node at a time. To lose no committed record meanwhile,
-the first record of each epoch has the list of voters that its master uses, and all earlier lists that may still be in
-force. A new master needs a quorum of each of them. docs/understand/adr/0023 has the rule and its proof, and
-docs/understand/formats.md describes the record's payload.
-
-An *epoch* is the number of a master's term. A *voter* is a node that counts in majorities, and a *quorum* of a list is
-a majority of it. The *history* is the random part of the log's name in checkpoints.
+An operator may change the configured voters at any time, one node at a time. To avoid losing committed records during
+the change, each epoch's first record stores the master's voter list along with all earlier lists that may still be in
+force, and a new master needs a majority of every one. See docs/understand/adr/0023 for the rule and its proof, and
+docs/understand/formats.md for the payload format.
 """
 
 from __future__ import annotations
@@ -18,13 +15,13 @@ from dataclasses import dataclass
 
 VoterList = tuple[str, ...]  # node names: sorted, no duplicates
 
-MAX_VOTERS = 31  # the limit for nodes in a config
-MAX_PRIOR = 16  # each one needs a quorum of its own; a real change of voters leaves one or two
-MAX_IN_FORCE = MAX_PRIOR + 1  # with the epoch's own list
-HISTORY_BYTES = 8  # the random bytes of EpochLists.history
-MAX_LISTS_BYTES = 65_536  # the longest valid payload has 36 KB
+MAX_VOTERS = 31  # same as the node limit in the config
+MAX_PRIOR = 16  # each list requires a separate quorum; in practice, a voter change leaves one or two
+MAX_IN_FORCE = MAX_PRIOR + 1  # including the epoch's own list
+HISTORY_BYTES = 8  # random bytes in EpochLists.history
+MAX_LISTS_BYTES = 65_536  # the largest valid payload is 36 KB
 
-_NAME = re.compile(r"[a-z0-9][a-z0-9._-]{0,63}")  # the same as in a config
+_NAME = re.compile(r"[a-z0-9][a-z0-9._-]{0,63}")  # same rule as for node names in the config
 
 
 def commit_quorum(voters: int) -> int:
@@ -39,18 +36,18 @@ def has_majority(voters: VoterList, nodes: Container[str]) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class EpochLists:
-    """The lists of voters in an epoch's first record, and the history to which the epoch belongs.
+    """The voter lists and history stored in an epoch's first record.
 
-    ``prior`` and ``waived`` are sorted. No list is in both or twice in one of them, and ``voters`` is in neither.
+    ``prior`` and ``waived`` are sorted, and no list appears more than once across ``voters``, ``prior`` and ``waived``.
     """
 
-    voters: VoterList  # those of the epoch's master
-    prior: tuple[VoterList, ...] = ()  # earlier lists that may still have been in force when the epoch began
-    waived: tuple[VoterList, ...] = ()  # the same, but without a quorum: an operator accepted data loss
-    history: str = ""  # 16 hex digits, new whenever committed records may be lost; "" only in epochs from before 0.5
+    voters: VoterList  # the list used by the epoch's master
+    prior: tuple[VoterList, ...] = ()  # earlier lists that may still have been in force when the epoch started
+    waived: tuple[VoterList, ...] = ()  # earlier lists whose quorum an operator waived by accepting data loss
+    history: str = ""  # 16 hex digits; changes whenever committed records may be lost; "" only before 0.5
 
     def encode(self) -> bytes:
-        """Return the record's payload: compact ASCII JSON with the keys in this order, without empty lists."""
+        """Encode the payload as compact ASCII JSON with a fixed key order, omitting empty fields."""
         fields: dict[str, object] = {"voters": self.voters}
         if self.prior:
             fields["prior"] = self.prior
@@ -62,20 +59,20 @@ class EpochLists:
 
 
 def parse_lists(payload: bytes) -> EpochLists | None:
-    """Decode what :meth:`EpochLists.encode` returns. None for an empty payload, which release 0.1 wrote.
+    """Decode the output of :meth:`EpochLists.encode`, or return None for the empty payload written by release 0.1.
 
-    Raises ValueError for any other bytes.
+    Raises ValueError for any other input.
     """
     if not payload:
         return None
     if len(payload) > MAX_LISTS_BYTES:
-        raise ValueError(f"{len(payload)} bytes, at most {MAX_LISTS_BYTES} are allowed")
+        raise ValueError(f"payload is too large ({len(payload)} bytes): at most {MAX_LISTS_BYTES} are allowed")
     try:
         fields = json.loads(payload)
     except (ValueError, RecursionError) as exc:
         raise ValueError("not valid JSON") from exc
     if not isinstance(fields, dict) or not {"voters"} <= fields.keys() <= {"voters", "prior", "waived", "history"}:
-        raise ValueError("not an object with the key voters and, optionally, prior, waived and history")
+        raise ValueError("expected an object with `voters` and optionally `prior`, `waived` and `history`")
     voters = _voter_list(fields["voters"])
     prior = _voter_lists(fields.get("prior", []), "prior")
     waived = _voter_lists(fields.get("waived", []), "waived")
@@ -85,35 +82,35 @@ def parse_lists(payload: bytes) -> EpochLists | None:
     lists = EpochLists(voters, prior, waived, history)
     others = [*lists.prior, *lists.waived]
     if len(others) > MAX_PRIOR:
-        raise ValueError(f"{len(others)} lists in prior and waived, at most {MAX_PRIOR} are allowed")
+        raise ValueError(f"too many prior and waived lists ({len(others)}): at most {MAX_PRIOR} are allowed")
     are_distinct = len({voters, *others}) == 1 + len(others)
     in_order = list(prior) == sorted(prior) and list(waived) == sorted(waived)
     if not are_distinct or not in_order or lists.encode() != payload:
-        raise ValueError("not in canonical form: sorted, without duplicates, compact")
+        raise ValueError("not in canonical form: expected compact JSON with sorted, unique lists")
     return lists
 
 
 def _voter_lists(lists: object, key: str) -> tuple[VoterList, ...]:
-    """Check the JSON value of the key prior or waived. Raises ValueError."""
+    """Validate the ``prior`` or ``waived`` JSON field. Raises ValueError."""
     if not isinstance(lists, list) or len(lists) > MAX_PRIOR:
         raise ValueError(f"{key} is not a list of at most {MAX_PRIOR} lists")
     return tuple(_voter_list(names) for names in lists)
 
 
 def _voter_list(names: object) -> VoterList:
-    """Check the JSON value of one list of voters. Raises ValueError."""
+    """Validate one voter list decoded from JSON. Raises ValueError."""
     if not isinstance(names, list) or not 1 <= len(names) <= MAX_VOTERS:
-        raise ValueError(f"a list of voters does not have 1 to {MAX_VOTERS} names")
+        raise ValueError(f"a voter list must contain 1 to {MAX_VOTERS} names")
     if not all(isinstance(name, str) and _NAME.fullmatch(name) for name in names) or names != sorted(set(names)):
-        raise ValueError("a list of voters has an invalid name, a duplicate, or is not sorted")
+        raise ValueError("a voter list must contain valid, unique names in sorted order")
     return tuple(names)
 
 
 def lists_in_force(logged: EpochLists | None, *, committed: bool, configured: VoterList) -> tuple[VoterList, ...]:
-    """Return the sorted lists of voters in each of which a new master needs a quorum. ``configured`` is one of them.
+    """Return the voter lists in which a new master needs a majority, sorted and always including ``configured``.
 
-    ``logged`` are the lists in the log's last epoch record, or None if it has none (release 0.1). ``committed`` says
-    whether that record is known to be committed: then its own list has replaced all earlier ones.
+    ``logged`` holds the lists from the latest epoch record, or None if there are none (release 0.1). ``committed``
+    indicates that the record is known to be committed, in which case its own list supersedes all earlier ones.
     """
     lists = {configured}
     if logged is not None:

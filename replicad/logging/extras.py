@@ -1,18 +1,15 @@
-"""Put the ``extra`` of a logging call into the payload, where searches find it and encryption covers it.
+"""Store a logging call's ``extra`` values in the payload, where they are searchable and covered by encryption.
 
-Extras can make a message too large for the spool or for the cluster. The event itself must not be lost then, so the
-message is tried again with fewer extras. That can happen in another process, which has only the spool's entry, and
-neither the log record nor the formatter. So the message carries what is needed, in two ways:
+Extras can make a message too large for the spool or the cluster. To avoid losing the event itself, the message is then
+retried with fewer extras. The retry may happen in another process that has only the spool entry, without the log record
+or formatter, so each message carries the information needed to shrink it:
 
-1. With the standard formatter, the payload is a JSON object, such as ``{"message":"paid","actor":"anna"}``. The extras
-   are its last members, and COUNT_HEADER has their number. Anybody can remove some of them.
-2. Extras that a formatter has written into its text cannot be removed from it. So a long message also carries shorter
-   renderings, which the formatter has made from fewer extras.
+1. With the standard formatter, the payload is a JSON object such as ``{"message":"paid","actor":"anna"}``. The extras
+   are its last members and COUNT_HEADER holds their count, so any process can remove some of them.
+2. Extras that a formatter has embedded in its output cannot be removed afterwards. A long message therefore also
+   carries shorter renderings, formatted in advance with fewer extras.
 
-OMITTED_HEADER tells the reader of the log how many extras are missing.
-
-The spool is the file on the local disk in which messages wait to be posted. A member is one ``"key":value`` of a JSON
-object.
+OMITTED_HEADER records how many extras were left out.
 """
 
 from __future__ import annotations
@@ -27,15 +24,15 @@ from replicad.logging.spool import LogMessage, Rendering
 
 COUNT_HEADER = "extras"
 OMITTED_HEADER = "extras_omitted"
-MAX_CHARS = 512 << 10  # of the extras of one record: a few records must not fill the spool
-SHORT_BYTES = 512  # such a text fits into a payload of 1 KiB, also encrypted, and gets no shorter ones
-PLACEHOLDER = "[omitted]"  # for an extra without which the formatter fails
+MAX_CHARS = 512 << 10  # limit on one record's extras, so that a few records cannot fill the spool
+SHORT_BYTES = 512  # fits a 1 KiB payload even when encrypted, so no shorter rendering is needed
+PLACEHOLDER = "[omitted]"  # stands in for an omitted extra that the formatter requires
 
 _STANDARD_ATTRIBUTES = {*vars(logging.LogRecord("", 0, "", 0, "", (), None)), "message", "asctime"}
 
 
 def message_of(record: logging.LogRecord, handler: logging.Handler, empty: LogMessage) -> LogMessage:
-    """Return ``empty`` with the record as its payload. Raises what the formatter raises for it without extras."""
+    """Return ``empty`` with the formatted record as payload. Raises if formatting fails even without extras."""
     extras = {key: value for key, value in vars(record).items() if key not in _STANDARD_ATTRIBUTES}
     if not extras:
         return empty._replace(payload=_encodable(handler.format(record)))
@@ -43,10 +40,10 @@ def message_of(record: logging.LogRecord, handler: logging.Handler, empty: LogMe
     renderings = _renderings(record, handler, extras)
     formatter = handler.formatter
     if formatter and type(formatter).format is not logging.Formatter.format:
-        # A formatter with its own format() sees the extras itself, and may leave out secrets on purpose.
+        # A custom format() handles the extras itself and may deliberately omit secrets.
         return _with_renderings(empty, renderings)
 
-    # If the text is a JSON object already, the extras join its members, unless they would replace one.
+    # If the output is already a JSON object, merge the extras into it unless their keys collide.
     event_json = renderings[0].text
     event = _object_in(event_json)
     if not event or event.keys() & extras.keys():
@@ -56,7 +53,7 @@ def message_of(record: logging.LogRecord, handler: logging.Handler, empty: LogMe
 
 
 def _renderings(record: logging.LogRecord, handler: logging.Handler, extras: Mapping[str, object]) -> list[Rendering]:
-    """Return at least one text of the formatter. Each further one is made from fewer extras, and is shorter."""
+    """Return one or more renderings of the record, each shorter and with fewer extras than the previous one."""
     renderings: list[Rendering] = []
     shortest_bytes = math.inf
     for omitted in _omissions(extras):
@@ -69,41 +66,41 @@ def _renderings(record: logging.LogRecord, handler: logging.Handler, extras: Map
         shortest_bytes = len(text.encode())
         if shortest_bytes <= SHORT_BYTES:
             break
-    if not renderings:  # the formatter has failed each time; this call lets it raise its error
+    if not renderings:  # every attempt failed; format once more to let the error propagate
         return [Rendering(_encodable(handler.format(record)), omitted_extras=0)]
     return renderings
 
 
 def _is_last_worth_keeping(renderings: Sequence[Rendering]) -> bool:
-    """Return whether the last rendering deserves its room in the spool, now that there is a shorter one."""
+    """Return whether the last rendering is still worth its spool space, given that a shorter one exists."""
     chars = len(renderings[-1].text)
     if chars > MAX_CHARS:
         return False
-    # It must save at least a quarter of the one before it.
+    # It must be at least 25% shorter than its predecessor.
     return len(renderings) == 1 or chars <= len(renderings[-2].text) * 3 // 4
 
 
 def _omissions(extras: Mapping[str, object]) -> Iterator[list[str]]:
-    """Yield the keys to leave out: none, then more and more of the largest, and at last all."""
+    """Yield growing lists of keys to omit, from none to all, largest values first."""
     yield []
     largest_first = sorted(extras, key=lambda key: _chars_of(extras[key]), reverse=True)
     count = 0
     while count < len(extras):
-        # Each step costs a call of the formatter, so the steps are larger while many extras are left.
+        # Each step calls the formatter, so take larger steps while many extras remain.
         count += 1 + (len(extras) - count) // 8
         yield largest_first[:count]
 
 
 def _format_without(record: logging.LogRecord, handler: logging.Handler, omitted: list[str]) -> str | None:
-    """Return the formatter's text without these extras; None if it fails."""
+    """Format the record without the omitted extras. Return None if the formatter fails."""
     attributes = vars(record)
-    record = object.__new__(type(record))  # a copy, because other handlers get it, too
+    record = object.__new__(type(record))  # copy it, because other handlers share the original
     vars(record).update(attributes)
     for key in omitted:
         del vars(record)[key]
     with suppress(Exception):
         return _encodable(handler.format(record))
-    # The format may name one of the omitted extras.
+    # The format string may refer to an omitted extra.
     vars(record).update(dict.fromkeys(omitted, PLACEHOLDER))
     with suppress(Exception):
         return _encodable(handler.format(record))
@@ -111,7 +108,7 @@ def _format_without(record: logging.LogRecord, handler: logging.Handler, omitted
 
 
 def _with_renderings(message: LogMessage, renderings: Sequence[Rendering]) -> LogMessage:
-    """Return the message with the first rendering as its payload, and the others as its shorter ones."""
+    """Return the message with the first rendering as its payload and the rest as fallbacks."""
     first, *shorter = renderings
     headers = message.headers
     if first.omitted_extras:
@@ -120,7 +117,7 @@ def _with_renderings(message: LogMessage, renderings: Sequence[Rendering]) -> Lo
 
 
 def _chars_of(value: object) -> float:
-    """Return the length of the value as JSON. One that JSON cannot hold counts as the largest, so it goes first."""
+    """Return the value's JSON length, or infinity if it is not serializable, so that it is omitted first."""
     try:
         return len(_json_of(value))
     except Exception:
@@ -128,15 +125,15 @@ def _chars_of(value: object) -> float:
 
 
 def _encodable(text: str) -> str:
-    """Escape what UTF-8 cannot encode."""
-    return text.encode(errors="backslashreplace").decode()  # file names can have surrogates
+    """Escape characters that cannot be encoded as UTF-8."""
+    return text.encode(errors="backslashreplace").decode()  # file names can contain surrogates
 
 
 def with_fewer_extras(message: LogMessage) -> LogMessage | None:
-    """Return the message without its largest extras; None if it has none."""
+    """Return the message without its largest extras, or None if there are none left to remove."""
     count = _number_in(message.headers, COUNT_HEADER)
     items = list(_object_in(message.payload).items())
-    if 0 < count < len(items):  # the last members of the payload are extras: keep at most half of their size
+    if 0 < count < len(items):  # the trailing members are extras; cut their total size at least in half
         event_json = _json_of(dict(items[:-count]))
         members = [_member(key, value) for key, value in items[-count:]]
         return _joined(message, event_json, members, max_chars=sum(map(len, members)) // 2)
@@ -146,7 +143,7 @@ def with_fewer_extras(message: LogMessage) -> LogMessage | None:
 
 
 def deliver(message: LogMessage, attempt: Callable[[LogMessage], None], *, too_large: type[Exception]) -> None:
-    """Call ``attempt``, with fewer extras each time that it raises ``too_large``. Without extras, that is raised."""
+    """Call ``attempt``, retrying with fewer extras on ``too_large``. Re-raises once no extras remain."""
     while True:
         try:
             return attempt(message)
@@ -158,7 +155,7 @@ def deliver(message: LogMessage, attempt: Callable[[LogMessage], None], *, too_l
 
 
 def _joined(message: LogMessage, event_json: str, members: list[str], *, max_chars: int) -> LogMessage:
-    """Return the message with the event as its payload, and in it the smallest members that fit into ``max_chars``."""
+    """Build the payload from the event plus as many members as fit in ``max_chars``, preferring smaller ones."""
     fitting = set()
     for member in sorted(members, key=len):
         max_chars -= len(member)
@@ -176,16 +173,16 @@ def _joined(message: LogMessage, event_json: str, members: list[str], *, max_cha
     if not kept:
         event = _object_in(event_json)
         if list(event) == ["message"] and isinstance(event["message"], str):
-            # Post the bare text: even the quotes and escapes of JSON could make it too large.
+            # Post the plain text, since even JSON quoting and escaping could push it over the limit.
             payload = event["message"]
     return message._replace(payload=_encodable(payload), headers=headers)
 
 
 def _member(key: str, value: object) -> str:
-    """Return ``"key":value`` for a JSON object. A value that JSON cannot hold is written as its text."""
+    """Encode a ``"key":value`` JSON member. Unserializable values are converted to strings."""
     try:
         encoded = _json_of(value)
-    except Exception:  # a cycle, NaN, a key that is no text, or whatever the value's own code raises
+    except Exception:  # a cycle, NaN, a non-string key, or any error from the value's own methods
         encoded = _json_of(_text_of(value))
     return f"{_json_of(key)}:{encoded}"
 
@@ -195,7 +192,7 @@ def _json_of(value: object) -> str:
 
 
 def _text_of(value: object) -> str:
-    """Return ``str(value)``, or a substitute if the value's own code fails."""
+    """Return ``str(value)``, or a placeholder if that raises."""
     try:
         return str(value)
     except Exception:
@@ -203,7 +200,7 @@ def _text_of(value: object) -> str:
 
 
 def _object_in(text: str) -> dict[str, object]:
-    """Return the members of a text that is a JSON object, and can be written as one again; otherwise none."""
+    """Parse a JSON object. Return an empty dict if the text is not an object or cannot be re-encoded."""
     with suppress(ValueError, RecursionError):
         if isinstance(parsed := json.loads(text), dict):
             _json_of(parsed)  # raises ValueError for NaN, which json.loads() accepts
@@ -212,6 +209,6 @@ def _object_in(text: str) -> dict[str, object]:
 
 
 def _number_in(headers: Mapping[str, str], key: str) -> int:
-    """Return the header's value as a number; 0 if it is missing or is no number."""
+    """Return a header's integer value, or 0 if it is missing or not numeric."""
     value = headers.get(key, "")
     return int(value) if value.isdecimal() else 0

@@ -1,8 +1,4 @@
-"""The thread that posts the entries of a spool.
-
-The spool is a directory on the local disk, in which log records of Python's ``logging`` wait as entries, in one file
-for each process. A file is orphaned if its process has ended. Extras are the ``extra`` values of a logging call.
-"""
+"""The background thread that posts spool entries, including entries in files orphaned by exited processes."""
 
 from __future__ import annotations
 
@@ -21,29 +17,29 @@ from replicad.logging.extras import with_fewer_extras
 from replicad.logging.spool import SUFFIX, LogMessage, Spool, SpoolFile, decode_entry
 from replicad.net import threads
 
-RETRY_S = 1.0  # after a failure; the client has already retried until its timeout
+RETRY_S = 1.0  # delay after a failure; the client has already retried until its timeout
 
-#: Gets a text for the user. It must be called inside an ``except`` block, because ``logging.Handler.handleError``
-#: reports the current exception. That is why this module raises errors only to catch them again.
+#: Reports a message to the user. Must be called inside an ``except`` block, because ``logging.Handler.handleError``
+#: reports the active exception. This is why the module raises some errors only to catch them immediately.
 Report = Callable[[str], None]
 
 
 class Sender:
-    """Posts the entries of this process, and those that other processes have left.
+    """Posts this process's spool entries and any entries left by exited processes.
 
-    1. An entry leaves the spool only if it is in the log, is damaged, or is too large. ``lost`` reports the last two.
-    2. After any other error the entry is sent again. ``stalled`` reports such an error, once until a post succeeds,
-       unless it is an outage of the cluster, which the client logs.
-    3. An entry whose id another message has is posted under a new id. ``stalled`` reports that, too.
-    4. An entry never leaves its stream: the readers of another one must not see it. An entry without a stream gets
-       ``stream`` if the token cannot post it otherwise. A program that was started without its stream leaves those.
+    1. An entry is removed only if it is in the log, corrupt or too large. ``lost`` reports the last two cases.
+    2. After any other error, the entry is resent. ``stalled`` reports the first such error since the last successful
+       post, except for cluster outages, which the client logs.
+    3. An entry whose ID is taken by a different message is posted under a new ID. ``stalled`` reports this too.
+    4. An entry is never moved to another stream, whose readers must not see it. An entry without a stream, as left by a
+       program started without its stream setting, is posted to ``stream`` if the token cannot post it otherwise.
     """
 
     def __init__(
         self, spool: Spool, client: Client, *, stream: str, lost: Report, stalled: Report, search_interval_s: float
     ) -> None:
         self.spool = spool
-        self.ended = threads.Flag()  # set when the sender has stopped, and has closed the spool
+        self.ended = threads.Flag()  # set once the sender has stopped and closed the spool
         self._client = client
         self._stream = stream
         self._lost = lost
@@ -52,18 +48,18 @@ class Sender:
         self._stopping = threads.Flag()
         self._is_started = False
         self._search_interval_s = search_interval_s
-        self._search_at = 0.0  # when to look for the files of ended processes next, by the monotonic clock
+        self._search_at = 0.0  # monotonic time of the next check for orphaned files
         self._reported = False  # a stall was reported, and no post has succeeded since
-        self._refused_files: set[Path] = set()  # orphaned files for which it has reported that the token lacks a stream
+        self._denied_files: set[Path] = set()  # orphaned files already reported as outside the token's streams
 
     def wake(self) -> None:
-        """Send the new entries soon."""
+        """Signal that there are new entries, starting the thread if necessary."""
         self._work.set()
         if not self._is_started:
-            self._is_started = threads.start(self._run)  # without a thread, the entries stay on disk
+            self._is_started = threads.start(self._run)  # if this fails, the entries stay on disk
 
     def stop(self) -> None:
-        """Make one more attempt to send all entries, close spool and client, and set ``ended``. Does not wait."""
+        """Ask the sender to make a final attempt, close the spool and client, and set ``ended``. Does not block."""
         self._stopping.set()
         self.wake()
         if not self._is_started:
@@ -71,7 +67,7 @@ class Sender:
             self.ended.set()
 
     def _run(self) -> None:
-        """Send entries until :meth:`stop` is called. This is the sender's thread."""
+        """Send entries until :meth:`stop` is called. This is the thread's main function."""
         try:
             with self._client, closing(self.spool):
                 while not self._stopping.is_set:
@@ -90,11 +86,11 @@ class Sender:
             self._send_orphaned_files()
             while lines := self.spool.next_lines():
                 self.spool.mark_sent(self._send(lines))
-                self._send_orphaned_files()  # here too, because the spool of a busy program is never empty
-        except Exception as error:  # nothing may end the thread
+                self._send_orphaned_files()  # also check here, because a busy program's spool is never empty
+        except Exception as error:  # the thread must survive any error
             is_outage = isinstance(error, ServiceError) and may_retry(error)
             if not is_outage:
-                # In the report, gRPC's tracebacks would hide the reason.
+                # Chained gRPC tracebacks would bury the reason in the report.
                 error.__cause__ = None
                 error.__suppress_context__ = True
                 self._report_once()
@@ -102,13 +98,13 @@ class Sender:
         return True
 
     def _report_once(self) -> None:
-        """Report that sending has stalled, but not again for each retry. Call this inside an ``except`` block."""
+        """Report a stall unless it has already been reported. Must be called inside an ``except`` block."""
         if not self._reported:
             self._reported = True
-            self._stalled(f"log records stay in {self.spool.directory} until they can be posted")
+            self._stalled(f"log records will remain in {self.spool.directory} until they can be posted")
 
     def _send_orphaned_files(self) -> None:
-        """Post the entries that ended processes have left, the oldest file first, if a search is due."""
+        """If a check is due, post the entries left by exited processes, oldest file first."""
         if time.monotonic() < self._search_at:
             return
         for path in sorted(self.spool.directory.glob(f"*{SUFFIX}")):
@@ -120,14 +116,16 @@ class Sender:
             except Forbidden as error:
                 if error.variant != ErrorVariant.LIMITED:
                     raise
-                # The file waits for a token with its stream. Behind it, this process's own file would fill up.
-                if path not in self._refused_files:
-                    self._refused_files.add(path)
-                    self._stalled(f"log records stay in {path} until a token has their stream")
+                # Leave the file for a token that can access its stream. Blocking on it would let our own file fill up.
+                if path not in self._denied_files:
+                    self._denied_files.add(path)
+                    self._stalled(
+                        f"log records will remain in {path} until a token with access to their stream is used"
+                    )
         self._search_at = time.monotonic() + self._search_interval_s
 
     def _send_file(self, file: SpoolFile) -> None:
-        """Post all entries of an orphaned file, and delete it."""
+        """Post all entries in an orphaned file, then delete it."""
         with closing(file):
             while lines := file.next_lines():
                 file.sent_bytes += self._send(lines)
@@ -142,16 +140,16 @@ class Sender:
             try:
                 if message is None:
                     raise SpoolError(
-                        f"a log record was dropped: it is damaged in {self.spool.directory}; check the disk"
+                        f"a log record was dropped: its entry in {self.spool.directory} is corrupt; check the disk"
                     )
             except SpoolError:
                 self._lost(repr(line))
         return sum(map(len, lines))
 
     def _post(self, messages: Sequence[LogMessage], *, are_substitutes: bool = False) -> None:
-        """Post the messages. Post one again in another form if it is too large, its id is taken, or it needs a stream.
+        """Post the messages, adjusting and reposting any that are too large, have a taken ID or need a stream.
 
-        ``are_substitutes`` means that their ids have been replaced before, which is done only once.
+        ``are_substitutes`` means that the IDs have already been replaced, which is done at most once.
         """
         results = list(chain.from_iterable(self._client.post_many(map(LogMessage.to_post, messages))))
         substitutes = []
@@ -170,7 +168,7 @@ class Sender:
                     self._lost(message.payload)
                 else:
                     substitutes.append(message._replace(id=substitute_id(message.id)))
-                    self._stalled(f"another message has the id {message.id}; posting as {substitutes[-1].id}")
+                    self._stalled(f"ID {message.id} is used by another message; posting as {substitutes[-1].id}")
             except Forbidden as error:
                 if error.variant != ErrorVariant.LIMITED or stream_of(message.id) or not self._stream:
                     raise

@@ -1,9 +1,9 @@
-"""Messages on the local disk that wait to be posted.
+"""The on-disk queue of messages waiting to be posted.
 
-The spool is a directory with one file for each process. A process locks its file with flock(2), so a file without a
-lock was left by a process that has ended. An entry is one line: a CRC-32 in hex, a space, and the message as JSON.
+The spool is a directory with one file per process. Each process locks its file with flock(2), so an unlocked file
+belongs to a process that has exited. Each entry is one line: a hex CRC-32, a space and the message as JSON.
 
-A file does not record which entries were sent. After a crash some are sent again, and the log recognizes their ids.
+Files do not record which entries have been sent. After a crash, some entries are resent and deduplicated by ID.
 """
 
 from __future__ import annotations
@@ -26,14 +26,14 @@ from replicad.files import sync_directory
 from replicad.net import os_fork, threads
 
 SUFFIX = ".spool"
-READ_BYTES = 256 << 10  # entries of about this size in all are read and posted together
+READ_BYTES = 256 << 10  # approximate total size of the entries that are read and posted together
 
 
 class Rendering(NamedTuple):
-    """A text that the formatter has made of a log record. See :mod:`replicad.logging.extras`."""
+    """One formatted version of a log record. See :mod:`replicad.logging.extras`."""
 
     text: str
-    omitted_extras: int  # how many of the record's extras the formatter did not get
+    omitted_extras: int  # the number of extras withheld from the formatter
 
 
 class LogMessage(NamedTuple):
@@ -42,15 +42,15 @@ class LogMessage(NamedTuple):
     payload: str
     id: str
     headers: Mapping[str, str]
-    shorter: Sequence[Rendering] = ()  # the payloads to try, one after another, if this one is too large
+    shorter: Sequence[Rendering] = ()  # fallback payloads to try in order if this one is too large
 
     def to_post(self) -> NewMessage:
-        """Return the message as the client takes it."""
+        """Convert to the client's message type."""
         return NewMessage(self.payload, self.id, self.headers)
 
 
 def encode_entry(message: LogMessage) -> bytes:
-    """Return the line for a message."""
+    """Encode a message as a spool line."""
     fields = message._asdict()
     if not message.shorter:
         del fields["shorter"]
@@ -59,7 +59,7 @@ def encode_entry(message: LogMessage) -> bytes:
 
 
 def decode_entry(line: bytes) -> LogMessage | None:
-    """Return the message of a line, or None if the line is damaged."""
+    """Decode a spool line, or return None if it is corrupt."""
     checksum, _, text = line.rstrip(b"\n").partition(b" ")
     with suppress(ValueError, TypeError):
         if checksum == b"%08x" % zlib.crc32(text):
@@ -70,38 +70,38 @@ def decode_entry(line: bytes) -> LogMessage | None:
 
 
 class SpoolFile:
-    """A file of the spool that this process has locked. All methods raise OSError.
+    """A spool file locked by this process. All methods can raise OSError.
 
-    The first ``sent_bytes`` of the file are entries that need not be sent again.
+    The entries in the first ``sent_bytes`` bytes do not need to be resent.
     """
 
     def __init__(self, path: Path, flags: int) -> None:
-        """Open the file, with these flags of ``os.open`` added. The caller must :meth:`lock` it."""
+        """Open the file with additional ``os.open`` flags. The caller must :meth:`lock` it."""
         self.path = path
         self.sent_bytes = 0
-        # A forked child inherits the descriptor, and with it the lock. Unless the child closes it, nobody could take
-        # the file over after this process has ended. So no fork may happen before that is arranged.
+        # A forked child inherits the descriptor and its lock. Unless the child closes it, no other process can take
+        # over the file when this one exits, so block forks until the cleanup is registered.
         with os_fork.NO_FORK:
             descriptor = os.open(path, flags | os.O_RDWR | os.O_APPEND | os.O_NOFOLLOW | os.O_NONBLOCK, 0o600)
-            self._file = io.FileIO(descriptor, "r+")  # os.fdopen imports, which fails while the interpreter shuts down
+            self._file = io.FileIO(descriptor, "r+")  # os.fdopen does an import, which fails at interpreter shutdown
             os_fork.reset_in_child(self, SpoolFile.close)
 
     @classmethod
     def create(cls, directory: Path) -> Self:
-        """Create a file. Its name sorts after those of older files."""
+        """Create and lock a new file. File names sort by creation time."""
         while True:
             file = cls(directory / f"{PROCESS_IDS.one()}{SUFFIX}", os.O_CREAT | os.O_EXCL)
-            if file.lock():  # otherwise another process was faster, and deletes it as an empty file
+            if file.lock():  # otherwise another process locked it first and will delete it as empty
                 sync_directory(directory)
                 return file
 
     @classmethod
     def take_over(cls, path: Path) -> Self | None:
-        """Lock and return the file if its process has ended.
+        """Lock and return the file if its process has exited.
 
-        A file of another user is left alone: its entries must not be posted with this process's credentials.
+        Files owned by other users are skipped, because their entries must not be posted with our credentials.
         """
-        with suppress(FileNotFoundError):  # another process has sent it
+        with suppress(FileNotFoundError):  # another process already sent and deleted it
             info = path.lstat()
             if info.st_uid == os.geteuid() and stat.S_ISREG(info.st_mode):
                 file = cls(path, flags=0)
@@ -124,7 +124,7 @@ class SpoolFile:
         return os.fstat(self._file.fileno()).st_size
 
     def append(self, data: bytes) -> None:
-        """Append entries and sync them to disk. After an error, the file is as it was."""
+        """Append entries and sync them to disk. On error, the append is rolled back."""
         before = self.size_bytes
         try:
             while data:
@@ -140,13 +140,13 @@ class SpoolFile:
         return os.pread(self._file.fileno(), at_most_bytes, self.sent_bytes)
 
     def next_lines(self) -> list[bytes]:
-        """Return the next entries to send: about READ_BYTES, or one that is larger.
+        """Return the next entries to send: about READ_BYTES in total, or more if the first entry is larger.
 
-        A last line without its end is left out. Its process died while it wrote, so the logging call never returned.
+        An unterminated last line is ignored. Its process died mid-write, so the logging call never returned.
         """
         read_bytes = READ_BYTES
         data = self.unsent(read_bytes)
-        while b"\n" not in data and len(data) == read_bytes:  # the first entry is larger
+        while b"\n" not in data and len(data) == read_bytes:  # the first entry is longer than the read size
             read_bytes *= 2
             data = self.unsent(read_bytes)
         complete_lines = data.split(b"\n")[:-1]
@@ -170,14 +170,14 @@ class SpoolFile:
 
 
 class Spool:
-    """The file of this process. The first entry creates it. The methods are thread-safe, and raise OSError."""
+    """This process's spool file, created on the first write. Methods are thread-safe and can raise OSError."""
 
     def __init__(self, directory: Path, max_bytes: int) -> None:
         self.directory = directory
         self._max_bytes = max_bytes
         self._lock = threads.RLock()
         self._file: SpoolFile | None = None  # created by the first write
-        self.has_unsent = False  # entries wait to be sent; it keeps its value after close()
+        self.has_unsent = False  # remains valid after close()
 
     def append(self, message: LogMessage) -> None:
         """Write the message to disk. Raises SpoolError if the file is full."""
@@ -200,7 +200,7 @@ class Spool:
             return self._file.next_lines() if self._file else []
 
     def mark_sent(self, size_bytes: int) -> None:
-        """Note that the next entries were sent, and free their space if that is cheap."""
+        """Mark the next ``size_bytes`` as sent, and reclaim the space if that is cheap."""
         with self._lock:
             if (file := self._file) is None:
                 return
@@ -210,13 +210,13 @@ class Spool:
             if not unsent_bytes:
                 file.clear()
             elif file.sent_bytes >= max(unsent_bytes, self._max_bytes // 4):
-                # The file of a busy program is never empty, so it would grow to its limit. Copy the rest to a new
-                # file, but only if that frees a good part of the limit, and at least as much as it copies.
-                with suppress(OSError):  # a full disk must not stop the sending
+                # A busy program's file is never empty, so it would eventually hit the limit. Compact it by copying the
+                # unsent entries to a new file, provided that frees a quarter of the limit and no less than it copies.
+                with suppress(OSError):  # keep sending even if the disk is full
                     self._replace(file, file.unsent(unsent_bytes))
 
     def _replace(self, old: SpoolFile, entries: bytes) -> None:
-        """Continue with a new file that has only these entries. The old one goes after they are on disk."""
+        """Switch to a new file containing only these entries. The old file is deleted once they are on disk."""
         new = SpoolFile.create(self.directory)
         try:
             new.append(entries)
@@ -227,7 +227,7 @@ class Spool:
         old.delete()
 
     def close(self) -> None:
-        """Leave the file to another process, or delete it if it is empty."""
+        """Release the file for another process to send, or delete it if it is empty."""
         with self._lock:
             file = self._file
             self._file = None

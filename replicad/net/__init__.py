@@ -1,1 +1,1 @@
-"""Sockets, the event loop and gRPC, for clients and nodes."""
+"""Socket, event loop and gRPC utilities shared by clients and nodes."""

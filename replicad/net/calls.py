@@ -1,4 +1,4 @@
-"""Distinguish the cancellation of a task from the end of a gRPC call."""
+"""Distinguish task cancellation from the termination of a gRPC call."""
 
 from __future__ import annotations
 
@@ -14,20 +14,20 @@ class StreamingCall(Protocol):
 
 
 def is_cancelled() -> bool:
-    """Return whether this task is being cancelled.
+    """Return whether the current task is being canceled.
 
-    A gRPC call that ends on our side, by ``cancel()`` or because its channel was closed, also raises CancelledError in
-    the task that waits for it. Then this is False.
+    A gRPC call that is terminated locally, by ``cancel()`` or by closing its channel, also raises CancelledError in the
+    awaiting task. In that case this returns False.
     """
     task = asyncio.current_task()
     return task is not None and task.cancelling() > 0
 
 
 async def next_message(call: StreamingCall) -> object:
-    """Return the next message of a call. Raises CancelledError whenever this task is cancelled.
+    """Return the call's next message, always raising CancelledError if the current task is canceled.
 
-    gRPC (as of 1.83) swallows a cancellation that arrives while the call is ending. It returns EOF or raises the
-    call's error instead, so the task would keep running.
+    gRPC (as of 1.83) swallows a cancellation that arrives while the call is finishing. It returns EOF or raises the
+    call's error instead, which would leave the task running.
     """
     try:
         message = await call.read()

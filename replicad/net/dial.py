@@ -1,14 +1,14 @@
-"""Connect a gRPC channel to HOST:PORT, for nodes, the client library and the commands.
+"""Connect a gRPC channel to HOST:PORT. Used by nodes, the client library and the CLI.
 
-Names are resolved by getaddrinfo, and gRPC gets IP addresses only. gRPC's own resolver ignores nsswitch.conf, and waits
-more than a minute for DNS if /etc/hosts has no IPv6 address for a name. Its other resolver can only be chosen for a
-whole process before gRPC is imported, which a library cannot do.
+We resolve names with getaddrinfo and pass only IP addresses to gRPC. Its default resolver ignores nsswitch.conf, and
+waits over a minute for DNS if /etc/hosts has no IPv6 address for a name. The alternative resolver must be selected
+process-wide before gRPC is imported, which a library cannot do.
 
-A connection takes two steps:
+Connecting takes two steps:
 
-1. :func:`resolve` finds the host's IP addresses. The lookup runs in a thread, and concurrent callers share it.
-2. :func:`first_success` tries these addresses with a short delay between them, and keeps the first connection ("Happy
-   Eyeballs", RFC 8305). So an address that does not answer costs little time.
+1. :func:`resolve` looks up the host's IP addresses in a thread. Concurrent callers share the lookup.
+2. :func:`first_success` starts staggered attempts to these addresses and keeps the first connection ("Happy Eyeballs",
+   RFC 8305), so an unresponsive address adds little delay.
 """
 
 from __future__ import annotations
@@ -31,13 +31,13 @@ from replicad.net.os_fork import never_free
 from replicad.net.tls_errors import explain
 from replicad.wire import rpcs
 
-STAGGER_S = 0.25  # after this time the next address is tried as well (RFC 8305, section 5)
-FRESH_ANSWER_S = 0.25  # the longest wait for the resolver if it has answered before
-# The resolver asks at most three nameservers, and waits 5 s for each dead one: resolv.conf(5). This is enough for two
-# dead ones, and leaves 2 s for the answer of the third.
+STAGGER_S = 0.25  # delay before trying the next address in parallel (RFC 8305, section 5)
+FRESH_LOOKUP_S = 0.25  # how long to wait for the resolver before using a cached result
+# The resolver tries up to three nameservers and waits 5 s for each dead one; see resolv.conf(5). This allows for two
+# dead nameservers plus 2 s for the third to respond.
 RESOLVER_S = 12.0
 
-_PROBE_S = 1.0  # timeout of the call in Dial._raise_reason; without a connection, that call fails at once
+_PROBE_S = 1.0  # timeout for the probe in Dial._raise_reason, which fails immediately if there is no connection
 
 #: As in "failed to connect to all addresses; last error: UNKNOWN: ipv4:127.0.0.1:1: Failed to connect to remote host: "
 _GRPC_CONNECT = re.compile(
@@ -48,19 +48,19 @@ _GRPC_CONNECT = re.compile(
 _GRPC_HANDSHAKE_TIMEOUT = re.compile(r"Handshake read failed \(FD Shutdown.*")
 
 _OPTIONS: tuple[tuple[str, int | str], ...] = (
-    ("grpc.enable_http_proxy", 0),  # nodes are always dialled directly
+    ("grpc.enable_http_proxy", 0),  # always connect to nodes directly
     ("grpc.max_receive_message_length", -1),  # no limit here: the sender limits its messages
     ("grpc.max_send_message_length", -1),
-    ("grpc.use_local_subchannel_pool", 1),  # a new channel dials at once, with no backoff from another one
-    ("grpc.keepalive_time_ms", 10_000),  # detects a peer that vanished
+    ("grpc.use_local_subchannel_pool", 1),  # don't inherit another channel's reconnect backoff
+    ("grpc.keepalive_time_ms", 10_000),  # detects dead peers
     ("grpc.keepalive_timeout_ms", 5_000),
 )
 
 _Result = TypeVar("_Result")
 
-# Both are by host. They need no limit: hosts come from the configuration and from the nodes, so there are few.
-_lookups: dict[str, Future[list[str]]] = {}  # the latest lookup, which may still run
-_answers: dict[str, list[str]] = {}  # the IP addresses from the latest lookup that succeeded
+# Both are keyed by host. They need no size limit, because the few hosts come from the configuration and the nodes.
+_lookups: dict[str, Future[list[str]]] = {}  # the latest lookup, possibly still running
+_cached_addresses: dict[str, list[str]] = {}  # the result of the last successful lookup
 
 
 class _WrongPortError(ConnectionError):
@@ -68,12 +68,12 @@ class _WrongPortError(ConnectionError):
 
 
 class Dial:
-    """One attempt to connect to HOST:PORT.
+    """A single attempt to connect to HOST:PORT.
 
     Attributes:
-        obstacle: Why there is no connection yet; "" once there is one. It is set before each step, so that a caller
-            who stops waiting can report which step got no answer.
-        is_wrong_port: Whether the attempt has failed because the port serves another protocol.
+        obstacle: Why there is no connection yet, or "" once connected. It is set before each step, so that a caller
+            that times out can report which step stalled.
+        is_wrong_port: Whether the attempt failed because the port serves another protocol.
     """
 
     def __init__(
@@ -85,31 +85,31 @@ class Dial:
         shows_certificate: bool = False,
         options: Sequence[tuple[str, int | str]] = (),
     ) -> None:
-        """Prepare the attempt; :meth:`connect` makes it.
+        """Prepare the attempt. Call :meth:`connect` to run it.
 
         Args:
             address: HOST:PORT.
-            name: The name that the server's certificate must have; "" for the host of the address.
-            credentials: None for a connection without TLS.
-            shows_certificate: Whether the credentials include a client certificate. This helps to explain a failure.
-            options: Further options of the gRPC channel.
+            name: The name expected in the server's certificate, or "" to use the host from ``address``.
+            credentials: The TLS credentials, or None for a plaintext connection.
+            shows_certificate: Whether the credentials include a client certificate. Used to diagnose failures.
+            options: Additional gRPC channel options.
         """
         self._address = address
         self._credentials = credentials
         self._shows_certificate = shows_certificate
         if not name and (endpoint := split_address(address)):
-            # gRPC compares IP addresses in certificates as text, so their spelling matters.
+            # gRPC compares IP addresses in certificates as strings, so use the canonical form.
             name = join_address(canonical_host(endpoint.host), endpoint.port)
-        # gRPC connects to an IP address, and learns from this option which name to expect.
+        # gRPC sees only the IP address, so this option supplies the name to verify.
         self._options = (*_OPTIONS, *options, ("grpc.default_authority", name or address))
-        self.obstacle = unresolved(address, "no answer")
+        self.obstacle = unresolved(address, "no response")
         self.is_wrong_port = False
 
     async def connect(self) -> aio.Channel:
         """Return a connected channel. Raises ConnectionError with the reason."""
         try:
             targets = await resolve(self._address)
-            self.obstacle = f"{self._address}: no answer to a connection attempt"
+            self.obstacle = f"{self._address}: no response to the connection attempt"
             channel = await self._connect_to_any(targets)
         except ConnectionError as exc:
             self.obstacle = str(exc)
@@ -119,7 +119,7 @@ class Dial:
         return channel
 
     async def _connect_to_any(self, targets: Sequence[str]) -> aio.Channel:
-        """Return the channel of the IP:PORT that connects first. Close any other that connects at the same moment."""
+        """Return a channel to the first IP:PORT that connects, closing any others that connect simultaneously."""
         unused: list[aio.Channel] = []
 
         async def attempt(target: str) -> aio.Channel:
@@ -155,26 +155,26 @@ class Dial:
         return channel
 
     async def _raise_reason(self, channel: aio.Channel) -> None:
-        """Raise ConnectionError with the reason why the channel has no connection; return if it has one by now."""
+        """Raise ConnectionError explaining why the channel is not connected. Return if it has since connected."""
         probe: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(rpcs.HEALTH_CHECK.path)
         try:
-            await never_free(probe(b"", timeout=_PROBE_S))  # gRPC gives the reason only to a call
+            await never_free(probe(b"", timeout=_PROBE_S))  # gRPC exposes the reason only through a failed RPC
         except aio.AioRpcError as exc:
             if exc.code() is not grpc.StatusCode.UNAVAILABLE:
                 return
             details = exc.details() or exc.code().name
             failure = explain(details, secure=self._credentials is not None, certificate=self._shows_certificate)
             if failure is not None and failure.is_wrong_port:
-                # gRPC's own text is left out, because it would point the user at the certificates.
+                # Omit gRPC's message, which would wrongly suggest a certificate problem.
                 raise _WrongPortError(f"{self._address}: {failure.meaning}") from exc
             reason = plain(details) if failure is None else f"{failure.meaning} ({details})"
             raise ConnectionError(f"{self._address}: {reason}") from exc
 
 
 async def try_connect(targets: Sequence[str], timeout_s: float) -> None:
-    """Open a TCP connection to one of these IP:PORT, and close it. Raises OSError, which includes TimeoutError.
+    """Open and close a TCP connection to any of the IP:PORT targets. Raises OSError, including TimeoutError.
 
-    Nodes use it to watch each other's ports, and ``doctor`` to probe them. It needs no credentials.
+    Nodes use this to monitor each other's ports, and ``doctor`` uses it to probe them. No credentials are needed.
     """
 
     async def connect(target: str) -> None:
@@ -186,17 +186,17 @@ async def try_connect(targets: Sequence[str], timeout_s: float) -> None:
 
 
 def plain(details: str) -> str:
-    """Return gRPC's text of a failed call, with plain words in place of its long prefix for a failed connection."""
+    """Simplify a gRPC error message by replacing its connection failure boilerplate with plain language."""
     details = _GRPC_HANDSHAKE_TIMEOUT.sub("the TLS handshake timed out", details)
     return _GRPC_CONNECT.sub("cannot be reached: ", details)
 
 
-async def resolve(address: str, *, fresh_answer_s: float = FRESH_ANSWER_S) -> list[str]:
-    """Return IP:PORT for each IP address of HOST:PORT, in the system's order of preference.
+async def resolve(address: str, *, fresh_lookup_s: float = FRESH_LOOKUP_S) -> list[str]:
+    """Resolve HOST:PORT to a list of IP:PORT targets, in the system's order of preference.
 
-    Each call asks the resolver. If that takes more than ``fresh_answer_s``, or its nameservers are down, the call
-    returns the previous answer, and a later call gets the new one. So a dead nameserver delays only the first
-    connection to a host.
+    Every call queries the resolver. If that takes longer than ``fresh_lookup_s`` or the nameservers are down, the
+    cached result is returned, and any new result is saved for later calls. A dead nameserver therefore delays only the
+    first connection to a host.
 
     Raises:
         ConnectionError: The name does not resolve.
@@ -204,45 +204,45 @@ async def resolve(address: str, *, fresh_answer_s: float = FRESH_ANSWER_S) -> li
     host, port = _split(address)
     try:
         lookup = asyncio.wrap_future(_lookup(host))
-        # We may stop waiting before the lookup fails. Unless its error is fetched, asyncio would log it.
+        # The lookup may fail after we stop waiting. Retrieve its exception so that asyncio does not log it.
         lookup.add_done_callback(asyncio.Future.exception)
-        await asyncio.wait([lookup], timeout=fresh_answer_s if host in _answers else None)
-        ip_addresses = _answers.get(host)
+        await asyncio.wait([lookup], timeout=fresh_lookup_s if host in _cached_addresses else None)
+        ip_addresses = _cached_addresses.get(host)
         if not ip_addresses:
-            ip_addresses = await asyncio.shield(lookup)  # raises the error of the lookup
-    except (OSError, RuntimeError) as exc:  # RuntimeError: the system allows no more threads
+            ip_addresses = await asyncio.shield(lookup)  # propagates the lookup's error
+    except (OSError, RuntimeError) as exc:  # RuntimeError: thread limit reached
         reason = exc.strerror if isinstance(exc, OSError) and exc.strerror else str(exc)
         raise ConnectionError(unresolved(address, reason)) from exc
     return [join_address(ip_address, port) for ip_address in ip_addresses]
 
 
-async def resolve_patiently(address: str) -> list[str]:
-    """Return the result of :func:`resolve`, if it comes within RESOLVER_S. Raises ConnectionError.
+async def resolve_with_timeout(address: str) -> list[str]:
+    """Like :func:`resolve`, but time out after RESOLVER_S. Raises ConnectionError.
 
-    That is patient enough to outlast two dead nameservers. It is for callers without a timeout for this step, because
-    :func:`resolve` itself waits for a host's first answer without a limit.
+    This is long enough to get past two dead nameservers. Use it if the caller sets no timeout, because :func:`resolve`
+    waits indefinitely for a host's first lookup.
     """
     try:
         return await asyncio.wait_for(resolve(address), RESOLVER_S)
     except TimeoutError:
-        raise ConnectionError(unresolved(address, "no answer")) from None
+        raise ConnectionError(unresolved(address, "no response")) from None
 
 
 def _lookup(host: str) -> Future[list[str]]:
-    """Return the lookup of the host that is running, or start one."""
+    """Return the lookup in progress for the host, starting one if necessary."""
     lookup = _lookups.get(host)
     if lookup is None or lookup.done():
         lookup = Future()
-        lookup.set_running_or_notify_cancel()  # callers share it, so none may cancel it
-        # In its own thread: with a dead nameserver it takes long, and must block neither the end of the program nor the
-        # event loop's threads.
-        Thread(target=_ask_resolver, args=(host, lookup), name="resolve", daemon=True).start()
+        lookup.set_running_or_notify_cancel()  # prevent cancellation, since callers share it
+        # Use a dedicated daemon thread, so that a dead nameserver neither delays program exit nor ties up the event
+        # loop's executor.
+        Thread(target=_query_resolver, args=(host, lookup), name="resolve", daemon=True).start()
         _lookups[host] = lookup
     return lookup
 
 
-def _ask_resolver(host: str, lookup: Future[list[str]]) -> None:
-    """Ask the system's resolver, which blocks. Store the answer in ``_answers``, and then complete ``lookup``."""
+def _query_resolver(host: str, lookup: Future[list[str]]) -> None:
+    """Query the blocking system resolver, cache the result and then complete ``lookup``."""
     numeric = socket.NI_NUMERICHOST | socket.NI_NUMERICSERV
     ip_addresses: list[str] = []
     try:
@@ -251,23 +251,23 @@ def _ask_resolver(host: str, lookup: Future[list[str]]) -> None:
             ip_address, _ = socket.getnameinfo(socket_address, numeric)  # keeps the scope of a link-local address
             if ip_address not in ip_addresses:
                 ip_addresses.append(ip_address)
-    except Exception as exc:  # whatever has failed, the callers must not wait forever
+    except Exception as exc:  # callers must not wait forever, whatever the error
         are_nameservers_down = getattr(exc, "errno", None) == socket.EAI_AGAIN
         if not are_nameservers_down:
-            _answers.pop(host, None)  # the name may no longer exist
+            _cached_addresses.pop(host, None)  # the name may no longer exist
         lookup.set_exception(exc)
     else:
-        _answers[host] = ip_addresses
+        _cached_addresses[host] = ip_addresses
         lookup.set_result(ip_addresses)
 
 
-def forget_answers() -> None:
-    """Forget all lookups and their answers. A forked child does not have the threads of the lookups."""
+def clear_lookups() -> None:
+    """Discard all lookups and cached results. Needed after a fork, which the lookup threads do not survive."""
     _lookups.clear()
-    _answers.clear()
+    _cached_addresses.clear()
 
 
-os.register_at_fork(after_in_child=forget_answers)
+os.register_at_fork(after_in_child=clear_lookups)
 
 
 def _split(address: str) -> tuple[str, int]:
@@ -284,10 +284,10 @@ def unresolved(address: str, reason: str) -> str:
 
 
 async def first_success(attempts: Sequence[Callable[[], Coroutine[Any, Any, _Result]]]) -> _Result:
-    """Return the result of the attempt that succeeds first, and cancel the others.
+    """Return the result of the first attempt to succeed, and cancel the others.
 
-    Each attempt begins when the one before it has failed or has taken STAGGER_S. Raises the first one's exception if
-    all fail.
+    Each attempt starts once the previous one has failed or has run for STAGGER_S. If all fail, the first attempt's
+    exception is raised.
     """
     tasks: list[asyncio.Task[_Result]] = []
     not_started = list(attempts)

@@ -1,6 +1,6 @@
-"""The event loop of the daemon and the benchmarks: uvloop, or asyncio's own loop if uvloop is not installed.
+"""The event loop for the daemon and benchmarks: uvloop if it is installed, otherwise asyncio's default.
 
-uvloop needs less processor time (docs/understand/adr/0028). It can be missing while packages are upgraded.
+uvloop uses less CPU (docs/understand/adr/0028), but may be missing during a package upgrade.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ except ModuleNotFoundError:
 
 T = TypeVar("T")
 
-#: uvloop's clock and timers count whole milliseconds: a timer set for less may fire at once.
+#: uvloop's clock and timers have millisecond resolution, so a shorter timer may fire immediately.
 TICK_S = 0.001
 
 

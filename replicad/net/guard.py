@@ -1,14 +1,12 @@
-"""Slow down the guessing of tokens, and log failed authentications (docs/understand/adr/0020).
+"""Throttle token guessing and log failed authentications (docs/understand/adr/0020).
 
-The first failures of an address are answered at once. After those, each answer waits twice as long as the one before. A
-delay alone would not slow down parallel guesses. So while many answers to an address wait, it is *locked out*: its
-calls get 429, and their tokens are not even checked. A connection that has shown a valid token is *trusted* and exempt,
-so that an attacker at the same address cannot cut it off.
+The first few failures from an address get an immediate response. After that, responses are delayed, and the delay
+doubles each time. Delays alone would not slow down parallel guessing, so an address with too many delayed responses is
+locked out: its requests get 429 without their tokens being checked. Connections that have presented a valid token are
+trusted and exempt, so that an attacker at the same address cannot cut them off.
 
-A *peer* is gRPC's name for one connection, such as ``ipv4:192.0.2.1:40000``. Strangers can create any number of them,
-so every table by peer or address has a limit.
-
-A *principal* is the named caller to whom a token belongs.
+``peer`` is gRPC's identifier for a connection, such as ``ipv4:192.0.2.1:40000``. Unauthenticated clients can create any
+number of connections, so every table keyed by peer or address is bounded.
 """
 
 from __future__ import annotations
@@ -27,32 +25,32 @@ from replicad.errors import ErrorVariant, RateLimited
 from replicad.process.logger import Logger
 from replicad.security.roles import LoginRejected
 
-# The limits of an installed node. The gateway applies them too, and must stay within them.
+# A production node's limits. The gateway enforces the same limits and must stay within them itself.
 AUTH_FAILURES = Tuning().auth_failures
 AUTH_WAITING = Tuning().auth_waiting
 AUTH_DELAY_S = Tuning().auth_delay_s
 FIRST_DELAY_S = Tuning().auth_first_delay_s
-FORGET_S = 60.0  # after this time without a failure an address starts from zero
-WAITING = 1024  # delayed answers at a time, of all addresses: about 30 KiB of memory each
-ADDRESSES = 4096  # addresses whose failures are remembered
-TRUSTED = 4096  # connections that have presented a valid token and are not limited
-_MAX_DOUBLINGS = 30  # without a limit, the power would overflow a float after many failures
+FORGET_S = 60.0  # an address's failure count resets after this long without a failure
+WAITING = 1024  # maximum delayed responses across all addresses; each uses about 30 KiB
+ADDRESSES = 4096  # maximum number of addresses tracked
+TRUSTED = 4096  # maximum number of trusted connections tracked
+_MAX_DOUBLINGS = 30  # prevents float overflow after many failures
 
-LOCKED_OUT = "too many failed authentications from this address; only connections with a valid token go on"
+LOCKED_OUT = "too many failed authentications from this address; only already authenticated connections are served"
 
 
 @dataclass(slots=True)
 class _Failures:
-    """The recent failures of one address."""
+    """Recent failures from one address."""
 
     count: int = 0
     latest_at: float = 0.0
 
 
 class Guard:
-    """The failures of all addresses.
+    """Tracks authentication failures by address.
 
-    Call :meth:`check` before you verify a token, and :meth:`succeeded` or :meth:`failed` afterwards.
+    Call :meth:`check` before verifying a token, and :meth:`succeeded` or :meth:`failed` afterwards.
     """
 
     def __init__(
@@ -65,14 +63,14 @@ class Guard:
         first_s: float = FIRST_DELAY_S,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
-        """Start without any failures.
+        """Configure the limits.
 
         Args:
-            free: The failures of an address that are answered at once.
-            waiting: The number of delayed answers to an address at which it is locked out.
-            longest_s: The longest delay.
-            log: Gets a warning for each failure.
-            first_s: The first delay. It doubles with each further failure.
+            free: The number of failures per address before responses are delayed.
+            waiting: The number of concurrently delayed responses that locks an address out.
+            longest_s: The maximum delay.
+            log: Receives a warning for each failure.
+            first_s: The initial delay, which doubles with each failure.
             clock: Returns the time in seconds.
         """
         self._free = free
@@ -81,25 +79,25 @@ class Guard:
         self._longest_s = longest_s
         self._log = log
         self._clock = clock
-        self._failures: OrderedDict[str, _Failures] = OrderedDict()  # by address, the least recent first
-        self._waiting: Counter[str] = Counter()  # the answers that are being delayed, by address
-        self.trusted: OrderedDict[str, str] = OrderedDict()  # the principal of each connection's last call
-        self.refused: Counter[str] = Counter()  # by reason, since the start
+        self._failures: OrderedDict[str, _Failures] = OrderedDict()  # by address, least recent first
+        self._waiting: Counter[str] = Counter()  # currently delayed responses, by address
+        self.trusted: OrderedDict[str, str] = OrderedDict()  # the principal last seen on each connection
+        self.rejected: Counter[str] = Counter()  # totals since startup, by reason
 
     def check(self, peer: str) -> None:
-        """Check whether a token from this peer may be verified. Raises RateLimited."""
+        """Raise RateLimited if the peer is locked out."""
         if not self._waiting or peer in self.trusted:
             return
         address = host_of(peer)
-        # If too many answers wait in total, every address with a failure is locked out, but no other one.
+        # Once the global limit is reached, lock out every address with a recorded failure, but no others.
         is_full = self._waiting.total() >= WAITING and address in self._failures
         if is_full or self._waiting[address] >= self._waiting_max:
             raise RateLimited(LOCKED_OUT, retry_after_s=1.0, variant=ErrorVariant.LOCKED_OUT)
 
     def has_failed(self, peer: str) -> bool:
-        """Return whether this peer's address has had a failure within FORGET_S.
+        """Return whether the peer's address has failed to authenticate in the last FORGET_S seconds.
 
-        The gateway checks the tokens of such addresses in a separate queue.
+        The gateway checks tokens from such addresses in a separate queue.
         """
         failures = self._failures.get(host_of(peer))
         return failures is not None and self._clock() - failures.latest_at <= FORGET_S
@@ -111,18 +109,18 @@ class Guard:
         if len(self.trusted) > TRUSTED:
             self.trusted.popitem(last=False)
 
-    async def failed(self, peer: str, refused: LoginRejected) -> None:
-        """Log a failure, and return when it may be answered."""
-        self.refused[refused.reason] += 1
+    async def failed(self, peer: str, rejection: LoginRejected) -> None:
+        """Log a failure and wait until the response may be sent."""
+        self.rejected[rejection.reason] += 1
         self.trusted.pop(peer, None)
         address = host_of(peer)
         delay_s = self._count_failure(address)
         self._log.warning(
             "unauthorized",
-            f"a call from {address} was refused: its token or certificate is {refused.reason}",
+            f"rejected a request from {address}: its token or certificate is {rejection.reason}",
             peer=address,
-            reason=refused.reason,
-            principal=refused.principal,
+            reason=rejection.reason,
+            principal=rejection.principal,
             delay_ms=int(delay_s * 1000),
         )
         if not delay_s:
@@ -136,7 +134,7 @@ class Guard:
                 del self._waiting[address]
 
     def _count_failure(self, address: str) -> float:
-        """Count a failure of this address, and return the seconds by which its answer is delayed."""
+        """Count a failure from this address and return the response delay in seconds."""
         now = self._clock()
         failures = self._failures.setdefault(address, _Failures())
         self._failures.move_to_end(address)
@@ -155,9 +153,9 @@ class Guard:
 
 @lru_cache(maxsize=ADDRESSES)
 def host_of(peer: str) -> str:
-    """Return the IP address in gRPC's name of a peer; for IPv6 its /64 network, which is usually one customer's.
+    """Return a gRPC peer's IP address or, for IPv6, its /64 network, which usually belongs to one customer.
 
-    For a peer without an IP address, return its kind, such as "unix".
+    For a non-IP peer, return its scheme, such as "unix".
     """
     address = ip_of(peer)
     if ":" in address and address != "::1":
@@ -167,11 +165,11 @@ def host_of(peer: str) -> str:
 
 @lru_cache(maxsize=ADDRESSES)
 def ip_of(peer: str) -> str:
-    """Return the whole IP address in gRPC's name of a peer, or else its kind."""
+    """Return a gRPC peer's full IP address, or its scheme if it has none."""
     kind, _, rest = peer.partition(":")
     if kind not in ("ipv4", "ipv6"):
         return kind
-    host, _, _port = unquote(rest).rpartition(":")  # gRPC may write the brackets of IPv6 as %5B and %5D
+    host, _, _port = unquote(rest).rpartition(":")  # gRPC may encode IPv6 brackets as %5B and %5D
     host, _, _scope = host.strip("[]").partition("%")
     try:
         address = ipaddress.ip_address(host)

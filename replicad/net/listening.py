@@ -1,4 +1,4 @@
-"""The node's listening sockets and its limit of open files."""
+"""Listening sockets and the open file limit."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ from contextlib import suppress
 from replicad.address import join_address
 from replicad.errors import BusyError
 
-OWN_FILES = 512  # file descriptors that are reserved for the log, links to other nodes, and gRPC itself
-BACKLOG = 1000  # connections that wait for accept() at an HTTP port
+OWN_FILES = 512  # file descriptors reserved for the log, links to other nodes and gRPC itself
+BACKLOG = 1000  # listen backlog for HTTP ports
 
-HELD_PORT_S = 70.0  # the longest wait while is_held(): a closed connection keeps its port for 60 s (TIME_WAIT)
+HELD_PORT_S = 70.0  # maximum wait for is_held() to clear; a closed connection holds its port for 60 s (TIME_WAIT)
 
 CHECK_INTERVAL_S = 1.0
 
@@ -24,29 +24,29 @@ _LISTEN = "0A"  # TCP_LISTEN in include/net/tcp_states.h
 
 
 def raise_file_limit() -> None:
-    """Raise the limit of open files as far as this process may; shells often set 1024."""
+    """Raise the soft open file limit, which shells often set to 1024, to the hard limit."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft != hard:
         resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
 
 
 def max_connections(sockets: int) -> int:
-    """Return the connection limit of each of the node's two gRPC ports.
+    """Return the connection limit for each of the node's two gRPC ports.
 
-    It is ``sockets``, the limit in the config, unless connections could then use up the file descriptors.
+    This is the configured ``sockets`` limit, reduced if necessary so that connections cannot exhaust file descriptors.
     """
     files, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    for_both_ports = max(files - OWN_FILES, files // 2)  # of a very low limit, only half is reserved
+    for_both_ports = max(files - OWN_FILES, files // 2)  # reserve at most half of a very low limit
     return min(sockets, for_both_ports // 2)
 
 
 def listening_socket(host: str, port: int, *, key: str) -> socket.socket:
-    """Return a socket that listens at the host's first address. Raises BusyError, which names the setting ``key``.
+    """Listen on the host's first address. Raises BusyError, citing ``key`` as the setting to change.
 
-    The host "::" means all addresses of both IP versions, also on a machine without IPv6.
+    The host "::" means all IPv4 and IPv6 addresses, and works even on a machine without IPv6.
     """
     if host == "::" and not socket.has_dualstack_ipv6():
-        host = "0.0.0.0"  # noqa: S104 - as asked
+        host = "0.0.0.0"  # noqa: S104 - the caller requested all addresses
     try:
         family, _, _, _, address = socket.getaddrinfo(host.encode(), port, type=socket.SOCK_STREAM)[0]
         server = socket.create_server(address, family=family, backlog=BACKLOG, dualstack_ipv6=host == "::")
@@ -57,9 +57,9 @@ def listening_socket(host: str, port: int, *, key: str) -> socket.socket:
 
 
 def bind_error(host: str, port: int) -> int:
-    """Return the errno that a server would get if it bound this address now, or 0 if it could.
+    """Try to bind the address and return the errno, or 0 on success.
 
-    The test socket never listens, so it does not keep a server from starting meanwhile.
+    The probe socket never listens, so it cannot prevent a server from starting at the same time.
     """
     try:
         family, kind, _, _, address = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0]
@@ -72,9 +72,9 @@ def bind_error(host: str, port: int) -> int:
 
 
 def is_held(host: str, port: int) -> bool:
-    """Return whether a port is in use although nobody listens on it.
+    """Return whether a port is in use even though nothing is listening on it.
 
-    Linux gives the ports from 32768 to 60999 to outgoing connections. Such a port usually becomes free again soon.
+    Linux assigns ports 32768 to 60999 to outgoing connections, which usually release them soon.
     """
     if bind_error(host, port) != errno.EADDRINUSE:
         return False
@@ -97,13 +97,13 @@ async def watch_file_descriptors(report: Callable[[str], None]) -> None:
 
 
 def _listening_ports() -> Iterator[int]:
-    """Yield the TCP ports on which any process of this host listens. proc_pid_net(5) describes the tables."""
+    """Yield all listening TCP ports on this host. See proc_pid_net(5) for the table format."""
     for name in ("tcp", "tcp6"):
         with suppress(FileNotFoundError, PermissionError), open(f"/proc/self/net/{name}", encoding="ascii") as table:  # noqa: PTH123
-            next(table)  # the heading
+            next(table)  # skip the header
             for line in table:
                 _, local, _, state, *_ = line.split()
                 if state != _LISTEN:
-                    break  # listening sockets come first: tcp_seq_next() in net/ipv4/tcp_ipv4.c of Linux
+                    break  # listening sockets come first; see tcp_seq_next() in Linux's net/ipv4/tcp_ipv4.c
                 _, _, port_hex = local.rpartition(":")  # ADDRESS:PORT
                 yield int(port_hex, 16)

@@ -1,8 +1,8 @@
-"""Bound the memory for records that were read but not yet sent.
+"""Limit the memory used by records that have been read but not yet sent.
 
-Each principal (a caller with a name) has its own quota, so a client that does not read its responses only blocks calls
-of its own principal. Each call has a :class:`Share` of that quota. It takes an estimate before it reads, corrects it
-when it knows the real size, and gives the bytes back when they are sent.
+Each principal has a separate quota, so a client that stops reading its responses blocks only that principal's requests.
+Each request holds a :class:`Share` of the quota. It reserves an estimate before reading, adjusts the reservation once
+the actual size is known, and releases it after sending.
 """
 
 from __future__ import annotations
@@ -12,32 +12,32 @@ from weakref import WeakValueDictionary
 
 
 class Memory:
-    """The memory that all calls of one principal hold."""
+    """The total memory held by one principal's requests."""
 
     def __init__(self) -> None:
         self.held_bytes = 0
-        self.lock = asyncio.Lock()  # serves waiting calls in order
-        self.changed = asyncio.Event()  # wakes the first waiting call, which holds the lock
+        self.lock = asyncio.Lock()  # serves waiting requests in FIFO order
+        self.changed = asyncio.Event()  # wakes the first waiter, which holds the lock
 
 
 class Quota:
-    """Limits the memory of each principal's calls to ``limit_bytes``, unless a single call needs more.
+    """Limits each principal's requests to ``limit_bytes`` of memory in total, unless a single request needs more.
 
-    Waiting calls are served in order, and never wait for another principal.
+    Waiting requests are served in FIFO order and never wait for another principal.
     """
 
     def __init__(self, limit_bytes: int) -> None:
         self._limit_bytes = limit_bytes
-        # An entry disappears with the last share that refers to it.
+        # An entry is removed when the last share that refers to it is freed.
         self._principals = WeakValueDictionary[str, Memory]()
 
     def share(self, name: str) -> Share:
-        """Return the share of a new call of the principal ``name``. Close it when the call ends."""
+        """Create a share for a new request by the named principal. Close it when the request finishes."""
         return Share(name, self._principals.setdefault(name, Memory()), self._limit_bytes)
 
 
 class Share:
-    """The memory that one call holds."""
+    """The memory held by one request."""
 
     def __init__(self, principal: str, memory: Memory, limit_bytes: int) -> None:
         self.principal = principal
@@ -47,26 +47,26 @@ class Share:
         self._closed = False
 
     async def take(self, size_bytes: int) -> None:
-        """Wait for ``size_bytes`` of the quota. Raises CancelledError if the call has ended."""
+        """Reserve ``size_bytes``, waiting if necessary. Raises CancelledError if the share is closed."""
         memory = self._memory
         async with memory.lock:
-            # If nothing is held, any size is granted. A call that needs more than the limit would wait forever.
+            # Grant any size when nothing is held; otherwise a request larger than the limit would wait forever.
             while memory.held_bytes and memory.held_bytes + size_bytes > self._limit_bytes and not self._closed:
                 memory.changed.clear()
                 await memory.changed.wait()
             if self._closed:
                 raise asyncio.CancelledError
-            # A negative size takes the bytes.
+            # Releasing a negative size reserves the bytes.
             self.give(-size_bytes)
 
     def give(self, size_bytes: int) -> None:
-        """Return ``size_bytes`` to the quota; a negative number takes more without waiting."""
+        """Release ``size_bytes`` to the quota. A negative size reserves more without waiting."""
         if not self._closed:
             self.held_bytes -= size_bytes
             self._memory.held_bytes -= size_bytes
             self._memory.changed.set()
 
     def close(self) -> None:
-        """Return all that the share holds."""
+        """Release everything that the share holds."""
         self.give(self.held_bytes)
         self._closed = True

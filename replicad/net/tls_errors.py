@@ -1,7 +1,7 @@
-"""Find out why a TLS connection has failed, and what the user can do about it. Nothing here does I/O.
+"""Diagnose failed TLS connections and suggest a remedy. This module performs no I/O.
 
-gRPC reports every failed connection with the status UNAVAILABLE. The cause is only in a text, which comes from its C
-core or from OpenSSL, and differs between their releases. So this module has no choice but to match those texts.
+gRPC reports every connection failure as UNAVAILABLE. The cause appears only in the error message, which comes from
+gRPC's C core or OpenSSL and varies between releases, so string matching is the only option.
 """
 
 from __future__ import annotations
@@ -10,41 +10,42 @@ from enum import Enum
 
 
 class TlsFailure(Enum):
-    """Why a connection to a server has failed: the ``meaning`` for an error message, and the ``remedy`` of a client."""
+    """A cause of connection failure, with its description (``meaning``) and advice for the client (``remedy``)."""
 
     WRONG_NAME = (
-        "its certificate is not valid for the name that was dialled",
-        "pass as --address one of the names in the node's certificate",
+        "its certificate is not valid for the requested name",
+        "set --address to one of the names in the node's certificate",
     )
     EXPIRED = (
         "its certificate has expired",
-        "renew the node's certificate: replicad-cli pki renew, or with your own CA",
+        "renew the node's certificate with `replicad-cli pki renew` or your own CA",
     )
     UNTRUSTED = (
         "its certificate is not from a CA in the bundle, or has expired",
-        "pass the CA bundle of these nodes: --ca FILE or REPLICAD_CA",
+        "pass the CA bundle for these nodes: --ca FILE or REPLICAD_CA",
     )
     PORT_WITHOUT_TLS = (
-        "the port does not use TLS; if it is the HTTP gateway's, use the address of a node",
+        "the port does not use TLS; if this is the HTTP gateway, use a node's address instead",
         "correct --address, or omit --ca and unset REPLICAD_CA",
     )
     PORT_WITHOUT_GRPC = (
-        "the port does not serve gRPC; if it is the HTTP gateway's, use the address of a node",
-        "correct --address or REPLICAD_ADDRESS; the usual port of a node is 50052",
+        "the port does not serve gRPC; if this is the HTTP gateway, use a node's address instead",
+        "correct --address or REPLICAD_ADDRESS; nodes usually listen on port 50052",
     )
-    CERTIFICATE_REFUSED = (
-        "it ended the TLS handshake: it refuses our certificate (expired, or from an unknown CA),"
-        " or it is a proxy without a ready node",
+    CERTIFICATE_REJECTED = (
+        "the server aborted the TLS handshake: either it rejected our certificate (expired or from an unknown CA)"
+        " or it is a proxy with no ready node",
         "renew the client's certificate, and check that the nodes' `tls.ca` contains its CA",
     )
     CERTIFICATE_REQUIRED = (
-        "it ended the TLS handshake: it requires a client certificate, or it is a proxy without a ready node",
-        "pass --certificate and --key, or use the nodes' addresses for callers with a token; behind a proxy,"
-        " check that the nodes run",
+        "the server aborted the TLS handshake: either it requires a client certificate"
+        " or it is a proxy with no ready node",
+        "pass --certificate and --key, or use the node addresses that accept tokens; if you use a proxy,"
+        " check that the nodes are running",
     )
     TLS_REQUIRED = (
         "the node may require TLS: pass a CA",
-        "pass the nodes' CA bundle: --ca FILE or REPLICAD_CA; for a cluster of `replicad dev`: . replicad-dev/env",
+        "pass the nodes' CA bundle: --ca FILE or REPLICAD_CA; for a `replicad dev` cluster, run: . replicad-dev/env",
     )
 
     def __init__(self, meaning: str, remedy: str) -> None:
@@ -57,7 +58,7 @@ class TlsFailure(Enum):
         return self in (TlsFailure.PORT_WITHOUT_TLS, TlsFailure.PORT_WITHOUT_GRPC)
 
 
-#: The first match counts: the text for an expired certificate also says that its verification has failed.
+#: The first match wins, because the message for an expired certificate also mentions failed verification.
 _GRPC_TEXTS = {
     TlsFailure.WRONG_NAME: ("is not in peer certificate", "Hostname Verification"),
     TlsFailure.EXPIRED: ("certificate has expired",),
@@ -75,20 +76,20 @@ _GRPC_CONNECTING = "failed to connect to all addresses"
 
 
 def explain(details: str, *, secure: bool, certificate: bool) -> TlsFailure | None:
-    """Return the cause of a failed connection, or None if it is none of those in :class:`TlsFailure`.
+    """Classify a connection failure. Return None if it matches no :class:`TlsFailure`.
 
     Args:
-        details: The text of gRPC's error.
-        secure: Whether we connected with TLS.
-        certificate: Whether we showed a client certificate.
+        details: gRPC's error message.
+        secure: Whether the connection used TLS.
+        certificate: Whether we presented a client certificate.
     """
     for failure, texts in _GRPC_TEXTS.items():
         if any(text in details for text in texts):
             return failure
     if _GRPC_CONNECTING in details and any(text in details for text in _GRPC_CLOSED):
-        # The server has closed the connection without a reason. Probably it wants more than we have shown.
+        # The server closed the connection without explanation, probably because our credentials were insufficient.
         if certificate:
-            return TlsFailure.CERTIFICATE_REFUSED
+            return TlsFailure.CERTIFICATE_REJECTED
         if secure:
             return TlsFailure.CERTIFICATE_REQUIRED
         return TlsFailure.TLS_REQUIRED
@@ -96,10 +97,10 @@ def explain(details: str, *, secure: bool, certificate: bool) -> TlsFailure | No
 
 
 def remedy(message: str) -> str:
-    """Return the advice to print below an error message that quotes the meaning of a failure; otherwise "".
+    """Return the remedy for an error message that contains a failure's ``meaning``, or "" if there is none.
 
-    The client library passes on only the text of a failed connection, often as a part of another error. Use this for
-    advice only. Code that decides what to do gets the value from :class:`replicad.net.dial.Dial`.
+    The client library propagates connection failures only as strings, often embedded in other errors. Use this only to
+    display advice. Code that must act on the cause should get it from :class:`replicad.net.dial.Dial`.
     """
     for failure in TlsFailure:
         if failure.meaning in message:

@@ -1,9 +1,6 @@
-"""The known damage on this node's disk.
+"""Track known corruption on this node's disk.
 
-Readers and the scrub report it here. The scrub repairs it, and then clears it.
-
-The *scrub* is the regular check of all stored records. The *tree* is the stored Merkle tree, which can be computed
-again from the records.
+Readers and the scrub report corruption here, and the scrub clears each entry after repairing it.
 """
 
 from __future__ import annotations
@@ -15,14 +12,14 @@ from math import inf
 from replicad.errors import CorruptionError, DerivedDataCorruptionError, IdIndexCorruptionError, PromiseLostError
 from replicad.process.logger import Logger
 
-_NO_OFFSET = -1  # damage outside of any record
-_IN_IDS = -2  # damage in the index of ids
-_IN_STATE = -3  # damage in the stored promise and sizes
-_SCRUBS_FOR_DERIVED = 2  # one scrub repairs the tree or an index; the next one finds no fault, and clears the damage
+_NO_OFFSET = -1  # corruption outside any record
+_IN_IDS = -2  # corruption in the ID index
+_IN_STATE = -3  # corruption in the stored promise and sizes
+_SCRUBS_FOR_DERIVED = 2  # one scrub to repair the Merkle tree or an index, and a clean one to clear the entry
 
 
 class KnownCorruption:
-    """Tracks damage until it is repaired, and logs it once. ``noticed`` is set whenever new damage is found."""
+    """Tracks corruption until it is repaired, logging each fault once. Sets ``noticed`` on every new fault."""
 
     def __init__(self, *, log: Logger, changed: Callable[[], None]) -> None:
         """``changed`` is called when ``text`` changes."""
@@ -30,35 +27,35 @@ class KnownCorruption:
         self._changed = changed
         self._faults: dict[int, str] = {}  # the description of each fault, by offset
         self.noticed = asyncio.Event()
-        self.scrubs_needed = 0  # how many scrubs must run now, without waiting for their interval
+        self.scrubs_needed = 0  # number of scrubs to run immediately, regardless of the interval
 
     @property
     def offsets(self) -> list[int]:
-        """Return the offsets of the damaged records, as far as they are known."""
+        """Return the offsets of the records known to be corrupt."""
         return sorted(offset for offset in self._faults if offset >= 0)
 
     @property
     def in_ids(self) -> bool:
-        """Return whether the index of ids is damaged."""
+        """Return whether the ID index is corrupt."""
         return _IN_IDS in self._faults
 
     @property
     def in_state(self) -> bool:
-        """Return whether the stored promise and sizes are damaged."""
+        """Return whether the stored promise and sizes are corrupt."""
         return _IN_STATE in self._faults
 
     @property
     def is_repairable(self) -> bool:
-        """Return whether there is damage whose repair needs no scrub."""
+        """Return whether any known corruption can be repaired without a scrub."""
         return self.in_state or self.in_ids or bool(self.offsets)
 
     @property
     def text(self) -> str:
-        """Return a description for operators; "" if there is no damage."""
+        """Return a description for operators, or "" if no corruption is known."""
         if not self._faults:
             return ""
         first_offset = min(self._faults)
-        text = "damaged on disk"
+        text = "corruption on disk"
         if first_offset >= 0:
             text += f" at offset {first_offset}"
         text += f": {self._faults[first_offset]}"
@@ -67,40 +64,40 @@ class KnownCorruption:
         return text
 
     def found(self, fault: CorruptionError) -> None:
-        """Record damage that a read has found. Known damage is ignored."""
+        """Record corruption detected by a read, unless it is already known."""
         offset = _NO_OFFSET if fault.offset is None else fault.offset
         if isinstance(fault, IdIndexCorruptionError):
             offset = _IN_IDS
-        if isinstance(fault, PromiseLostError):  # its remedy is for a node that cannot start
+        if isinstance(fault, PromiseLostError):  # its remedy applies only to a node that cannot start
             offset = _IN_STATE
-            fault = CorruptionError("the stored promise of this node is damaged")
+            fault = CorruptionError("this node's stored promise is corrupt")
         if offset in self._faults:
             return
         self._faults[offset] = str(fault)
-        remedy = "the node replaces it with another node's copy if there is one"
+        remedy = "they will be repaired from another node if a copy is available"
         if isinstance(fault, DerivedDataCorruptionError):
             self.scrubs_needed = _SCRUBS_FOR_DERIVED
         if fault.offset is None:
             remedy = "if the scrub cannot repair it, stop the node and run `replicad-cli rebuild`"
-        text = f"{fault}; the node does not serve these records; {remedy}"
+        text = f"{fault}; the affected records are not served; {remedy}"
         if offset == _IN_IDS:
-            text = f"{fault}; posts and look-ups of its ids fail until the node has rebuilt it from its records"
+            text = f"{fault}; posts and lookups of the affected IDs will fail until the node has rebuilt the index"
         if offset == _IN_STATE:
-            text = f"{fault}; reads fail until the node has written it again from its memory"
+            text = f"{fault}; reads will fail until the node has rewritten it from memory"
         self._log.error("damaged", text, offset=fault.offset)
         self.noticed.set()
         self._changed()
 
     def clear_state(self) -> None:
-        """Clear the damage in the stored promise and sizes, after their repair."""
+        """Mark the stored promise and sizes as repaired."""
         self.clear(_IN_STATE, _IN_STATE + 1)
 
     def clear_ids(self) -> None:
-        """Clear the damage in the index of ids, after its repair."""
+        """Mark the ID index as repaired."""
         self.clear(_IN_IDS, _IN_IDS + 1)
 
     def clear(self, start: int = _NO_OFFSET, end: float = inf) -> None:
-        """Clear the damage at offsets ``start`` to ``end - 1``, or all that a clean scrub disproves."""
+        """Mark offsets ``start`` to ``end - 1`` as repaired. By default, clear everything that a scrub verifies."""
         remaining = {offset: text for offset, text in self._faults.items() if not start <= offset < end}
         if remaining != self._faults:
             self._faults = remaining

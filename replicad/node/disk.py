@@ -1,13 +1,10 @@
-"""Disk access off the event loop: one thread writes, a few threads read.
+"""Disk access off the event loop, with one writer thread and a small pool of reader threads.
 
-All public methods are called on the event loop, and callbacks run on it.
+All public methods are called on the event loop, and all callbacks run on it.
 
-The caller queues appends without waiting for the earlier ones. If one fails, those behind it no longer continue the
-log, and the caller may queue even more before it hears of the failure. So each append carries a *generation*. After a
-failure, the writing thread drops the rest of that generation. The event loop begins the next generation at the moment
-when it tells the caller.
-
-The *commit size* is the number of records that a majority has. A *principal* is a caller with a name and roles.
+Appends are pipelined. If one fails, the appends queued behind it would leave a gap in the log, and the caller may queue
+more before it learns of the failure. Each append therefore carries a *generation*. After a failure, the writer thread
+discards the rest of that generation, and the event loop starts a new one when it notifies the caller.
 """
 
 from __future__ import annotations
@@ -30,11 +27,11 @@ from replicad.net.fair_scheduling import FairScheduler, FairThreads
 from replicad.process.histogram import Histogram
 from replicad.storage.store import READ_THREADS, Store
 
-GROUP_BYTES = 8 << 20  # of bodies in one transaction; beyond this size, the cost of one more sync does not matter
+GROUP_BYTES = 8 << 20  # batch bytes per transaction; beyond this, the cost of an extra sync is negligible
 
 T = TypeVar("T")
 
-COMPUTE_THREADS = 4  # so many principals can have slow searches before others wait; each thread competes for the GIL
+COMPUTE_THREADS = 4  # how many principals can run slow searches concurrently; each thread competes for the GIL
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,27 +49,27 @@ class _Call:
     on_result: Callable[[Any], None]
 
 
-_END = _Call(lambda: None, lambda _: None)  # ends the writing thread
+_END = _Call(lambda: None, lambda _: None)  # stops the writer thread
 
 
 class _StallWatch:
-    """Measures how long a write has made no progress. The writing thread sets the public attributes."""
+    """Measures how long a write has been stalled. The writer thread sets the public attributes."""
 
     def __init__(self) -> None:
-        self.busy_since: float | None = None  # when the current write began; None between writes
-        self.cpu_clock: int | None = None  # the id of the thread's CPU clock, during a write that may be long
+        self.busy_since: float | None = None  # when the current write started; None between writes
+        self.cpu_clock: int | None = None  # the thread's CPU clock ID, set during potentially long writes
         self._cpu_s = 0.0  # the last reading of that clock
-        self._progress_at = 0.0  # when that reading was last seen to grow
+        self._progress_at = 0.0  # when that reading last increased
 
     def stalled_s(self) -> float:
-        # Each attribute is read only once, because the writing thread may change it at any time.
+        # Read each attribute only once, because the writer thread may change it at any time.
         since = self.busy_since
         cpu_clock = self.cpu_clock
         now = time.monotonic()
         if since is None:
             return 0.0
         if cpu_clock is not None:
-            with suppress(OSError):  # the thread has ended just now
+            with suppress(OSError):  # the thread has just exited
                 cpu_s = time.clock_gettime(cpu_clock)
                 if cpu_s > self._cpu_s:
                     self._cpu_s = cpu_s
@@ -82,11 +79,11 @@ class _StallWatch:
 
 
 class Disk:
-    """The store's writing thread and reading threads.
+    """The store's writer and reader threads.
 
-    1. Writes happen in the order of the calls; appends that wait together share a transaction.
-    2. After an append fails, the appends that were queued before the caller was notified are dropped.
-    3. Any error other than a full disk is fatal: nothing more is written.
+    1. Writes are performed in call order, and consecutive queued appends share a transaction.
+    2. After an append fails, all appends queued before the caller was notified are discarded.
+    3. Any error other than a full disk is fatal and stops all further writes.
     """
 
     def __init__(
@@ -98,15 +95,15 @@ class Disk:
         failed: Callable[[str, StoreState], None],
         fatal: Callable[[BaseException], None],
     ) -> None:
-        """Start the writing thread.
+        """Start the writer thread.
 
         Args:
-            store: The log on disk. :meth:`close` closes it.
-            loop: Runs the callbacks.
-            stored: Receives the size of the log and the commit size, once appends are on disk.
-            failed: Is called when the disk is too full for an append, and all behind it were dropped. It receives the
-                text of the error, and the state of the log on disk.
-            fatal: Receives an error after which the node must stop.
+            store: The on-disk log, which :meth:`close` closes.
+            loop: The event loop on which callbacks run.
+            stored: Called with the log size and commit size once appends are on disk.
+            failed: Called with the error message and the stored state when an append fails on a full disk. The appends
+                queued behind it are discarded.
+            fatal: Called with an error that requires the node to stop.
         """
         self._store = store
         self._loop = loop
@@ -114,38 +111,40 @@ class Disk:
         self._failed = failed
         self._fatal = fatal
         self._queue: SimpleQueue[_Append | _Call] = SimpleQueue()
-        self._generation = 0  # of appends that are queued now
-        self._dropped_generation = -1  # appends up to this generation are dropped; used by the writing thread only
+        self._generation = 0  # assigned to newly queued appends
+        self._dropped_generation = -1  # appends up to this generation are discarded; writer thread only
         self._stall = _StallWatch()
-        self._dead = False  # nothing more is written: there was a fatal error, or the loop is closed
-        # Metrics of appends. Only the writing thread changes them.
+        self._dead = False  # writes have stopped after a fatal error or because the loop is closed
+        # Append metrics, updated only by the writer thread.
         self.syncs = Histogram()
         self.written_bytes = 0
 
         self._readers = ThreadPoolExecutor(READ_THREADS, thread_name_prefix="replicad-read")
         self._fair_readers = FairThreads(self._readers)
-        self._computers = ThreadPoolExecutor(COMPUTE_THREADS, thread_name_prefix="replicad-compute")
-        self._fair_computers = FairThreads(self._computers)
-        self.turns = FairScheduler()  # shares the node's time fairly between principals
+        self._compute_pool = ThreadPoolExecutor(COMPUTE_THREADS, thread_name_prefix="replicad-compute")
+        self._fair_compute_pool = FairThreads(self._compute_pool)
+        self.turns = FairScheduler()  # shares CPU time fairly among principals
         self._writer = threading.Thread(target=self._run, name="replicad-write", daemon=True)
         self._writer.start()
 
     def append(self, append: Append, *, commit_size: int) -> None:
-        """Queue a batch, and a commit size to store with it. The result goes to ``stored`` or ``failed``."""
+        """Queue a batch and the commit size to store with it. Completes by calling ``stored`` or ``failed``."""
         self._queue.put(_Append(self._generation, append, commit_size))
 
     def write(self, function: Callable[[], T], on_result: Callable[[T | DiskFullError], None]) -> None:
-        """Queue ``function`` for the writing thread. ``on_result`` is then called on the loop with its result, or with
-        the DiskFullError that it raised: nothing was written.
+        """Queue ``function`` for the writer thread.
+
+        ``on_result`` is called on the event loop with the return value, or with DiskFullError if the disk was full and
+        nothing was written.
         """
         self._queue.put(_Call(function, on_result))
 
     async def written(self, function: Callable[[], T]) -> T:
-        """Queue ``function`` for the writing thread, and return its result. Raises DiskFullError."""
+        """Run ``function`` in the writer thread and return its result. Raises DiskFullError."""
         future: asyncio.Future[T | DiskFullError] = self._loop.create_future()
 
         def set_result(result: T | DiskFullError) -> None:
-            if not future.cancelled():  # the node stops
+            if not future.cancelled():  # canceled during shutdown
                 future.set_result(result)
 
         self.write(function, set_result)
@@ -155,33 +154,33 @@ class Disk:
         return result
 
     def read(self, function: Callable[[], T], principal: str = "") -> asyncio.Future[T]:
-        """Run ``function`` in a reading thread. The reads for one ``principal`` use one thread at a time."""
+        """Run ``function`` in a reader thread. Each principal is limited to one thread at a time."""
         if principal:
             return self._fair_readers.run(principal, partial(self.turns.of(principal).in_thread, function))
         return self._loop.run_in_executor(self._readers, function)
 
     def compute(self, function: Callable[[], T], principal: str) -> asyncio.Future[T]:
-        """Run long work on what was read, in one thread at a time for each principal. It must not use the store.
+        """Run a long computation, using at most one thread per principal. ``function`` must not access the store.
 
-        Posts and replication need the reading threads, so this has its own.
+        A separate pool keeps the reader threads available for posts and replication.
         """
-        return self._fair_computers.run(principal, partial(self.turns.of(principal).in_thread, function))
+        return self._fair_compute_pool.run(principal, partial(self.turns.of(principal).in_thread, function))
 
     def probe(self, function: Callable[[], T], on_result: Callable[[T], None]) -> None:
-        """Run ``function`` in a thread of its own, so that its time is that of the disk and not of a queue."""
+        """Run ``function`` in a dedicated thread, so that its duration reflects disk latency rather than queuing."""
         thread = threading.Thread(
             target=lambda: self._notify(on_result, function()), name="replicad-probe", daemon=True
         )
         try:
             thread.start()
-        except RuntimeError:  # the system allows no more threads
+        except RuntimeError:  # the system's thread limit was reached
             self.write(function, cast(Callable[[object], None], on_result))
 
     def stalled_s(self) -> float:
-        """Return for how many seconds the current write has made no progress, for the watchdog; 0.0 if there is none.
+        """Return how many seconds the current write has been stalled, or 0.0 if idle. Used by the watchdog.
 
-        An append counts from its start. Other writes may copy gigabytes to quarantine, so they count from when the
-        thread last used CPU time. A thread that waits for a hung disk uses none.
+        An append is timed from its start. Other writes may copy gigabytes to quarantine, so they are timed from when
+        the thread last used the CPU, which it does not do while blocked on a hung disk.
         """
         return self._stall.stalled_s()
 
@@ -189,16 +188,16 @@ class Disk:
         """Finish the queued writes, stop the threads and close the store."""
         self._queue.put(_END)
         self._writer.join()
-        self._computers.shutdown(wait=False)
+        self._compute_pool.shutdown(wait=False)
         self._readers.shutdown(wait=True)
         self._store.close()
 
-    # --- the writing thread ---------------------------------------------------------------------------------------
+    # --- the writer thread ----------------------------------------------------------------------------------------
 
     def _run(self) -> None:
         """Perform the queued writes until close() is called."""
         cpu_clock = time.pthread_getcpuclockid(threading.get_ident())
-        next_call: _Call | None = None  # taken from the queue already, while a group of appends was collected
+        next_call: _Call | None = None  # already dequeued while collecting a group of appends
         while True:
             write = next_call or self._queue.get()
             next_call = None
@@ -214,14 +213,14 @@ class Disk:
                 else:
                     group, next_call = self._group(write)
                     self._append(group)
-            except BaseException as exc:  # after any unexpected error nothing more may be written
+            except BaseException as exc:  # any unexpected error must stop all further writes
                 self._dead = True
                 self._notify(self._fatal, exc)
             finally:
                 self._stall.busy_since = None
 
     def _group(self, first: _Append) -> tuple[list[_Append], _Call | None]:
-        """Return ``first`` and the appends queued behind it, and the other write that ended the group."""
+        """Return ``first`` with the appends queued behind it, plus the non-append write that followed, if any."""
         group = [first]
         size = len(first.append.batch.body)
         while size < GROUP_BYTES:
@@ -236,20 +235,20 @@ class Disk:
         return group, None
 
     def _append(self, group: list[_Append]) -> None:
-        """Write these appends in one transaction, except those of a failed generation, and report the result."""
+        """Write the appends in one transaction, skipping failed generations, and report the result."""
         live = [write for write in group if write.generation > self._dropped_generation]
         if not live:
             return
         appends = [write.append for write in live]
         commit_size = max(write.commit_size for write in live)
-        began = time.monotonic()
+        started_at = time.monotonic()
         try:
             self._store.append(appends, commit_size=commit_size)
         except DiskFullError as exc:
             self._dropped_generation = live[-1].generation
             self._notify(self._handle_failure, str(exc), self._store.load())
         else:
-            self.syncs.observe(time.monotonic() - began)
+            self.syncs.observe(time.monotonic() - started_at)
             self.written_bytes += sum(len(append.batch.body) for append in appends)
             self._notify(self._stored, appends[-1].batch.end, commit_size)
 
@@ -261,7 +260,7 @@ class Disk:
         self._notify(write.on_result, result)
 
     def _notify(self, callback: Callable[..., None], *args: object) -> None:
-        """Have the event loop call ``callback``."""
+        """Schedule ``callback`` on the event loop."""
         try:
             self._loop.call_soon_threadsafe(callback, *args)
         except RuntimeError:  # the loop is closed
@@ -270,6 +269,6 @@ class Disk:
     # --- on the loop ----------------------------------------------------------------------------------------------
 
     def _handle_failure(self, text: str, state: StoreState) -> None:
-        """Report a failed append. Appends that are queued from now on take the failure into account."""
+        """Report a failed append and start a new generation for subsequent appends."""
         self._generation += 1
         self._failed(text, state)

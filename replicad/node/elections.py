@@ -1,16 +1,16 @@
-"""Count the changes of master that this process has seen."""
+"""Count the master changes that this process has observed."""
 
 from __future__ import annotations
 
 from collections import deque
 
-# This many new masters in this time suggest a wrong timeout or a bad link.
+# This many master changes within this period suggest a misconfigured timeout or a bad link.
 FREQUENT_CHANGES = 3
 FREQUENT_S = 600.0
 
 
 class MasterChanges:
-    """The epochs that began while this process ran. Each epoch has one master."""
+    """Counts the epochs that started during the life of this process."""
 
     def __init__(self, last_epoch: int) -> None:
         self.last_epoch = last_epoch

@@ -1,7 +1,6 @@
-"""Remember that a master has found a fork, so that this node refuses reads also after a restart.
+"""Record that a master detected a fork, so that this node keeps rejecting reads after a restart.
 
-A *fork* means that two nodes have different committed records at the same offset. The mark is an empty file in the
-data directory.
+The marker is an empty file in the data directory.
 """
 
 from __future__ import annotations
@@ -16,28 +15,28 @@ from replicad.storage.lock import FORK_NAME
 
 
 class ForkMark:
-    """``problem`` is None unless the cluster has other committed records than this node."""
+    """The fork marker. ``problem`` is set while this node's committed records differ from the cluster's."""
 
     def __init__(self, data_dir: Path | None) -> None:
-        """Without ``data_dir``, the mark is only in memory."""
+        """If ``data_dir`` is None, the marker is not persisted."""
         self._path = data_dir / FORK_NAME if data_dir else None
         self.problem: Problem | None = None
         if self._path and os.path.exists(self._path):  # noqa: PTH110 - never raises
             self.set("")
 
     def set(self, master: str) -> Problem:
-        """Mark the node, in memory. ``master`` has the other history; "" if it is not known."""
+        """Set the marker in memory. ``master`` is the node with the conflicting log, or "" if unknown."""
         other = f"the master {master}" if master else "the master"
         self.problem = Problem(
             Reason.FORK.value,
-            f"fork: it has other committed records than {other}",
-            "delete nothing; look at both logs with `replicad-cli list --level local`, and choose one: "
+            f"fork: its committed records conflict with {other}",
+            "do not delete anything; inspect both logs with `replicad-cli list --level local` and choose one to keep: "
             "replicad-cli reset --help",
         )
         return self.problem
 
     def save(self) -> None:
-        """Store the mark, or remove it. If that fails, the next master that connects decides again."""
+        """Create or remove the marker file. If this fails, the next master to connect repeats the fork check."""
         if self._path is None:
             return
         with suppress(OSError):

@@ -1,7 +1,4 @@
-"""What the parts of the runtime need from it. They use this interface because runtime.py imports them.
-
-The *machine* is the node's Master or Worker. It does no I/O: it is fed *events*, and returns *effects* to perform.
-"""
+"""The interface through which the runtime's components use it, which avoids a circular import of runtime.py."""
 
 from __future__ import annotations
 
@@ -26,25 +23,25 @@ class Link(Protocol):
     def send(self, frame: MasterFrame | WorkerFrame) -> None: ...
 
     def hang_up(self, reason: str) -> None:
-        """End the stream once all frames are sent. The machine then gets PeerDown."""
+        """Close the stream after sending all pending frames. The state machine then receives PeerDown."""
 
 
 class Host(Protocol):
-    """The runtime that hosts the state machine, as the classes that perform its reads and writes see it."""
+    """The runtime, as seen by the classes that perform the state machine's reads and writes."""
 
-    machine: Machine  # replaced at each change of role
+    machine: Machine  # replaced on every role change
     store: Store
     disk: Disk
     links: dict[str, Link]  # the open streams, by peer
 
     def feed(self, event: Event) -> None:
-        """Give the current machine an event, and perform its effects."""
+        """Deliver an event to the current state machine and perform the resulting effects."""
 
     def is_current(self, machine: Machine) -> bool:
-        """Return whether this is the current machine, and is not being replaced."""
+        """Return whether ``machine`` is the current state machine and is not being replaced."""
 
     def retry(self, machine: Machine, effect: Effect) -> None:
-        """Perform an effect again, if the machine that asked for it is still current."""
+        """Retry an effect if the state machine that requested it is still current."""
 
     def stop_with_error(self, exc: BaseException) -> None:
         """Stop the node."""

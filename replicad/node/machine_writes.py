@@ -1,10 +1,7 @@
-"""Perform the writes of a state machine other than appends.
+"""Perform a state machine's writes, other than appends.
 
-The machine waits for the event that reports such a write, and has no event for its failure. So a write that finds the
-disk full is tried again until it succeeds, or until the machine is replaced.
-
-An *epoch* is the number of a master's term. The *tail* is the uncommitted end of this node's log that a new master does
-not have. The *quarantine* keeps a copy of it for the operator.
+The state machine waits for each of these writes to complete, and there is no event to report a failure. A write that
+fails on a full disk is therefore retried until it succeeds or the state machine is replaced.
 """
 
 from __future__ import annotations
@@ -30,7 +27,7 @@ from replicad.process.logger import Logger
 
 
 class MachineWrites:
-    """Stores promises, stamps and bases, and drops the tail of the log."""
+    """Stores promises, rollback counters and log bases, and truncates the log."""
 
     def __init__(
         self, host: Host, commit: DurableCommit, *, quarantine: Callable[[int, str], None], retry_s: float, log: Logger
@@ -44,14 +41,14 @@ class MachineWrites:
         self._latest_promise: StorePromise | None = None
 
     def store_promise(self, effect: StorePromise) -> None:
-        """Store the promise to accept no master of a lower epoch, then feed PromiseStored."""
+        """Persist a promise, then deliver PromiseStored."""
         machine = self._host.machine
         self._latest_promise = effect
 
         def on_result(result: object) -> None:
             if not isinstance(result, DiskFullError):
                 self._host.feed(PromiseStored(effect.epoch, effect.membership))
-            elif self._host.is_current(machine):  # the master gets no answer until the promise is stored
+            elif self._host.is_current(machine):  # the master receives no response until the promise is stored
                 self._loop.call_later(self._retry_s, retry)
 
         def retry() -> None:
@@ -63,14 +60,14 @@ class MachineWrites:
         )
 
     def store_stamps(self, effect: StoreStamps) -> None:
-        """Store the monitor's stamps, then feed StampsStored. On a full disk, the monitor decides when to try again."""
+        """Persist the rollback counters, then deliver StampsStored. The monitor handles retries on a full disk."""
         self._host.disk.write(
             lambda: self._host.store.set_stamps(effect.stamps, makes_partial=effect.makes_partial),
             lambda result: self._host.feed(StampsStored(no_space=isinstance(result, DiskFullError))),
         )
 
     def drop_tail(self, effect: DropTail) -> None:
-        """Move the records from ``effect.size`` on out of the log into quarantine, then feed TailDropped."""
+        """Move the records from ``effect.size`` onward to quarantine, then deliver TailDropped."""
         machine = self._host.machine
 
         def truncate() -> StoreState:
@@ -79,7 +76,7 @@ class MachineWrites:
             return self._host.store.load()
 
         def on_result(result: StoreState | DiskFullError) -> None:
-            if isinstance(result, DiskFullError):  # the master waits, or reconnects
+            if isinstance(result, DiskFullError):  # the master waits or reconnects
                 self._log.warning("disk_full", f"cannot move records to quarantine: {result}")
                 self._loop.call_later(self._retry_s, self._host.retry, machine, effect)
             else:
@@ -88,7 +85,7 @@ class MachineWrites:
         self._host.disk.write(truncate, on_result)
 
     def store_base(self, effect: StoreBase) -> None:
-        """Begin the log at a base, which stands for the records that retention has dropped. Then feed BaseStored."""
+        """Replace the log with a log base, then deliver BaseStored."""
         machine = self._host.machine
 
         def install() -> StoreState:
@@ -97,7 +94,7 @@ class MachineWrites:
 
         def on_result(result: StoreState | DiskFullError) -> None:
             if isinstance(result, DiskFullError):
-                self._log.warning("disk_full", f"cannot store the base of the log: {result}")
+                self._log.warning("disk_full", f"cannot store the log base: {result}")
                 self._loop.call_later(self._retry_s, self._host.retry, machine, effect)
             else:
                 self._commit.size = result.commit_size

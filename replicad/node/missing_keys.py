@@ -1,11 +1,11 @@
-"""Find public keys that signed this node's log but are missing in its config.
+"""Find keys that signed this node's log but are missing from its config.
 
-Without them the log cannot be verified, and no new node can copy it. A signature does not contain the public key, so
-the data directory keeps the public keys of every config that the node ran with, in the file ``known-keys``. That file
-only serves to print the lines to add; a key in it is not trusted.
+Without their public keys, the log cannot be verified or copied to a new node. Signatures do not include the public key,
+so the ``known-keys`` file in the data directory records the public keys from every config that the node has run with.
+The file is used only to suggest config lines; its keys are not trusted.
 
-A *public line* is a public key as text, as it appears in the config. A former key has an *until*: it is valid only for
-the records below that offset.
+A *public line* is a public key in the text form used in the config. A former key is valid only for records below its
+``until`` offset.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ from replicad.security.keyring import keyring_of, public_lines
 from replicad.storage.signatures import epoch_boundary_batches
 
 FILE_NAME = "known-keys"
-_UNKNOWN = "PUBLIC-LINE"  # the placeholder in a remedy for a key that is not in that file either
+_UNKNOWN = "PUBLIC-LINE"  # placeholder in the remedy for a key that is not in known-keys either
 
 
 class Missing(NamedTuple):
-    """A node whose public key is missing in the config; ``remedy`` has the line to add."""
+    """A node whose public key is missing from the config. ``remedy`` contains the line to add."""
 
     fault: str
     remedy: str
@@ -38,21 +38,21 @@ class Missing(NamedTuple):
 
 
 def record_and_check_keys(config: Config) -> list[Missing]:
-    """Add the config's public keys to the file ``known-keys``, and return :func:`missing_keys`."""
+    """Add the configured public keys to ``known-keys`` and return :func:`missing_keys`."""
     path = Path(config.data_dir) / FILE_NAME
-    # The dicts serve as sets that keep their order.
+    # The dicts serve as ordered sets.
     known = dict.fromkeys(key.line for key in _read_known_keys(path))
     lines = known | dict.fromkeys(public_lines(config))
     if lines != known:
-        with suppress(OSError):  # a full disk must not stop the node; the next start tries again
+        with suppress(OSError):  # a full disk must not stop the node; retried at the next startup
             replace_atomically(path, "".join(f"{line}\n" for line in lines).encode(), mode=0o600)
     return missing_keys(config)
 
 
 def missing_keys(config: Config, data_dir: Path | None = None) -> list[Missing]:
-    """Return the nodes that signed the log with a key that the config lacks.
+    """Return the nodes that signed the log with a key that is missing from the config.
 
-    ``data_dir`` selects another log or a backup. A log that cannot be read is ignored here; other checks report it.
+    ``data_dir`` selects a different log or a backup. An unreadable log is ignored, because other checks report it.
     """
     keyring = keyring_of(config)
     untils_by_signer: dict[str, dict[str, int]] = {}  # see _describe_missing()
@@ -63,7 +63,7 @@ def missing_keys(config: Config, data_dir: Path | None = None) -> list[Missing]:
             try:
                 keyring.check(batch, statement)
             except PeerError as exc:
-                if exc.reason == "revoked":  # the key is not missing: the config has it, and revokes it
+                if exc.reason == "revoked":  # the key is in the config, but revoked
                     continue
                 public_line = _signed_by(batch, statement, remembered)
                 untils = untils_by_signer.setdefault(batch.signer, {})
@@ -72,13 +72,13 @@ def missing_keys(config: Config, data_dir: Path | None = None) -> list[Missing]:
 
 
 def require_keys(config: Config, file: str | Path) -> None:
-    """Raise ConfigError, with the lines to add, if the config in ``file`` lacks a key that signed the node's log."""
+    """Raise ConfigError with the lines to add if ``file`` is missing a key that signed the node's log."""
     if missing := missing_keys(config):
         raise ConfigError([f"{file}: {key}" for key in missing])
 
 
 def _read_known_keys(path: Path) -> list[Verifier]:
-    """Return the valid keys of the file; none if it cannot be read."""
+    """Return the valid keys in the file, or an empty list if it is unreadable."""
     keys = []
     with suppress(OSError, UnicodeDecodeError):
         for line in path.read_text(encoding="ascii").splitlines():
@@ -96,9 +96,9 @@ def _signed_by(batch: Batch, statement: bytes, keys: Sequence[Verifier]) -> str:
 
 
 def _describe_missing(config: Config, signer: str, untils: Mapping[str, int]) -> Missing:
-    """Return the fault and the YAML lines that mend it, for one node.
+    """Describe one node's missing keys and the YAML lines that add them.
 
-    ``untils`` maps the public line of each missing key, or "" if that is unknown, to the offset below which it signed.
+    ``untils`` maps each missing key's public line ("" if unknown) to the end offset of the records that it signed.
     """
     newest_first = sorted(untils, key=lambda line: untils[line], reverse=True)
     entries = [f"{{public_key: {line or _UNKNOWN}, until: {untils[line]}}}" for line in newest_first]
@@ -106,15 +106,15 @@ def _describe_missing(config: Config, signer: str, untils: Mapping[str, int]) ->
         place = f"`former_keys` of {signer}"
     elif signer in {node.name for node in config.former_nodes}:
         place = f"`keys` of {signer} in `former_nodes`"
-    else:  # the config does not name the node at all, so it needs an entry of its own
+    else:  # the node is not in the config at all, so it needs a new entry
         place = "`former_nodes`"
         entries = [f"{{name: {signer}, keys: [{', '.join(entries)}]}}"]
     lines = " and ".join(f"- {entry}" for entry in entries)
-    remedy = f"add under {place} in every node's config, and reload the nodes: {lines}"
+    remedy = f"add the following under {place} in every node's config and reload the nodes: {lines}"
     if "" in untils:
         remedy += (
-            f" ({_UNKNOWN}: the former public_key of {signer}, from an older copy of any node's config; if there never"
-            " was such a key, the log was tampered with: compare it with the other nodes')"
+            f" ({_UNKNOWN}: the former public_key of {signer}, from an older copy of any node's config; if no such"
+            " key ever existed, the log was tampered with: compare it with the logs on the other nodes)"
         )
-    fault = f"the config lacks a public key of {signer}, which signed records below offset {max(untils.values())}"
+    fault = f"the config is missing a public key for {signer}, which signed records below offset {max(untils.values())}"
     return Missing(fault, remedy)

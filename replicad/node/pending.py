@@ -1,9 +1,7 @@
-"""Callers that wait for an answer of the state machine.
+"""Route the state machine's responses to the callers that are waiting for them.
 
-The machine knows no callbacks or futures. Each request carries a number, its *ticket*, which the answer repeats.
-
-A *frame* is the messages of one request. In a *switchover*, the master hands its role to another node. A *confirmation*
-is a majority's answer that this node is still the master.
+The state machine does not use callbacks or futures. Instead, each request carries a ticket number that the response
+echoes.
 """
 
 from __future__ import annotations
@@ -23,38 +21,38 @@ from replicad.log.results import FrameResult
 
 
 class PendingResponses:
-    """Issues tickets, and passes each answer to the caller that holds its ticket."""
+    """Issues tickets and delivers each response to the caller that holds its ticket."""
 
     def __init__(self) -> None:
         self._tickets = itertools.count(1)
         self._posts: dict[int, Callable[[FrameResult], None]] = {}
-        self._requests: dict[int, asyncio.Future[str]] = {}  # switchovers, and confirmations of the master
-        self._drained: asyncio.Event | None = None  # exists once drain() waits
+        self._requests: dict[int, asyncio.Future[str]] = {}  # switchovers and leadership confirmations
+        self._drained: asyncio.Event | None = None  # created by drain()
 
-    def add_post(self, answered: Callable[[FrameResult], None]) -> int:
-        """Return the ticket for a frame of posted messages, whose result goes to ``answered``."""
+    def add_post(self, on_result: Callable[[FrameResult], None]) -> int:
+        """Register a post and return its ticket. ``on_result`` will be called with the result."""
         ticket = next(self._tickets)
-        self._posts[ticket] = answered
+        self._posts[ticket] = on_result
         return ticket
 
-    def answer_post(self, effect: Respond) -> None:
-        answered = self._posts.pop(effect.ticket, None)
-        if answered is not None:  # else the caller has left, or drain() has answered it
-            answered(effect.result)
+    def complete_post(self, effect: Respond) -> None:
+        on_result = self._posts.pop(effect.ticket, None)
+        if on_result is not None:  # None if the post was withdrawn or already failed by drain()
+            on_result(effect.result)
         if self._drained is not None and not self._posts:
             self._drained.set()
 
     def forget_posts(self, tickets: Sequence[int]) -> None:
-        """Drop the callbacks of these tickets without calling them."""
+        """Discard the callbacks for these tickets without calling them."""
         for ticket in tickets:
             self._posts.pop(ticket, None)
         if self._drained is not None and not self._posts:
             self._drained.set()
 
     async def drain(self, timeout_s: float) -> None:
-        """Return when every frame is answered. After ``timeout_s``, answer the others with OutcomeUnknown.
+        """Wait up to ``timeout_s`` for all posts to complete, then fail the rest with OutcomeUnknown.
 
-        A node that stops calls this, so that no client is left without an answer.
+        Called at shutdown so that every client receives a response.
         """
         if not self._posts:
             return
@@ -62,16 +60,15 @@ class PendingResponses:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
                 await self._drained.wait()
-        error = OutcomeUnknown(
-            "the node stopped before the answer was known; ask for the outcome of the id, or post it again"
-        )
+        error = OutcomeUnknown("the node stopped before the result was known; retry the post or look up its outcome")
         for ticket in list(self._posts):
-            self.answer_post(Respond(ticket, FrameResult(error=error)))
+            self.complete_post(Respond(ticket, FrameResult(error=error)))
 
-    async def ask(self, send_request: Callable[[int], None]) -> str:
-        """Call ``send_request`` with a new ticket, and wait for the answer.
+    async def request(self, send_request: Callable[[int], None]) -> str:
+        """Call ``send_request`` with a new ticket and wait for the response.
 
-        Return the new master after a switchover, and "" after a confirmation. Raises the error of the answer.
+        Returns the new master's name for a switchover, or "" for a confirmation. If the response is an error, raises
+        it.
         """
         ticket = next(self._tickets)
         future: asyncio.Future[str] = asyncio.get_running_loop().create_future()
@@ -82,7 +79,7 @@ class PendingResponses:
         finally:
             del self._requests[ticket]
 
-    def answer_request(self, effect: Confirmed | SwitchoverEnded) -> None:
+    def complete_request(self, effect: Confirmed | SwitchoverEnded) -> None:
         future = self._requests.get(effect.ticket)
         if future is None or future.done():  # the caller has given up
             return

@@ -1,7 +1,4 @@
-"""Problems of a node that core/monitor.py does not track: a fork, and a lack of file descriptors.
-
-A *fork* means that this node and the master have different committed records at the same offset.
-"""
+"""Node problems that core/monitor.py does not track: forks and file descriptor exhaustion."""
 
 from __future__ import annotations
 
@@ -15,7 +12,7 @@ from replicad.process.logger import Logger
 
 
 class LocalProblems:
-    """Keeps these problems, and logs when each begins and ends."""
+    """Tracks these problems and logs when they appear and are resolved."""
 
     def __init__(self, fork: ForkMark, disk: Disk, *, log: Logger) -> None:
         self.fork = fork
@@ -24,27 +21,27 @@ class LocalProblems:
         self._log = log
 
     def set_no_files(self, error: str) -> None:
-        """Set why the process has no free file descriptor; "" if it has.
+        """Report that the process is out of file descriptors, or pass "" to clear the problem.
 
-        A master keeps its role. Otherwise clients could force a failover by opening many connections.
+        A master does not step down for this, or clients could force a failover by opening many connections.
         """
         remedy = "raise LimitNOFILE= in the unit, or limit connections in a firewall"
-        problem = Problem(Reason.NO_FILE_DESCRIPTORS.value, f"new connections have to wait: {error}", remedy)
+        problem = Problem(Reason.NO_FILE_DESCRIPTORS.value, f"new connections are delayed: {error}", remedy)
         if error and self.no_files is None:
             self._log.warning(Reason.NO_FILE_DESCRIPTORS.value, f"{problem.text}; {remedy}")
         elif self.no_files is not None and not error:
-            self._log.info("problem_ended", f"no longer: {self.no_files.text}", reason=problem.reason)
+            self._log.info("problem_ended", f"resolved: {self.no_files.text}", reason=problem.reason)
         self.no_files = problem if error else None
 
     def begin_fork(self, effect: Forked) -> None:
-        """Record, also on disk, that this node has other committed records than the master."""
+        """Record a fork between this node and the master, in memory and on disk."""
         if self.fork.problem is None:
             fork = self.fork.set(effect.master)
             self._log.error(Reason.FORK.value, f"{fork.text}; {fork.remedy}", peer=effect.master)
             self._disk.write(self.fork.save, lambda _: None)
 
     def end_fork(self) -> None:
-        """Remove the mark of a fork, also from disk."""
-        self._log.info("problem_ended", "this node has the log of the cluster again", reason=Reason.FORK.value)
+        """Clear the fork marker in memory and on disk."""
+        self._log.info("problem_ended", "this node's log matches the cluster's again", reason=Reason.FORK.value)
         self.fork.problem = None
         self._disk.write(self.fork.save, lambda _: None)

@@ -1,9 +1,4 @@
-"""Perform the reads that a state machine asks for. The runtime calls this in a thread, and the simulation directly.
-
-A *base* has the hashes that stand for the records that retention has dropped. A *root* is the hash of the log at one
-size. A record's *leaf* has a hash of its content and its *salt*. With both, the master checks whether a post with a
-known id has the same content.
-"""
+"""Execute a state machine's read effects. The runtime calls this in a thread; the simulation calls it directly."""
 
 from __future__ import annotations
 
@@ -31,18 +26,18 @@ from replicad.storage.store import Store, batch_at
 
 
 def perform_read(store: Store, effect: Read) -> Event:
-    """Return the event that answers a read. Raises CorruptionError."""
+    """Perform a read and return the resulting event. Raises CorruptionError."""
     try:
         return _read(store, effect)
     except OffsetExpired as exc:
-        # Retention has dropped the records. The machine still needs an answer, so it gets an empty or failed one.
+        # Retention deleted the records. The state machine still expects a result, so return an empty or failed one.
         if isinstance(effect, ReadBatches):
             return BatchesRead(effect.peer, effect.session, [])
         if isinstance(effect, ReadRoot):
             return RootRead(effect.peer, effect.session, effect.size, b"")
         if isinstance(effect, ReadBase):
             return perform_read(store, effect)  # the base was replaced during the read, so read the newer one
-        return ReadFailed(effect.ticket, f"{exc}; a message with this id is new from now on")
+        return ReadFailed(effect.ticket, f"{exc}; a message with this ID will now be treated as new")
 
 
 def _read(store: Store, effect: Read) -> Event:
@@ -53,7 +48,7 @@ def _read(store: Store, effect: Read) -> Event:
             )
             return BatchesRead(effect.peer, effect.session, batches)
         case ReadRoot():
-            if effect.size:  # the root of edited records would look like a fork to the other node
+            if effect.size:  # a root over tampered records would look like a fork to the peer
                 store.check_unedited(range(effect.size - 1, effect.size))
             return RootRead(effect.peer, effect.session, effect.size, store.root_at(effect.size))
         case ReadBase():
@@ -65,13 +60,13 @@ def _read(store: Store, effect: Read) -> Event:
 
 
 def read_base(store: Store) -> InstallBase:
-    """Return the base and the first batch of a log that begins after 0. Raises CorruptionError, OffsetExpired."""
+    """Return the log base and first batch of a log that starts above 0. Raises CorruptionError, OffsetExpired."""
     if (base := store.base()) is None:
-        raise CorruptionError("the base, which says where the log begins, is missing")
+        raise CorruptionError("the log base is missing")
     store.check_unedited(range(base.begin, base.begin + 1))
     return InstallBase(base, batch_at(store, base.begin))
 
 
 def read_contents(store: Store, offsets: Sequence[int]) -> dict[int, SaltedLeaf]:
-    """Return leaf and salt of each record at ``offsets``, which must ascend."""
+    """Return the leaf and salt of each record at ``offsets``, which must be in ascending order."""
     return {record.offset: SaltedLeaf(record.leaf, record.salt) for record in store.records(offsets)}

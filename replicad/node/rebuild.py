@@ -1,11 +1,11 @@
-"""Rebuild a node's log from the intact parts of a damaged file and from other nodes.
+"""Rebuild a node's log from the intact parts of a corrupt file and from its peers.
 
-The node is stopped. A new log is written batch by batch, and each batch is verified, wherever it comes from. The new
-log must reach the size of the old one, because this node may have acknowledged all those records, unless a later master
-has continued without them. Only then does it replace the old file.
+With the node stopped, a new log is written batch by batch, and every batch is verified regardless of its source.
+Because this node may have acknowledged all records in the old log, the new log must reach the same size before it
+replaces the old file, unless a later master has continued without those records.
 
-If retention has dropped the oldest records, a log begins at a *base*: the state of the Merkle tree at its first
-remaining record. A base is accepted only together with the batch that follows it, whose signed root proves it.
+If retention has deleted the oldest records, the log starts at a log base. A base is accepted only together with the
+following batch, whose signed root authenticates it.
 """
 
 from __future__ import annotations
@@ -27,15 +27,16 @@ from replicad.storage.copying import LogCopy
 from replicad.storage.salvage import Salvaged, rebuilding
 from replicad.storage.store import Store
 
-# Calls to another node. Each takes the node's name first and the log id last: a log that was restored from a backup
-# begins like this one, so its later records would pass every other check. They raise ServiceError or PeerError.
+# Peer RPCs, which raise ServiceError or PeerError. The first argument is the node name and the last is the log ID. The
+# log ID is needed because a log restored from a backup shares a prefix with this one, so its later records would pass
+# every other check.
 
 #: Return the node's committed batches between two offsets.
 FetchOfLog = Callable[[str, int, int, int], Awaitable[Sequence[Batch]]]
-#: Return the node's base, and the batch that follows it.
+#: Return the node's log base and the batch that follows it.
 BaseOf = Callable[[str, int], Awaitable[InstallBase]]
 
-_ALONE = "there is no other node; keep this log, and restore a backup, which lacks the records posted after it"
+_ALONE = "there is no other node; keep this log and restore a backup, which will be missing any newer records"
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,13 +54,14 @@ class Rebuilt:
 async def rebuild(
     config: Config, *, keyring: Keyring, fetch: FetchOfLog, base_of: BaseOf, drop_older: bool = False
 ) -> Rebuilt:
-    """Rebuild the log of the config's node.
+    """Rebuild the configured node's log.
 
-    The log keeps its own base. It takes another node's if that has dropped the records that are damaged here. If
-    intact records would go with them, that needs ``drop_older``: other nodes must not decide what this one keeps.
+    The log keeps its own base, unless a peer has deleted the records that are corrupt locally, in which case it adopts
+    that peer's base. If this would also discard intact records, ``drop_older`` is required, because peers must not
+    decide what this node retains.
 
-    Raises CorruptionError if records are damaged here and no reachable node has them committed, and the errors of
-    :func:`replicad.storage.salvage.rebuilding`. Then nothing has changed.
+    Raises CorruptionError if no reachable node has a committed copy of the corrupt records, as well as any error from
+    :func:`replicad.storage.salvage.rebuilding`. On error, the log is unchanged.
     """
     with rebuilding(Path(config.data_dir), cluster=config.cluster, node=config.node) as (old, store):
         work = _Rebuild(config, keyring, old, store, fetch=fetch, base_of=base_of)
@@ -76,7 +78,7 @@ def _other_nodes(config: Config) -> list[str]:
 
 
 class _Rebuild:
-    """A rebuild in progress. It chooses the source of each batch, and ``copy`` checks and writes it."""
+    """A rebuild in progress. Selects the source of each batch, which ``copy`` then verifies and writes."""
 
     def __init__(
         self, config: Config, keyring: Keyring, old: Salvaged, store: Store, *, fetch: FetchOfLog, base_of: BaseOf
@@ -85,8 +87,8 @@ class _Rebuild:
         self._fetch = fetch
         self._base_of = base_of
         self._old = old
-        # The nodes that have dropped the records that are needed next, and the offset at which their logs begin.
-        self._begins: dict[str, int] = {}
+        # The start offset of each peer that has deleted the records needed next.
+        self._start_offsets: dict[str, int] = {}
         self.copy = LogCopy(store, cluster=config.cluster, keyring=keyring)
         self.kept = 0  # records from the old file
         self.fetched = 0  # records from other nodes
@@ -94,11 +96,11 @@ class _Rebuild:
 
     @property
     def tree(self) -> Tree:
-        """The tree over the records that the new log has so far."""
+        """The Merkle tree of the records copied so far."""
         return self.copy.tree
 
     async def begin(self) -> None:
-        """Take the base of the old file, if it is intact. Its first batch may come from another node."""
+        """Adopt the old file's log base if it is intact. The first batch may come from a peer."""
         if (base := self._old.base()) is None:
             return
         if self._take_base(base, self._old.batch_at(base.begin)):
@@ -116,27 +118,27 @@ class _Rebuild:
         return self._old.membership.log_id
 
     def _take_base(self, base: Base, first: Batch | None) -> bool:
-        """Begin the new log with this base, if the batch proves it."""
+        """Start the new log at ``base`` if it verifies against the first batch."""
         if first is None or base.begin < self.tree.size:
             return False
         try:
-            self.copy.begin_at(base, first)
+            self.copy.start_at(base, first)
         except PeerError:
             return False
-        # The new log no longer has the records that were copied before.
+        # Any records copied earlier have been discarded.
         self.kept = 0
         self.fetched = 0
         return True
 
     async def _take_other_base(self, reasons: list[str], *, drop_older: bool) -> bool:
-        """Take the oldest base among the nodes that have dropped the next records, or add a remedy to ``reasons``."""
-        for name in sorted(self._begins, key=lambda node: self._begins[node]):
+        """Adopt the oldest base among the peers that deleted the next records, or add a remedy to ``reasons``."""
+        for name in sorted(self._start_offsets, key=lambda node: self._start_offsets[node]):
             with suppress(ServiceError, PeerError):
                 offered = await self._base_of(name, self._log_id)
                 begin = offered.base.begin
-                # Intact records below that base were copied already, or lie between the damage and the base.
+                # Intact records below that base were either copied already or lie between the corruption and the base.
                 if not drop_older and (self.kept > 0 or self._old.next_after(self.tree.size) < begin):
-                    reasons.append(f"to give up this node's intact records below offset {begin}, pass --drop-older")
+                    reasons.append(f"to discard this node's intact records below offset {begin}, pass --drop-older")
                     return False
                 if self._take_base(offered.base, offered.batch):
                     self.fetched += offered.batch.count
@@ -144,10 +146,10 @@ class _Rebuild:
         return False
 
     async def step(self, *, drop_older: bool) -> None:
-        """Take the next batches, from this node or another.
+        """Copy the next batches from the old file or from a peer.
 
-        Below this node's commit size, local batches are preferred. Beyond it, committed batches of other nodes come
-        first: the local ones may be an old tail that the cluster has replaced.
+        Local batches are preferred below this node's commit size. Above it, the peers' committed batches take
+        precedence, because the local ones may be a stale tail that the cluster has replaced.
         """
         start = self.tree.size
         commit_size = self._old.commit_size
@@ -158,7 +160,7 @@ class _Rebuild:
         if not self._peers_exhausted:
             end = self._old.next_after(start)
             if not is_committed or end > commit_size:
-                end = MAX_INT64  # no committed local batch follows, so take all that the other node has
+                end = MAX_INT64  # no committed local batch follows, so fetch everything the peer has
             await self._take_from_peers(start, end, reasons)
             if self.tree.size > start or await self._take_other_base(reasons, drop_older=drop_older):
                 return  # the next step continues from there
@@ -166,19 +168,19 @@ class _Rebuild:
             self._peers_exhausted = True  # no node has committed the following records
             if self._take_local():
                 return
-        why = "; ".join(reasons) or "no node has them committed"
+        why = "; ".join(reasons) or "no node has a committed copy"
         if not _other_nodes(self._config):
             why = _ALONE
         elif not is_committed:
             why += "; start the other nodes, and promote one of them if this was the master"
         last = min(self._old.next_after(start), self._old.size) - 1
         raise CorruptionError(
-            f"offsets {start} to {last} are damaged here, and no other node can supply them now: {why}"
+            f"offsets {start} to {last} are corrupt, and no other node can currently supply them: {why}"
         )
 
     async def _take_from_peers(self, start: int, end: int, reasons: list[str]) -> None:
-        """Take batches from the first node that has any; add the other nodes' reasons to ``reasons``."""
-        self._begins.clear()
+        """Copy batches from the first peer that has any, appending the other peers' errors to ``reasons``."""
+        self._start_offsets.clear()
         for name in _other_nodes(self._config):
             try:
                 for batch in await self._fetch(name, start, end, self._log_id):
@@ -187,23 +189,23 @@ class _Rebuild:
             except (ServiceError, PeerError) as exc:
                 reasons.append(f"{name}: {exc}")
                 if isinstance(exc, OffsetExpired):
-                    self._begins[name] = exc.offset or 0
+                    self._start_offsets[name] = exc.offset or 0
             if self.tree.size > start:
                 return
 
     def take_rest(self) -> None:
-        """Take the remaining batches of the old file: this node may be the only one that has them."""
+        """Copy the remaining batches from the old file, since this node may hold the only copy."""
         while self._take_local():
             pass
 
     def _take_local(self) -> bool:
-        """Copy the next batch from the old file. Return False if it is missing, damaged or does not fit."""
+        """Copy the next batch from the old file. Return False if it is missing, corrupt or does not extend the log."""
         batch = self._old.batch_at(self.tree.size)
         if batch is None:
             return False
         try:
             self.copy.add(batch)
-        except PeerError:  # intact by its checksum, but not the continuation of the log
+        except PeerError:  # the checksum is valid, but the batch does not extend the log
             return False
         self.kept += batch.count
         return True

@@ -1,10 +1,7 @@
-"""Replace damaged records with another node's copy, and repair the end of the log before a start.
+"""Fetch replacements for corrupt records from peers, and repair the log's tail at startup.
 
-A copy is accepted if its batches are signed by their master, continue the local log where the damage begins, and end
-where the damage ends. That range of offsets, between two intact batches, is called the *gap*.
-
-A *tree* is the Merkle tree over the records so far. An *append* is a checked batch with the ids and hashes that the
-store writes with it.
+The corrupt range between two intact batches is called the *gap*. A copy is accepted if its batches are signed by their
+master, extend the local log from the start of the gap, and end exactly where the gap ends.
 """
 
 from __future__ import annotations
@@ -22,7 +19,7 @@ from replicad.log.tree import Tree
 from replicad.process.logger import Logger
 from replicad.storage.store import Gap, RepairableStore
 
-#: Return the committed batches of the named node that hold these offsets. Raises ServiceError, PeerError.
+#: Return the named node's committed batches for an offset range. Raises ServiceError, PeerError.
 Fetch = Callable[[str, int, int], Awaitable[Sequence[Batch]]]
 
 
@@ -35,10 +32,11 @@ async def fetch_copy(
     fetch: Fetch,
     accept: Callable[[Tree], bool] = lambda _: True,
 ) -> tuple[str, list[Append]]:
-    """Return the name of a node that has the records of the gap, and its batches as appends.
+    """Fetch the records in the gap, and return the supplying node's name and the verified batches.
 
-    ``tree`` covers all records before the gap. ``accept`` gets the tree with the copy, and returns whether the local
-    log continues from it. Raises PeerError with the reasons of all nodes.
+    ``tree`` covers all records before the gap. ``accept`` receives the tree extended with the copy and returns whether
+    the rest of the local log is consistent with it. If no node can supply a copy, raises PeerError with each node's
+    reason.
     """
     reasons = []
     for node in config.nodes:
@@ -59,7 +57,7 @@ async def fetch_copy(
 def _verified(
     batches: Sequence[Batch], gap: Gap, tree: Tree, config: Config, keyring: Keyring
 ) -> tuple[list[Append], Tree]:
-    """Return the batches as appends, and the tree after them. Raises PeerError if they do not fill the gap."""
+    """Verify the batches and return them with the resulting tree. Raises PeerError unless they fill the gap."""
     chain = BatchChain(cluster=config.cluster, keyring=keyring, tree=tree, last_epoch=gap.last_epoch)
     appends = [chain.add(batch) for batch in batches]
     if chain.tree.size != gap.end:
@@ -68,12 +66,12 @@ def _verified(
 
 
 def with_remedy(error: CorruptionError) -> CorruptionError:
-    """Add the remedy to the error of a log that cannot be opened."""
-    if isinstance(error, PromiseLostError):  # its text has its own remedy
+    """Add a remedy to an error that prevents the log from being opened."""
+    if isinstance(error, PromiseLostError):  # already includes a remedy
         return error
     return CorruptionError(
-        f"{error}; run `replicad-cli rebuild`: it rebuilds the log from its intact records; damaged records need "
-        "another node that has them, or else a backup"
+        f"{error}; run `replicad-cli rebuild` to rebuild the log from its intact records; corrupt records can only "
+        "be recovered from another node or a backup"
     )
 
 
@@ -86,41 +84,41 @@ async def repair_and_load(
     fetch: Fetch,
     journal: Logger,
 ) -> StoreState:
-    """Return the state to start from, as ``load`` reads it from the store.
+    """Load the node's initial state with ``load``, first repairing the log's tail if it is corrupt.
 
-    A damaged end of the log is repaired first: a node must know where its log ends to be a master or a worker.
-    Raises CorruptionError if no other node can help now.
+    A node cannot act as master or worker without knowing where its log ends. Raises CorruptionError if no peer can
+    currently supply the records.
     """
     repaired: set[int] = set()
     while True:
         try:
             return await load()
         except CorruptionError as exc:
-            if exc.offset is None:  # not in a record, so no copy of records can mend it
+            if exc.offset is None:  # not in a record, so a peer's copy cannot repair it
                 raise with_remedy(exc) from exc
-            if exc.offset in repaired:  # the copy is damaged, too
+            if exc.offset in repaired:  # the replacement is corrupt too
                 raise
             fault = exc
             offset = exc.offset
         repaired.add(offset)
         journal.error(
-            "damaged", f"{fault}; the start needs these records, so the node asks other nodes for them", offset=offset
+            "damaged", f"{fault}; these records are required at startup; fetching them from other nodes", offset=offset
         )
         try:
             gap = await asyncio.to_thread(store.gap_at, offset)
             if gap.start >= gap.end:
                 raise CorruptionError("the batches are out of order")
             tree = await asyncio.to_thread(store.tree_at, gap.start)
-        except CorruptionError as exc:  # the structure of the file is damaged
+        except CorruptionError as exc:  # the file structure is corrupt
             raise with_remedy(CorruptionError(f"{fault}; {exc}")) from exc
         try:
             source, appends = await fetch_copy(gap, tree, config=config, keyring=keyring, fetch=fetch)
             await asyncio.to_thread(store.replace, gap, appends)
         except (PeerError, CorruptionError) as exc:
-            text = f"{fault}; no other node can supply a copy now: {exc}"
+            text = f"{fault}; no other node can currently supply a copy: {exc}"
             if isinstance(exc, PeerError) and len(config.nodes) > 1:
-                remedy = "start the other nodes first, and then this one; if they all run, run `replicad-cli rebuild`"
+                remedy = "start the other nodes first; if they are all running, run `replicad-cli rebuild`"
                 raise CorruptionError(f"{text}; {remedy}") from exc
             raise with_remedy(CorruptionError(text, offset=offset)) from exc
-        text = f"offsets {gap.start} to {gap.end - 1} are repaired from {source}"
+        text = f"offsets {gap.start} to {gap.end - 1} were repaired from {source}"
         journal.warning("repaired", text, offset=gap.start, records=gap.end - gap.start)

@@ -1,17 +1,17 @@
-"""The runtime of a node: pass each event to the state machine, and perform its effects in their order.
+"""The node runtime, which delivers events to the state machine and performs its effects in order.
 
-The state machine in core/, a Master or a Worker, does no I/O. It takes an *event*, such as a frame from a peer or a
-finished write, and returns *effects*, such as "store this batch". The runtime performs them, and feeds their results
-back as further events. It decides nothing about the log. Each event first passes the Monitor, which watches the health
-of the node and outlives the machines.
+The state machine in core/ (a Master or Worker) does no I/O. It consumes *events*, such as a frame from a peer or a
+completed write, and returns *effects*, such as "store this batch". The runtime performs the effects and feeds the
+results back as new events, but makes no decisions about the log. Every event first passes through the Monitor, which
+tracks the node's health and outlives the state machines.
 
-A machine changes the node's role by ending with the effect Lead or Follow. The runtime then waits for the queued
-writes, creates the next machine from the state on disk, and gives it the events that were held back meanwhile.
+A state machine changes the node's role by returning Lead or Follow as its final effect. The runtime then waits for
+queued writes, creates the next state machine from the stored state, and delivers the events held back in the meantime.
 
-Peers are :class:`Link` objects, and posts come with a callback, so this package does not depend on gRPC.
+Peers are represented by :class:`Link` objects and posts complete through callbacks, so this package does not depend on
+gRPC.
 
-An *epoch* is the number of a master's term. A node's *promise* is its vow, on disk, to accept no lower epoch. A
-reader's *level* is "local" for all records on this disk; every other level sees only committed ones.
+The "local" read level sees all records on this node's disk. All other levels see only committed records.
 """
 
 from __future__ import annotations
@@ -92,9 +92,9 @@ from replicad.storage.store import Store
 
 __all__ = ["Link", "Machine", "RoleChange", "Runtime", "has_master", "origin_at", "role_of", "waits_for_next_machine"]
 
-RETRY_S = 1.0  # until a promise or a truncation is tried again on a full disk, or a damaged record is read again
-ROLE_CHANGE_RETRY_S = 0.02  # a client that is refused during a role change is told to wait this long
-HELD_EVENTS = 10_000  # kept while a role change waits for a hung disk; older ones belong to ended streams
+RETRY_S = 1.0  # delay before retrying a promise or truncation on a full disk, or a read of a corrupt record
+ROLE_CHANGE_RETRY_S = 0.02  # retry delay suggested to clients rejected during a role change
+HELD_EVENTS = 10_000  # limit while a role change waits for a hung disk; older events belong to closed streams
 
 T = TypeVar("T")
 
@@ -107,17 +107,14 @@ def role_of(machine: Machine) -> str:
 
 
 def has_master(machine: Machine, now: float) -> bool:
-    """Return whether this node may be acknowledging records: as an open master, or as a worker, however slow."""
+    """Return whether this node may be acknowledging records, as an active master or as a (possibly slow) worker."""
     if isinstance(machine, Worker):
-        return machine.gets_log(now)
+        return machine.is_replicating(now)
     return machine.state not in (State.OPENING, State.DEPOSED)
 
 
 def origin_at(machine: Machine) -> str:
-    """Return the origin of this node's log, which is its name in checkpoints; "" while it has no history.
-
-    The *history* is the random part of that name. It is new whenever committed records may have been lost.
-    """
+    """Return the checkpoint origin of this node's log, or "" if the log has no history yet."""
     log = machine.log
     if not log.history:
         return ""
@@ -125,34 +122,34 @@ def origin_at(machine: Machine) -> str:
 
 
 def waits_for_next_machine(event: Event, former: Machine) -> bool:
-    """Return whether an event during a role change is for the next machine, not an answer to the former one."""
+    """Return whether an event that arrives during a role change should be held for the next state machine."""
     if isinstance(event, PeerUp | PeerDown | FrameArrived):
-        # A stream that this node opened has the plain name of a node. One that it accepted is named "stream #2".
+        # Outgoing streams are named after the remote node; incoming streams have names like "stream #2".
         return event.peer not in former.settings.workers
     return isinstance(event, Promote | Switchover)
 
 
 class _Handover:
-    """What the next machine must be told, because it is not on disk."""
+    """In-memory state that must be passed on to the next state machine."""
 
     def __init__(self) -> None:
         self.unfit = Unfit("")
         self.expired: Expired | None = None  # None until retention has reported
-        self.held: deque[Event] = deque(maxlen=HELD_EVENTS)  # what arrived during the role change
+        self.held: deque[Event] = deque(maxlen=HELD_EVENTS)  # events that arrived during the role change
 
     def standing_events(self) -> list[Event]:
-        """Return the events that former machines got, and that still apply."""
+        """Return the events delivered to earlier state machines that still apply."""
         if self.expired is None:
             return [self.unfit]
         return [self.unfit, self.expired]
 
     def forget_streams(self) -> None:
-        """Drop what a cancelled role change has held of streams that are closed now. Requests still need an answer."""
+        """Discard stale stream events from a canceled role change, but keep requests, which still need a response."""
         requests = [event for event in self.take_held() if isinstance(event, Promote | Switchover)]
         self.held.extend(requests)
 
     def take_held(self) -> list[Event]:
-        """Return the held events, and forget them."""
+        """Remove and return the held events."""
         events = list(self.held)
         self.held.clear()
         return events
@@ -161,9 +158,10 @@ class _Handover:
 class Runtime:
     """Runs the current state machine.
 
-    1. :meth:`feed` is called on the loop only, and performs all effects of an event before the next event.
-    2. ``commit_size`` as readers see it is on disk, so it never decreases after a restart.
-    3. A new machine starts when all writes of the former one are done, and gets no answers that were meant for it.
+    1. :meth:`feed` is called only on the event loop and performs all effects of an event before the next event.
+    2. The commit size visible to readers is always on disk, so it never decreases across a restart.
+    3. A new state machine starts only after its predecessor's writes have completed, and never receives results
+       intended for its predecessor.
     """
 
     def __init__(
@@ -174,7 +172,7 @@ class Runtime:
         quarantine: Callable[[int, str], None],
         probe_disk: Callable[[], str],
         fork: ForkMark,
-        damaged: Callable[[CorruptionError], None],
+        on_corruption: Callable[[CorruptionError], None],
         next_machine: Callable[[RoleChange, StoreState], Machine],
         role_changed: Callable[[], None],
         rolled_back: Callable[[], None],
@@ -183,25 +181,25 @@ class Runtime:
         fatal: Callable[[BaseException], None],
         retry_s: float = RETRY_S,
     ) -> None:
-        """Start the threads of the disk. The machine waits for :meth:`start`.
+        """Start the disk threads. The state machine does not run until :meth:`start` is called.
 
         Args:
-            machine: The first state machine.
-            store: The log on disk.
-            quarantine: Saves the records from an offset on, with a reason, before they are truncated.
-            probe_disk: Makes a small synced write, and returns its error or "".
-            fork: Remembers whether this node has other committed records than the cluster.
-            damaged: Receives the damage that reads find.
-            next_machine: Creates the machine for a new role.
-            role_changed: Is called before that machine starts.
-            rolled_back: Is called when this node notices that its disk went back in time.
-            log: The log of the process.
-            state_changed: Receives each new state of the machine, and its description.
-            fatal: Receives an error after which the node must stop.
-            retry_s: The time until a failed read or write is tried again.
+            machine: The initial state machine.
+            store: The on-disk log.
+            quarantine: Called with an offset and a reason to save the records that are about to be truncated.
+            probe_disk: Performs a small synced write and returns the error message, or "" on success.
+            fork: Records whether this node's log has forked from the cluster's.
+            on_corruption: Called when a read detects corruption.
+            next_machine: Creates the state machine for a new role.
+            role_changed: Called before the new state machine starts.
+            rolled_back: Called when this node detects that its disk was rolled back.
+            log: The process logger.
+            state_changed: Called with each new state and its description.
+            fatal: Called with an error that requires the node to stop.
+            retry_s: The delay before a failed read or write is retried.
         """
         self._probe_disk = probe_disk
-        self._damaged = damaged
+        self._on_corruption = on_corruption
         self._next_machine = next_machine
         self._role_changed = role_changed
         self._rolled_back = rolled_back
@@ -222,19 +220,19 @@ class Runtime:
         self.links: dict[str, Link] = {}
         self.sizes = SizeWatch()
         self.turns = self.disk.turns
-        self.no_space = ""  # why the disk accepts no records, from the latest check
+        self.no_space = ""  # the disk-full message from the latest check, if any
         self.client_records_end = machine.log.stored_size  # only system records follow this offset
-        self.campaigns = 0  # how often this process has tried to become the master
-        self.is_changing_role = False  # ``machine`` has ended, and the next one waits for the disk
+        self.campaigns = 0  # number of campaigns started by this process
+        self.is_changing_role = False  # ``machine`` has terminated, and its successor is waiting for the disk
 
-        self._role_change: RoleChange | None = None  # the latest one, unless a rollback has cancelled it
+        self._role_change: RoleChange | None = None  # the latest role change, unless canceled by a rollback
         self._handover = _Handover()
         self._master_changes = MasterChanges(machine.log.last_epoch)
         self._problems = LocalProblems(fork, self.disk, log=log)
         self._pending = PendingResponses()
         self._commit = DurableCommit(self)
         self._timer = TickTimer(self, self._wake_at, log=log)
-        self._reads = MachineReads(self, damaged=damaged, retry_s=retry_s)
+        self._reads = MachineReads(self, on_corruption=on_corruption, retry_s=retry_s)
         self._writes = MachineWrites(self, self._commit, quarantine=quarantine, retry_s=retry_s, log=log)
         self._queue_changed = asyncio.Event()  # cleared only by a caller that waits in wait_for_posts()
         self._queue_changed.set()
@@ -257,10 +255,10 @@ class Runtime:
             ReadContent: self._reads.read,
             Send: self._send,
             Hangup: self._hang_up,
-            Respond: self._pending.answer_post,
-            Confirmed: self._pending.answer_request,
-            SwitchoverEnded: self._pending.answer_request,
-            LogEvent: self._note,
+            Respond: self._pending.complete_post,
+            Confirmed: self._pending.complete_request,
+            SwitchoverEnded: self._pending.complete_request,
+            LogEvent: self._log_event,
             Forked: self._problems.begin_fork,
             StateChanged: self._change_state,
             Stop: lambda effect: self.stop_with_error(ExcludedError(effect.event, effect.text)),
@@ -270,15 +268,15 @@ class Runtime:
 
     @property
     def log(self) -> LocalLog:
-        """The sizes and the state of this node's log, as the current machine knows them."""
+        """The current state machine's view of the local log."""
         return self.machine.log
 
     def start(self) -> None:
-        """Start the current machine, and perform its first effects."""
+        """Start the current state machine and perform its initial effects."""
         self._perform(self.machine.start(now=self._loop.time(), wall_ms=time.time_ns() // 1_000_000))
 
     def feed(self, event: Event) -> None:
-        """Give the machine an event and perform its effects."""
+        """Deliver an event to the state machine and perform the resulting effects."""
         if self._stopped:
             return
         try:
@@ -288,26 +286,26 @@ class Runtime:
             effects, events = self.monitor.step(
                 event, machine.settings, machine.log, now=now, wall_ms=wall_ms, has_master=has_master(machine, now)
             )
-            # _perform() also sets the timer, so it is skipped only if the machine's step below will call it anyway.
+            # _perform() also sets the timer, so skip it only if _step() below will call it anyway.
             if effects or not events or self.is_changing_role:
                 self._perform(effects)
             for machine_event in events:
                 self._step(machine_event)
-        except Exception as exc:  # a broken invariant, damage or another bug: never continue after it
+        except Exception as exc:  # never continue after a broken invariant, corruption or a bug
             self.stop_with_error(exc)
 
     def _step(self, event: Event) -> None:
-        """Give an event to the machine. During a role change, refuse it, hold it for the next machine, or drop it."""
+        """Deliver an event to the state machine. During a role change, reject, hold or discard it instead."""
         if self._stopped:
             return
         if not self.is_changing_role:
             self._perform(self.machine.step(event, now=self._loop.time(), wall_ms=time.time_ns() // 1_000_000))
         elif isinstance(event, Submit | Confirm):  # not held: the next machine may be waiting for a hung disk
-            error = Unavailable(f"{self.machine.settings.node} is changing its role", retry_after_s=ROLE_CHANGE_RETRY_S)
+            error = Unavailable(f"{self.machine.settings.node} is changing roles", retry_after_s=ROLE_CHANGE_RETRY_S)
             if isinstance(event, Submit):
-                self._pending.answer_post(Respond(event.ticket, FrameResult(error=error)))
+                self._pending.complete_post(Respond(event.ticket, FrameResult(error=error)))
             else:
-                self._pending.answer_request(Confirmed(event.ticket, error))
+                self._pending.complete_request(Confirmed(event.ticket, error))
         elif waits_for_next_machine(event, self.machine):
             self._handover.held.append(event)
 
@@ -318,13 +316,13 @@ class Runtime:
         self._timer.schedule()
 
     def _publish(self) -> None:
-        """Update everything outside the machine that follows its state, and wake the callers that wait for it."""
+        """Propagate the state machine's state to the rest of the runtime and wake any waiters."""
         machine = self.machine
         log = machine.log
         self.sizes.publish(log.stored_size, log.commit_size, machine.state)
         if self._problems.fork.problem is not None and self.is_in_sync:
             self._problems.end_fork()
-        # Only the current epoch counts, not the old ones that a worker passes while it catches up.
+        # Count only the current epoch, not the old ones that a worker replays while catching up.
         if log.last_epoch > self._master_changes.last_epoch and log.last_epoch == machine.epoch:
             self._master_changes.add(machine.epoch, self._loop.time())
         if not self._queue_changed.is_set() and isinstance(machine, Master):
@@ -336,18 +334,18 @@ class Runtime:
         return due if self.is_changing_role else min(due, self.machine.wake_at())
 
     def retry(self, machine: Machine, effect: Effect) -> None:
-        """Perform an effect again, if the machine that asked for it is still current."""
+        """Retry an effect if the state machine that requested it is still current."""
         if self.is_current(machine):
             self._perform_by_type[type(effect)](effect)
 
     def stop_with_error(self, exc: BaseException) -> None:
-        """Ignore all further events, and report the error as fatal."""
+        """Report a fatal error and ignore all further events."""
         self._stopped = True
         self._timer.stop()
         self._fatal(exc)
 
     async def close(self) -> None:
-        """Finish the writes under way, then stop."""
+        """Finish pending writes, then stop."""
         self._stopped = True
         self._timer.stop()
         await self._loop.run_in_executor(None, self.disk.close)
@@ -356,51 +354,51 @@ class Runtime:
 
     @property
     def master_changes(self) -> int:
-        """How many epochs began while this process ran."""
+        """The number of epochs that started during the life of this process."""
         return self._master_changes.count
 
     def is_current(self, machine: Machine) -> bool:
-        """Return whether this is the current machine, and is not being replaced."""
+        """Return whether ``machine`` is the current state machine and is not being replaced."""
         return self.machine is machine and not self.is_changing_role
 
     def _end_machine(self, effect: RolledBack) -> None:
-        """Let the machine answer its callers, and run none until the monitor asks for the next one."""
+        """Let the state machine fail its pending requests, then pause until the monitor starts the next one."""
         self._step(effect)
         self.is_changing_role = True
-        self._role_change = None  # its machine would start from a state in which this node still has its vote
+        self._role_change = None  # a pending role change would load a state in which this node can still vote
         self._rolled_back()
 
     def _change_role(self, effect: RoleChange) -> None:
-        """Replace the machine, once the disk has finished the writes of the current one."""
+        """Replace the state machine once its pending writes have completed."""
         self.is_changing_role = True
         self._role_change = effect
         self._handover.forget_streams()
         if isinstance(effect, Lead):
             self.campaigns += 1
         if isinstance(self.machine, Master):
-            # Close the streams, because a worker's answers (Promise, Ack) name no epoch. If this node led epoch 5 and
-            # now campaigns for 6, a late answer for 5 would count for 6.
+            # Close the streams, because worker responses (Promise, Ack) do not include an epoch. If this node led epoch
+            # 5 and now campaigns for 6, a late response for 5 would be counted for 6.
             for worker in self.machine.workers:
                 if (link := self.links.pop(worker, None)) is not None:
-                    link.hang_up("this node takes another role")
+                    link.hang_up("this node is changing roles")
 
         def load() -> StoreState:
             state = self.store.load()
             if isinstance(effect, Follow) and effect.epoch > state.promised_epoch:
-                with contextlib.suppress(DiskFullError):  # then it is promised when that master connects
+                with contextlib.suppress(DiskFullError):  # the promise is then stored when that master connects
                     self.store.set_promise(effect.epoch, effect.master)
                     state = self.store.load()
             return state
 
-        # Queued as a write, so that it runs after all earlier writes. It never ends with DiskFullError.
+        # Queue this as a write so that it runs after all earlier writes. It never raises DiskFullError.
         self.disk.write(load, lambda state: self._start_next_machine(effect, cast(StoreState, state)))
 
     def _start_next_machine(self, effect: RoleChange, state: StoreState) -> None:
-        """End a role change: create the machine from the state on disk, and tell it what it has missed."""
+        """Complete a role change: create the state machine from the stored state and replay the events it missed."""
         if self._stopped or effect is not self._role_change:
             return
         try:
-            # A reader may have had a larger commit size written after the state was loaded.
+            # A reader may have triggered a write of a larger commit size after the state was loaded.
             state = replace(state, commit_size=max(state.commit_size, self._commit.requested_size))
             self.machine = self._next_machine(effect, state)
             self.is_changing_role = False
@@ -414,39 +412,39 @@ class Runtime:
             events.extend(held_events)
             for event in events:
                 self._step(event)
-        except Exception as exc:  # as in feed(): without a machine the node would only seem to run
+        except Exception as exc:  # as in feed(): without a state machine, the node would only appear to be running
             self.stop_with_error(exc)
 
     def set_unfit(self, reason: str) -> None:
-        """Set the reason why this node must not become the master; "" if it may."""
+        """Set why this node is ineligible to become master, or "" if it is eligible."""
         event = Unfit(reason, no_space=bool(self.no_space))
         if event != self._handover.unfit:
             self._handover.unfit = event
             self.feed(event)
 
     def set_expired(self, size: int) -> None:
-        """Set the size below which all records have expired by this node's config and clock."""
+        """Set the size below which all records have expired according to the local config and clock."""
         self._handover.expired = Expired(size)
         self.feed(self._handover.expired)
 
     async def switchover(self, to: str, timeout_s: float) -> str:
-        """Make the node ``to`` the master and return its name; "" lets the master choose.
+        """Transfer the master role to ``to``, or to the best worker if it is "", and return the new master's name.
 
-        Raises ServiceError if this node stays the master.
+        Raises ServiceError if this node remains the master.
         """
         deadline = self._loop.time() + timeout_s
-        return await self._pending.ask(lambda ticket: self.feed(Switchover(ticket, to, deadline)))
+        return await self._pending.request(lambda ticket: self.feed(Switchover(ticket, to, deadline)))
 
     # --- health ---------------------------------------------------------------------------------------------------
 
     @property
     def problems(self) -> list[Problem]:
-        """The problems that this node has found, causes first."""
+        """The problems that this node has detected, with root causes first."""
         problems = []
         if self._problems.fork.problem is not None:
             problems.append(self._problems.fork.problem)
         if self.no_space:
-            remedy = f"free disk space on {self.machine.settings.node}; delete nothing in its data directory"
+            remedy = f"free disk space on {self.machine.settings.node}; do not delete anything in its data directory"
             problems.append(Problem(Reason.DISK_FULL.value, self.no_space, remedy))
         if self._problems.no_files is not None:
             problems.append(self._problems.no_files)
@@ -454,20 +452,20 @@ class Runtime:
         return problems
 
     def set_no_files(self, error: str) -> None:
-        """Set why the process has no free file descriptor; "" if it has.
+        """Report that the process is out of file descriptors, or pass "" to clear the problem.
 
-        A master keeps its role. Otherwise clients could force a failover by opening many connections.
+        A master does not step down for this, or clients could force a failover by opening many connections.
         """
         self._problems.set_no_files(error)
 
     @property
     def batches_read(self) -> int:
-        """How many batches this node has read from its disk for nodes that catch up."""
+        """The number of batches read from disk for peers that were catching up."""
         return self._reads.batches_read
 
     @property
     def is_in_sync(self) -> bool:
-        """Whether this node has the committed log, and stores new records in time."""
+        """Whether this node has all committed records and is keeping up with new ones."""
         machine = self.machine
         if self.is_changing_role:
             return False
@@ -478,10 +476,10 @@ class Runtime:
         return not self.monitor.is_behind(machine.master, machine.log.stored_size)
 
     def check_readable(self, level: str) -> None:
-        """Raise Unavailable if this node's records must not be read as committed: the cluster has another history."""
+        """Raise Unavailable for a read of committed records if this node's log has forked from the cluster's."""
         fork = self._problems.fork.problem
         if fork is not None and level != "local":
-            raise Unavailable(f"{self.machine.settings.node} refuses reads: {fork.text}; {fork.remedy}")
+            raise Unavailable(f"{self.machine.settings.node} is rejecting reads: {fork.text}; {fork.remedy}")
 
     # --- posts ----------------------------------------------------------------------------------------------------
 
@@ -492,26 +490,26 @@ class Runtime:
         author: str,
         nodes: int,
         deadline: float,
-        answered: Callable[[FrameResult], None],
+        on_result: Callable[[FrameResult], None],
         expected_size: int | None = None,
         more_until: float = 0.0,
     ) -> int:
-        """Give a frame of messages to the master, and return a ticket with which it can be withdrawn.
+        """Submit a post to the master and return a ticket that can be used to withdraw it.
 
-        ``answered`` is called once with the result. The other arguments are the fields of :class:`Submit`.
+        ``on_result`` is called once with the result. The other arguments are the fields of :class:`Submit`.
         """
-        ticket = self._pending.add_post(answered)
+        ticket = self._pending.add_post(on_result)
         self.feed(Submit(ticket, messages, author, nodes, deadline, expected_size, more_until))
         return ticket
 
     def withdraw(self, tickets: Sequence[int]) -> None:
-        """Forget these frames, whose caller has left. Their messages may still be stored."""
+        """Withdraw posts whose client is gone. Their messages may still be stored."""
         self._pending.forget_posts(tickets)
         if isinstance(self.machine, Master):
             self.feed(Withdraw(tickets))
 
     async def wait_for_posts(self, is_ready: Callable[[Posts], bool]) -> None:
-        """Wait until ``is_ready`` accepts the master's pending posts, or until it refuses further frames at once."""
+        """Wait until ``is_ready`` holds for the master's pending posts, or new posts would be rejected immediately."""
         while isinstance(self.machine, Master) and not self.is_changing_role:
             if self.machine.state is State.READ_ONLY or is_ready(self.machine.posts):
                 return
@@ -519,33 +517,33 @@ class Runtime:
             await self._queue_changed.wait()
 
     async def drain(self, timeout_s: float) -> None:
-        """Return when every frame is answered. After ``timeout_s``, answer the others with OutcomeUnknown."""
+        """Wait up to ``timeout_s`` for all posts to complete, then fail the rest with OutcomeUnknown."""
         await self._pending.drain(timeout_s)
 
     async def confirm_master(self, timeout_s: float) -> None:
-        """Return when a majority has confirmed that this node is still the master. Raises Unavailable."""
+        """Wait for a majority to confirm that this node is still the master. Raises Unavailable."""
         try:
             async with asyncio.timeout(timeout_s):
-                await self._pending.ask(lambda ticket: self.feed(Confirm(ticket)))
+                await self._pending.request(lambda ticket: self.feed(Confirm(ticket)))
         except TimeoutError:
             raise Unavailable(f"no majority confirmed within {timeout_s:g} s that this node is the master") from None
 
     # --- readers --------------------------------------------------------------------------------------------------
 
     async def read(self, function: Callable[[], T], principal: str = "") -> T:
-        """Read from the store in a thread. Raises Unavailable if the records are damaged; other nodes may have them."""
+        """Read from the store in a thread. Raises Unavailable on corruption, since peers may have intact copies."""
         try:
             return await self.disk.read(function, principal)
         except CorruptionError as exc:
-            raise self.damaged(exc) from exc
+            raise self.report_corruption(exc) from exc
 
-    def damaged(self, fault: CorruptionError) -> Unavailable:
-        """Record damage that a reader found, and return an error that makes the client library try another node."""
-        self._damaged(fault)
-        return Unavailable(f"this node's copy is damaged: {fault}")
+    def report_corruption(self, fault: CorruptionError) -> Unavailable:
+        """Record corruption found by a reader and return an error that makes the client try another node."""
+        self._on_corruption(fault)
+        return Unavailable(f"this node's copy is corrupt: {fault}")
 
     async def visible_size(self, level: str) -> int:
-        """Return how many records are readable at this level: all on disk for ``local``, else the committed ones."""
+        """Return the log size visible at ``level``: the stored size for ``local``, otherwise the commit size."""
         if level == "local":
             return self.machine.log.stored_size
         await self._commit.flush()
@@ -553,25 +551,25 @@ class Runtime:
 
     @property
     def commit_on_disk(self) -> int:
-        """The commit size that readers see without a write; it may be a batch behind."""
+        """The commit size visible to readers without an extra write. It may lag by one batch."""
         return self._commit.size
 
     async def commit_to_disk(self) -> None:
-        """Return when the current commit size is on disk; readers see it only then.
+        """Wait until the current commit size is on disk, which makes it visible to readers.
 
-        If the disk is full or slow, return early: readers then see the former commit size.
+        Returns early if the disk is full or slow, in which case readers see the previous commit size.
         """
         await self._commit.flush()
 
     def _change_state(self, effect: StateChanged) -> None:
         self._state_changed(effect.state, effect.detail)
         if effect.state is State.OPEN and self._commit.size < self.machine.log.commit_size:
-            # The first record of the new epoch is committed, and may have changed the voters. Store that now, without
-            # waiting for a reader: until it is on disk, a restart needs the votes of the former voters.
+            # The new epoch's first record is committed and may have changed the voters. Persist the commit size without
+            # waiting for a reader, because until then a restart would require the former voters' votes.
             self._commit.start_write()
 
     async def wait_for_size(self, level: str, size: int, timeout_s: float) -> bool:
-        """Wait until a reader at this level can read ``size`` records. Return whether it was within ``timeout_s``."""
+        """Wait up to ``timeout_s`` for ``size`` records to be readable at ``level``. Return False on timeout."""
 
         def reached() -> bool:
             log = self.machine.log  # the machine may have been replaced since the wait began
@@ -582,12 +580,12 @@ class Runtime:
     # --- peers ----------------------------------------------------------------------------------------------------
 
     def peer_up(self, peer: str, link: Link) -> None:
-        """Report a new stream, which replaces any former one to this peer."""
+        """Report a new stream, which replaces any previous stream to this peer."""
         self.links[peer] = link
         self.feed(PeerUp(peer))
 
     def peer_down(self, peer: str, link: Link, reason: str) -> None:
-        """Report the end of a stream, unless it has been replaced already."""
+        """Report that a stream closed, unless it has already been replaced."""
         if self.links.get(peer) is link:
             del self.links[peer]
             self.feed(PeerDown(peer, reason))
@@ -598,7 +596,7 @@ class Runtime:
             self.feed(PeerDown(peer, reason))
 
     def frame_arrived(self, peer: str, link: Link, frame: MasterFrame | WorkerFrame) -> None:
-        if self.links.get(peer) is link:  # else the stream was replaced
+        if self.links.get(peer) is link:  # ignore frames from a replaced stream
             self.feed(FrameArrived(peer, frame))
 
     def _send(self, effect: Send) -> None:
@@ -611,11 +609,11 @@ class Runtime:
         if link is not None:
             link.hang_up(effect.reason)
 
-    def _note(self, effect: LogEvent) -> None:
-        """Write a line of the machine to the log of the process."""
+    def _log_event(self, effect: LogEvent) -> None:
+        """Write a state machine's log event to the process logger."""
         text = effect.text
         if effect.event == "campaign_started" and self._master_changes.are_frequent(self._loop.time()):
-            text += "; the master changes often: raise timeouts.failover, or check the network between the nodes"
+            text += "; the master is changing frequently: raise timeouts.failover or check the network between nodes"
         getattr(self._log, effect.level)(effect.event, text, **effect.fields)
         self.sizes.wake()  # a promotion can fail without a change of state
 
@@ -637,5 +635,5 @@ class Runtime:
         self.disk.probe(self._probe_disk, lambda error: self.feed(DiskProbed(error)))
 
     def set_catch_up_rate(self, rate: int) -> None:
-        """Limit the bytes per second that are read for workers that catch up; 0 is no limit."""
+        """Limit reads for lagging workers to ``rate`` bytes per second; 0 means unlimited."""
         self._reads.set_catch_up_rate(rate)

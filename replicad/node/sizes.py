@@ -1,9 +1,8 @@
-"""The sizes of the log that readers may see, and waiting for them.
+"""Track the log sizes visible to readers and let callers wait for them to change.
 
-The *stored size* counts the records on this node's disk, and the *commit size* those that are known to be committed.
-The state machine learns a new commit size before that number is on disk. Readers must not see it yet: after a restart,
-the node would show them fewer records than before. Each append stores the commit size along with its batch, and an
-extra write is made if a reader cannot wait for the next append.
+The state machine learns of a new commit size before it is persisted. Readers must not see it until then, or the node
+could show them fewer records after a restart. Every append stores the commit size along with its batch, and a reader
+that cannot wait for the next append triggers an extra write.
 """
 
 from __future__ import annotations
@@ -18,36 +17,36 @@ from replicad.core.effects import (
 from replicad.errors import DiskFullError
 from replicad.node.host import Host
 
-COMMIT_WAIT_S = 1.0  # longest wait of a reader for the newest commit size, if the disk hangs
+COMMIT_WAIT_S = 1.0  # how long a reader waits for the latest commit size if the disk hangs
 
 
 class DurableCommit:
-    """Knows the commit size on disk, and writes a newer one on demand."""
+    """Tracks the persisted commit size and writes a newer one on demand."""
 
     def __init__(self, host: Host) -> None:
         self._host = host
         self._loop = asyncio.get_running_loop()
-        self.size = host.machine.log.commit_size  # on disk; other writes that store it also update this
-        self.requested_size = self.size  # of the latest start_write(), which may not have finished
+        self.size = host.machine.log.commit_size  # the persisted value; also updated by other writes that store it
+        self.requested_size = self.size  # from the latest start_write(), which may still be pending
         self._shared_write: asyncio.Future[bool] | None = None  # all waiting readers use the same write
 
     async def flush(self) -> None:
-        """Return when the machine's commit size is on disk, or earlier if the disk is full or slow."""
+        """Wait until the current commit size is on disk. Returns early if the disk is full or slow."""
         target_size = self._host.machine.log.commit_size
         if self.size >= target_size or self._host.disk.stalled_s() >= COMMIT_WAIT_S:
             return
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(COMMIT_WAIT_S):
-                while self.size < target_size:  # a write that is already under way may have an older size
+                while self.size < target_size:  # a write already in progress may be for an older size
                     if self._shared_write is None or self._shared_write.done():
                         self._shared_write = self.start_write()
-                    # The shield keeps a reader that gives up from cancelling the wait of the others.
+                    # Shield the shared write so that one reader's timeout does not cancel it for the others.
                     is_written = await asyncio.shield(self._shared_write)
                     if not is_written:
                         return
 
     def start_write(self) -> asyncio.Future[bool]:
-        """Start to write the machine's commit size. The result is False if the disk is full."""
+        """Start writing the current commit size. The future resolves to False if the disk is full."""
         size = self._host.machine.log.commit_size
         self.requested_size = size
         written: asyncio.Future[bool] = self._loop.create_future()
@@ -63,7 +62,7 @@ class DurableCommit:
 
 
 class SizeWatch:
-    """Wakes callers that wait until the log grows or the state changes."""
+    """Wakes callers that are waiting for the log to grow or the state to change."""
 
     def __init__(self) -> None:
         self._sizes: tuple[int, int, State] | None = None  # the arguments of the latest publish()
@@ -76,14 +75,14 @@ class SizeWatch:
             self.wake()
 
     def wake(self) -> None:
-        """Make each waiter test its condition again."""
-        self._changed.set()  # all current waiters continue, although the event is cleared again
+        """Make all waiters recheck their conditions."""
+        self._changed.set()  # wakes all current waiters even though the event is cleared immediately
         self._changed.clear()
 
     async def wait_until(self, reached: Callable[[], bool], timeout_s: float) -> bool:
-        """Wait until ``reached()`` is true, and return whether it was within ``timeout_s``.
+        """Wait up to ``timeout_s`` for ``reached()`` to become true, and return its final value.
 
-        It is called after each change of the machine, its state or its log.
+        The condition is rechecked whenever the state machine, its state or its log changes.
         """
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):

@@ -1,10 +1,7 @@
-"""The timer that lets the state machine act when no event arrives.
+"""The timer that wakes the state machine when no other event arrives.
 
-Nearly every event postpones the time at which the machine next has work. The timer is not rescheduled for that. It
-fires too early instead, finds that nothing is due, and sets itself again.
-
-The *machine* is the node's Master or Worker. It does no I/O: it is fed *events*, and returns *effects* to perform. A
-*Tick* is the event that only says that time has passed.
+Nearly every event postpones the state machine's next deadline. Rather than being rescheduled each time, the timer fires
+early, finds that nothing is due, and rearms itself.
 """
 
 from __future__ import annotations
@@ -22,7 +19,7 @@ from replicad.process.logger import Logger
 
 
 class TickTimer:
-    """Feeds the machine a Tick at the time that ``wake_at`` returns, on the clock of the event loop."""
+    """Delivers a Tick to the state machine at the event loop time returned by ``wake_at``."""
 
     def __init__(self, host: Host, wake_at: Callable[[], float], *, log: Logger) -> None:
         self._host = host
@@ -30,31 +27,31 @@ class TickTimer:
         self._log = log
         self._loop = asyncio.get_running_loop()
         self._handle: asyncio.TimerHandle | None = None
-        self._due = math.inf  # of the handle; kept here because not every event loop's handle has it
+        self._due = math.inf  # the handle's deadline, which not every event loop exposes
         self._stopped = False
 
     def schedule(self) -> None:
-        """Make sure that the timer fires no later than the next tick is due."""
+        """Ensure that the timer fires by the time the next tick is due."""
         due = self._wake_at()
         if self._due <= due or self._stopped:
             return
         if self._handle is not None:
             self._handle.cancel()
         self._due = max(due, self._loop.time())
-        # A timer for less than TICK_S may fire at once, before the clock has advanced.
+        # A timer shorter than TICK_S may fire immediately, before the clock has advanced.
         self._handle = self._loop.call_at(max(due, self._loop.time() + TICK_S), self.fire)
 
     def stop(self) -> None:
-        """Cancel the timer, and never set it again."""
+        """Cancel the timer permanently."""
         self._stopped = True
         if self._handle is not None:
             self._handle.cancel()
 
     def fire(self) -> None:
-        """Feed a Tick if one is due, else set the timer again."""
+        """Deliver a Tick if one is due; otherwise rearm the timer."""
         late_s = self._loop.time() - self._due
-        if late_s >= self._host.machine.settings.failover_s / 2:  # twice this pause can cause a failover
-            text = f"this process did not run for {late_s:.1f} s; check the host for overload, swapping or a paused VM"
+        if late_s >= self._host.machine.settings.failover_s / 2:  # a pause twice this long can cause a failover
+            text = f"this process was paused for {late_s:.1f} s; check the host for overload, swapping or a paused VM"
             self._log.warning("process_paused", text)
         self._handle = None
         self._due = math.inf

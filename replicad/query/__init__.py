@@ -1,8 +1,8 @@
-"""What a query means: which records match (docs/use/search.md). No I/O.
+"""The query language and its matching rules (docs/use/search.md). This package performs no I/O.
 
-``parser`` makes a tree of ``conditions`` of a query, and ``filters`` adds the other options of a read to it. The leaves
-of the tree test the ``text`` of a payload, or the ``values`` of a field; ``event`` finds the fields of a record.
-``canonical`` writes a tree as a query again, and ``needs`` says what a record must have before it can match.
+``parser`` compiles a query into a tree of ``conditions``, and ``filters`` adds the remaining read options. The leaves
+test either the payload's ``text``, as tokenized by ``words``, or the ``values`` of a field, as extracted by ``event``.
+``canonical`` formats a tree as a query, and ``preconditions`` derives what a record must contain in order to match.
 
-These modules alone decide what matches. The index in :mod:`replicad.services.search` only saves work.
+This package alone defines which records match. The index in :mod:`replicad.services.search` is only an optimization.
 """

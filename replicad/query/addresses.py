@@ -1,6 +1,6 @@
-"""IP addresses and networks: in a query, as the value of a field, and in running text.
+"""Parse IP addresses and networks in queries, field values and free text.
 
-An IPv4 address that is mapped to IPv6, such as ``::ffff:10.1.2.3``, counts as the IPv4 address.
+An IPv4-mapped IPv6 address, such as ``::ffff:10.1.2.3``, is treated as the IPv4 address.
 """
 
 from __future__ import annotations
@@ -12,29 +12,29 @@ from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_net
 from itertools import chain, islice
 from socket import AF_INET, AF_INET6, inet_pton
 
-from replicad.log.scanning import matches_in
+from replicad.query.scanning import matches_in
 
 Address = IPv4Address | IPv6Address
 Network = IPv4Network | IPv6Network
 
 _MAPPED_PREFIX = bytes(10) + b"\xff\xff"
 _ZONE = re.compile(r"%[\w.-]{1,32}\Z")  # the interface in fe80::1%eth0
-_RUN_ADDRESSES = 4096  # are sorted at a time
+_RUN_ADDRESSES = 4096  # the number of addresses sorted at a time
 
 _IPV4 = re.compile(
     rb"""
-    [0-9] (?<![0-9a-z%].) (?<![0-9]\..)     # the first digit continues no word, no escape and no dotted number
+    [0-9] (?<![0-9a-z%].) (?<![0-9]\..)     # not inside a word, an escape or a dotted number
     [0-9]{0,2} (?:\.[0-9]{1,3}){3}
-    (?![0-9a-z]) (?!\.[0-9]{1,10}\.[0-9])   # one more number is a port, as tcpdump writes it; two are an OID
+    (?![0-9a-z]) (?!\.[0-9]{1,10}\.[0-9])   # one more number is a tcpdump-style port; two indicate an OID
     """,
     re.VERBOSE,
 )
 _IPV6 = re.compile(
     rb"""
     (?<![0-9a-z])
-    (?>                                     # take all groups, so that no part of an address passes for another
+    (?>                                     # consume all groups, so that a partial address cannot match
         (?>GROUP (?::GROUP){0,7})? :: (?!:) (?>GROUP (?::GROUP){0,7})?
-        | GROUP (?::GROUP){6,255}           # also the fingerprint of a key, which is then no address
+        | GROUP (?::GROUP){6,255}           # also consumes key fingerprints, which then fail to parse
     )
     (?:(?:\.[0-9]{1,3}){3})?
     (?![0-9a-z])
@@ -44,7 +44,7 @@ _IPV6 = re.compile(
 
 
 def parse_address(text: str) -> Address | None:
-    """Return the address that the whole text is, if any."""
+    """Parse the entire string as an IP address, or return None."""
     if ":" not in text:
         packed = _packed(AF_INET, text)
         return IPv4Address(packed) if packed else None
@@ -56,7 +56,7 @@ def parse_address(text: str) -> Address | None:
 
 
 def parse_network(text: str) -> Network | None:
-    """Return the network of a text such as ``10.0.0.0/8``, if it is one. Bits beyond the prefix are ignored."""
+    """Parse a network such as ``10.0.0.0/8``, or return None. Host bits are ignored."""
     if "/" not in text or "%" in text:
         return None
     try:
@@ -69,24 +69,24 @@ def parse_network(text: str) -> Network | None:
 
 
 class AddressSet:
-    """The addresses of one IP version that stand as a whole in the folded readings of a payload."""
+    """The complete addresses of one IP version that occur in a payload's folded readings."""
 
     def __init__(self, readings: Iterable[bytes], version: int) -> None:
         addresses = chain.from_iterable(map(_ipv4_in if version == 4 else _ipv6_in, readings))
-        # Each run is sorted and packed. A payload can have millions of addresses, and a query hundreds of networks.
+        # Store sorted, packed runs, because millions of addresses may have to be checked against hundreds of networks.
         self._runs: list[bytes] = []
         while run := set(islice(addresses, _RUN_ADDRESSES)):
             self._runs.append(b"".join(sorted(run)))
 
     def has_any_in(self, network: Network) -> bool:
-        """Return whether one of the addresses is in a network of their version."""
+        """Return whether any address is in the network, which must be of the same IP version."""
         first = network.network_address.packed
         last = network.broadcast_address.packed
         return any(first <= _least_from(first, run) <= last for run in self._runs)
 
 
 def _least_from(address: bytes, run: bytes) -> bytes:
-    """Return the least address of the run that is not below this one, or no bytes."""
+    """Return the smallest address in the run that is at least ``address``, or b"" if there is none."""
     size = len(address)
     start = size * bisect_left(range(0, len(run), size), address, key=lambda at: run[at : at + size])
     return run[start : start + size]
@@ -103,14 +103,14 @@ def _ipv6_in(reading: bytes) -> Iterator[bytes]:
         text = match[0].decode()
         packed = _packed(AF_INET6, text)
         without_port, _, port = text.rpartition(":")
-        if packed is None and port.isdigit():  # some programs add it without brackets
+        if packed is None and port.isdigit():  # some programs append the port without bracketing the address
             packed = _packed(AF_INET6, without_port)
         if packed and not packed.startswith(_MAPPED_PREFIX):
             yield packed
 
 
 def _packed(family: int, text: str) -> bytes | None:
-    """Return the bytes of an address, if the text is one. The module ipaddress takes several times as long."""
+    """Return the packed address, or None if it is invalid. This is several times faster than ``ipaddress``."""
     try:
         return inet_pton(family, text)
     except (OSError, ValueError):

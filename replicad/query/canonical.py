@@ -1,4 +1,4 @@
-"""Write a tree of conditions as a query, and any text as a part of one."""
+"""Format a condition tree as a query, and quote arbitrary strings for use in queries."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ _PLAIN_VALUE = re.compile(r"\w++(?>(?:[.@-]\w++)*)")
 _SPECIAL_IN_NAME = re.compile(r"^[0-9/.-]|[^\w@./-]")
 _SPECIAL_IN_QUOTES = re.compile(r'["\\*]')
 _SPECIAL_IN_PIECE = re.compile(r"[^\w@./:-]")
-#: What would look like a negation, a regular expression, a range or a URL.
+#: Characters that would make a pattern look like a negation, regular expression, range or URL.
 _SPECIAL_IN_PATTERN = re.compile(r"^[.:-]|^/(?![^/]+/.)|(?<=\.)\.")
 _SPECIAL_WITHOUT_FIELD = re.compile(r"(?<!^\\):|(?<=\w)\.(?=\*.)")
 _IPV6_GROUP = re.compile(r"[0-9A-Fa-f]{1,4}")
 
 
 def canonical_query(condition: Condition) -> str:
-    """Return a query with all parentheses that has the same matches. It may exceed the limits for a query's size."""
+    """Return an equivalent, fully parenthesized query. The result may exceed the query size limits."""
     match condition:
         case And(parts):
             return " AND ".join(map(_operand, parts)) or "*"
@@ -42,12 +42,12 @@ def canonical_query(condition: Condition) -> str:
 
 
 def quote_field(name: str) -> str:
-    """Return the name of a field as it stands before the colon in a query."""
+    """Escape a field name for use in a query."""
     return f"\\{name}" if name == EXISTS else _escaped(_SPECIAL_IN_NAME, name)
 
 
 def quote_value(value: str) -> str:
-    """Return what stands for exactly this value in a query. It has quotes if it needs them."""
+    """Return a term that matches exactly this value, quoted if necessary."""
     means_more = value.upper() in _RESERVED_WORDS or is_date(value) or is_capitalized_boolean(value)
     if _PLAIN_VALUE.fullmatch(value) and not means_more:
         return value
@@ -55,7 +55,7 @@ def quote_value(value: str) -> str:
 
 
 def in_quotes(text: str) -> str:
-    """Return a text in quotes, in which none of its characters is special."""
+    """Quote and escape a string so that every character is literal."""
     return f'"{_escaped(_SPECIAL_IN_QUOTES, text)}"'
 
 
@@ -69,21 +69,21 @@ def _operand(condition: Condition) -> str:
 
 
 def _alternatives(parts: Sequence[Condition]) -> str:
-    """Join conditions with OR. A text among other conditions has parentheses, because ``f:a OR b`` is refused."""
+    """Join conditions with OR. Text terms mixed with others are parenthesized because ``f:a OR b`` is rejected."""
     if all(isinstance(part, HasText) for part in parts):
         return " OR ".join(map(_operand, parts))
     return " OR ".join(f"({_operand(part)})" if isinstance(part, HasText) else _operand(part) for part in parts)
 
 
 def quote_text(pieces: Sequence[str]) -> str:
-    """Return the term without a field for a text that was split at its wildcards."""
+    """Format a full-text term from the literal pieces between its wildcards."""
     if len(pieces) == 1:
         return quote_value(pieces[0])
     return _escaped(_SPECIAL_WITHOUT_FIELD, quote_pattern(pieces))
 
 
 def quote_pattern(pieces: Sequence[str]) -> str:
-    """Return the value of a field that has wildcards between these pieces."""
+    """Format a field pattern from the literal pieces between its wildcards."""
     pattern = "*".join(_escaped(_SPECIAL_IN_PIECE, piece) for piece in pieces)
     return _escaped(_SPECIAL_IN_PATTERN, pattern)
 
@@ -91,7 +91,7 @@ def quote_pattern(pieces: Sequence[str]) -> str:
 def _field_condition(leaf: HasValue | HasField | HasId | During) -> str:
     match leaf:
         case HasValue(field, InNetwork(text)) if _IPV6_GROUP.fullmatch(field):
-            return f"{quote_field(field)}:({text})"  # else the name could become a part of the address
+            return f"{quote_field(field)}:({text})"  # otherwise the name could be parsed as part of the address
         case HasValue(field, test):
             return f"{quote_field(field)}:{_value(test)}"
         case HasField(field):
@@ -110,7 +110,7 @@ def _value(test: ValueTest) -> str:
             return quote_pattern(pieces)
         case NumberRange(text) | TimeRange(text) | InNetwork(text):
             return text
-    raise TypeError(f"no query makes the test {test!r}")
+    raise TypeError(f"cannot express {test!r} as a query")
 
 
 def _period(during: During) -> str:

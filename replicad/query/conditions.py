@@ -1,6 +1,6 @@
-"""The tree of conditions that a filter becomes. ``matches`` decides for one record.
+"""The condition tree that a filter compiles to. ``matches`` evaluates a condition against one record.
 
-Conditions are immutable, and equal if they have the same parts.
+Conditions are immutable and compare by value.
 """
 
 from __future__ import annotations
@@ -9,16 +9,16 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 from replicad.log.limits import MAX_INT64
-from replicad.log.scanning import end_step
 from replicad.log.source_ids import has_key
-from replicad.query.event import Event, is_own_field
+from replicad.query.event import Event, is_builtin_field
+from replicad.query.scanning import end_step
 from replicad.query.text import TextTest
 from replicad.query.values import Equals, ValueTest
 
 
 @dataclass(frozen=True, slots=True)
 class HasText:
-    """The text of the payload passes the test."""
+    """Matches if the payload text passes the test."""
 
     test: TextTest
 
@@ -28,7 +28,7 @@ class HasText:
 
 @dataclass(frozen=True, slots=True)
 class HasValue:
-    """A value of the field passes the test. The field is none of the TIME_FIELDS."""
+    """Matches if any value of the field passes the test. The field must not be one of TIME_FIELDS."""
 
     field: str
     test: ValueTest
@@ -37,8 +37,8 @@ class HasValue:
         return self.accepts(event.values(self.field))
 
     def accepts(self, values: Iterable[str]) -> bool:
-        """Return whether a record with these values of the field matches."""
-        if isinstance(self.test, Equals):  # the usual test needs no call for each value
+        """Return whether a record with these field values matches."""
+        if isinstance(self.test, Equals):  # fast path that avoids a call per value
             return self.test.value in values
         end_step()  # a field can have 100,000 values
         return any(map(self.test.accepts, values))
@@ -46,7 +46,7 @@ class HasValue:
 
 @dataclass(frozen=True, slots=True)
 class HasField:
-    """The field has a value, or is an object in which a field has one. It is none of the TIME_FIELDS."""
+    """Matches if the field, or any field nested under it, has a value. The field must not be one of TIME_FIELDS."""
 
     field: str
 
@@ -54,13 +54,13 @@ class HasField:
         return bool(event.values(self.field)) or any(map(self.covers, event.fields))
 
     def covers(self, name: str) -> bool:
-        """Return whether a record with a field of this name matches."""
-        return name == self.field or (name.startswith(f"{self.field}.") and not is_own_field(name))
+        """Return whether a record that contains the named field matches."""
+        return name == self.field or (name.startswith(f"{self.field}.") and not is_builtin_field(name))
 
 
 @dataclass(frozen=True, slots=True)
 class HasId:
-    """The record has this id, or it is a source's event with this key (:mod:`replicad.log.source_ids`)."""
+    """Matches the record with this ID, or source events with this key (:mod:`replicad.log.source_ids`)."""
 
     id: str
 
@@ -70,7 +70,7 @@ class HasId:
 
 @dataclass(frozen=True, slots=True)
 class During:
-    """One of the TIME_FIELDS is in this range of ms since 1970."""
+    """Matches if ``field``, one of TIME_FIELDS, is within this range of Unix milliseconds."""
 
     field: str
     since_ms: int = 0
@@ -111,18 +111,18 @@ EVERYTHING = And(())
 
 
 def flag(field: str, value: bool) -> HasValue:
-    """Return the condition that one of the FLAGS has this value."""
+    """Return a condition that compares ``field``, one of FLAGS, with ``value``."""
     return HasValue(field, Equals("true" if value else "false"))
 
 
 def all_of(conditions: Iterable[Condition]) -> Condition:
-    """Return the simplest condition that needs all of these."""
+    """Return the flattened conjunction of the conditions."""
     parts = tuple(part for condition in conditions for part in required_parts(condition))
     return parts[0] if len(parts) == 1 else And(parts)
 
 
 def required_parts(condition: Condition) -> Iterator[Condition]:
-    """Yield the conditions that AND joins at the top of the tree. Each match meets them all."""
+    """Yield the top-level AND operands, all of which a matching record must satisfy."""
     if isinstance(condition, And):
         for part in condition.parts:
             yield from required_parts(part)
@@ -131,7 +131,7 @@ def required_parts(condition: Condition) -> Iterator[Condition]:
 
 
 def signed_leaves_of(condition: Condition, *, is_negated: bool = False) -> Iterator[tuple[Leaf, bool]]:
-    """Yield all leaves of the tree, from left to right, and whether each is under an odd number of NOT."""
+    """Yield each leaf from left to right, along with whether it is negated an odd number of times."""
     match condition:
         case And(parts) | Or(parts):
             for part in parts:

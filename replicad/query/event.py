@@ -1,12 +1,13 @@
-"""The fields of a record, and the time of its event.
+"""Extract a record's fields and event time.
 
-A *field* is a header, or a path in a payload that is one JSON object, joined with dots. Arrays add nothing to the path,
-so a field can have several values. All values are texts: numbers and booleans as written. ``null`` is no value.
+Fields come from the headers and, if the payload is a single JSON object, from its dot-separated paths. Array indexes
+are not part of a path, so a field can have several values. All values are strings: numbers and booleans keep their
+source text, and ``null`` is treated as absent.
 
-*Own fields* begin with "@", and come from the node. No payload or header can set them.
+Built-in fields start with "@" and are set by the node. Payloads and headers cannot override them.
 
-The search index stores these values. If they change, raise FORMAT in services/search/index.py.
-The page checks them with gateway/static/payload-fields.js; change both together.
+The search index stores these values, so increment FORMAT in services/search/index.py if you change them. The web UI
+checks them in gateway/static/payload-fields.js, which must be kept in sync.
 """
 
 from __future__ import annotations
@@ -27,25 +28,25 @@ from replicad.wire.records import Record
 
 AUTHOR = "@author"
 ID = "@id"
-STREAM = "@stream"  # a record without a stream lacks it
-HEADER_PREFIX = "@header."  # before a key: only the header, and not a field of the payload with the same name
-TIME = "@time"  # of the arrival
+STREAM = "@stream"  # absent if the record is not in a stream
+HEADER_PREFIX = "@header."  # selects only the header, not a payload field of the same name
+TIME = "@time"  # arrival time
 EVENT_TIME = "@event_time"
-TIME_FIELDS = (TIME, EVENT_TIME)  # they are numbers, and not among Event.fields
+TIME_FIELDS = (TIME, EVENT_TIME)  # numeric, and not included in Event.fields
 
-SYSTEM = "@system"  # replicad has written the record
+SYSTEM = "@system"  # written by replicad itself
 ENCRYPTED = "@encrypted"
-UNPARSED = "@unparsed"  # the payload may have fields that no query sees
-UNDATED = "@undated"  # the event has no time of its own
-FLAGS = (SYSTEM, ENCRYPTED, UNPARSED, UNDATED)  # each record has them, as "true" or "false"
+UNPARSED = "@unparsed"  # the payload may contain fields that cannot be searched
+UNDATED = "@undated"  # no event time was found
+FLAGS = (SYSTEM, ENCRYPTED, UNPARSED, UNDATED)  # always present, as "true" or "false"
 
-OWN_FIELDS = frozenset({AUTHOR, ID, STREAM, *TIME_FIELDS, *FLAGS})
-# These two are only in tables; a query cannot ask for them.
+BUILTIN_FIELDS = frozenset({AUTHOR, ID, STREAM, *TIME_FIELDS, *FLAGS})
+# These two are output columns only and cannot be queried.
 OFFSET_COLUMN = "@offset"
 PAYLOAD_COLUMN = "@payload"
 
 EVENT_TIME_HEADER = f"{HEADER_PREFIX}event_time"
-#: Where events usually have their time: Kubernetes, the journal, log shippers, OpenTelemetry, CloudTrail, and loggers.
+#: Common timestamp fields, as used by Kubernetes, the journal, log shippers, OpenTelemetry, CloudTrail and loggers.
 USUAL_TIME_FIELDS = (
     "stageTimestamp",
     "__REALTIME_TIMESTAMP",
@@ -57,40 +58,40 @@ USUAL_TIME_FIELDS = (
     "observed_time",
 )
 
-MAX_JSON_BYTES = 1 << 20  # the parser lets no other thread run
-MAX_NAME_CHARS = 256  # each child of a key repeats it, so a small payload could make gigabytes of names
-MAX_FIELDS = 2048  # of a payload; all their names must fit into one response
-#: Of objects and arrays. Python's own limit depends on the caller's stack, so the index and a scan could disagree.
+MAX_JSON_BYTES = 1 << 20  # the parser holds the GIL
+MAX_NAME_CHARS = 256  # nested names repeat their prefix, so a small payload could expand to gigabytes
+MAX_FIELDS = 2048  # per payload; all field names must fit in one response
+#: Maximum nesting depth. Python's own limit depends on the call stack, so the index and a scan could disagree.
 MAX_DEPTH = 100
-#: Objects and arrays in a payload. Half a million fit, and would keep the parser and the garbage collector busy for so
-#: long that heartbeats are late.
+#: Maximum number of objects and arrays. A payload could hold half a million, which would occupy the parser and the
+#: garbage collector long enough to delay heartbeats.
 MAX_CONTAINERS = 1 << 16
-#: An object with more keys comes last. Its keys may be a user's labels, which must not crowd out the event's fields.
+#: Objects with more keys are processed last, so that user-defined labels cannot crowd out the event's other fields.
 WIDE_OBJECT_KEYS = 128
 
-Values = tuple[str, ...]  # all different
+Values = tuple[str, ...]  # distinct
 Fields = dict[str, Values]
 
 _FLAG_VALUES = {True: ("true",), False: ("false",)}
-#: What loggers put before an object: white space, byte order marks, the separator of RFC 7464, and the mark of CEE.
+#: Prefixes that loggers add to an object: whitespace, byte order marks, the RFC 7464 separator and the CEE cookie.
 _BEFORE_OBJECT = re.compile(rb"(?>(?:[\s\x1e]+|%b|@cee:){0,8})(?=\{)" % BOM_UTF8)
 _INNER_OBJECT = re.compile(rb'\{\s*+"[^"{]*+"\s*+:')
-#: journalctl writes a value with control characters, such as colors, as an array of its bytes. It counts as its text.
+#: journalctl encodes values that contain control characters, such as color codes, as byte arrays. Treat them as text.
 _JOURNAL_BYTES = re.compile(r'"([A-Z0-9_]++)": ?\[\s*+[0-9]')
-_BYTES = {str(byte): byte for byte in range(256)}  # int() would also take true, "1_0" and the digits of other scripts
+_BYTES = {str(byte): byte for byte in range(256)}  # int() would also accept true, "1_0" and non-ASCII digits
 _UTF_16_STARTS = (b"\xff\xfe", b"\xfe\xff", b"{\0", b"\0{", b"[\0", b"\0[")
 _SURROGATE = re.compile("[\ud800-\udfff]")
-# An object becomes a tuple of pairs, which keeps both values of a repeated key. Numbers stay as they are written.
+# Decode objects as tuples of pairs to preserve duplicate keys, and keep the source text of numbers.
 _JSON = json.JSONDecoder(object_pairs_hook=tuple, parse_int=str, parse_float=str, parse_constant=str, strict=False)
 
 
-def is_own_field(name: str) -> bool:
-    """Return whether only the node can set a field with this name."""
-    return name in OWN_FIELDS or name.startswith(HEADER_PREFIX)
+def is_builtin_field(name: str) -> bool:
+    """Return whether the name is reserved for a field that the node sets."""
+    return name in BUILTIN_FIELDS or name.startswith(HEADER_PREFIX)
 
 
 def time_fields_with(configured: Iterable[str] = ()) -> tuple[str, ...]:
-    """Return the fields that may have the time of an event, in the order in which they count."""
+    """Return the candidate event time fields in order of precedence."""
     return (EVENT_TIME_HEADER, *configured, *USUAL_TIME_FIELDS)
 
 
@@ -98,7 +99,7 @@ _DEFAULT_TIME_FIELDS = time_fields_with()
 
 
 class Event:
-    """A record as a query sees it. The payload is parsed at most once, and only if a condition needs that."""
+    """A searchable view of a record. The payload is parsed lazily and at most once."""
 
     __slots__ = ("_event_ms", "_fields", "_payload", "_time_fields", "record")
 
@@ -111,19 +112,19 @@ class Event:
 
     @property
     def payload(self) -> Payload:
-        """The payload for conditions on its text. It is empty while it is encrypted."""
+        """The payload for full-text conditions, or an empty payload if it is still encrypted."""
         if self._payload is None:
             self._payload = Payload(self._readable_payload())
         return self._payload
 
     @property
     def fields(self) -> Fields:
-        """All fields that have a value, also the own ones, except TIME_FIELDS."""
+        """All fields that have a value, including built-in fields other than TIME_FIELDS."""
         return self._fields or self._parse()
 
     def values(self, name: str) -> Values:
         """Return the values of a field, if any."""
-        # These are known without the payload.
+        # These fields do not require parsing the payload.
         record = self.record
         if name == SYSTEM:
             return _FLAG_VALUES[record.is_system]
@@ -139,7 +140,7 @@ class Event:
         return self.fields.get(name, ())
 
     def time_ms(self, name: str) -> int:
-        """Return one of the TIME_FIELDS, in ms since 1970. An event without a time has that of its arrival."""
+        """Return one of TIME_FIELDS in Unix milliseconds. The event time defaults to the arrival time."""
         if name == TIME:
             return self.record.time_ms
         if self._fields is None:
@@ -147,11 +148,11 @@ class Event:
         return self._event_ms
 
     def cells(self, names: Iterable[str]) -> Iterator[Values]:
-        """Return the values of these fields for a table, with the TIME_FIELDS as text."""
-        return map(self._cell, names)  # one at a time: each can be as large as the payload
+        """Return the named fields as table cells, with TIME_FIELDS formatted as text."""
+        return map(self._cell, names)  # lazy, because each cell can be as large as the payload
 
     def _cell(self, name: str) -> Values:
-        """Return the values of a column. The fields inside an object are one value, as JSON."""
+        """Return a column's values. Nested fields are combined into a single JSON value."""
         if name == OFFSET_COLUMN:
             return (str(self.record.offset),)
         if name == PAYLOAD_COLUMN:
@@ -159,7 +160,7 @@ class Event:
             return ("(encrypted)" if is_secret else self.record.payload.decode(errors="backslashreplace"),)
         if name in TIME_FIELDS:
             return (time_text(self.time_ms(name)),)
-        if is_own_field(name):
+        if is_builtin_field(name):
             return self.values(name)
         prefix = f"{name}."
         inside = {
@@ -176,13 +177,13 @@ class Event:
         return b"" if record.encrypted and not record.decrypted else record.payload
 
     def _parse(self) -> Fields:
-        """Find the fields and the time of the event."""
+        """Extract and cache the fields and the event time."""
         record = self.record
         fields, is_complete = _payload_fields(self._readable_payload())
         for key, value in record.headers.items():
             fields[HEADER_PREFIX + key] = (value,)
             known = fields.get(key, ())
-            if value not in known and not is_own_field(key):
+            if value not in known and not is_builtin_field(key):
                 fields[key] = (value, *known)
         event_ms = _first_time_ms(fields, self._time_fields)
         if event_ms is not None:
@@ -200,7 +201,7 @@ class Event:
 
 
 def _first_time_ms(fields: Fields, time_fields: Sequence[str]) -> int | None:
-    """Return the time in the first of these fields whose first value is one."""
+    """Return the first valid timestamp in ``time_fields``, considering only the first value of each field."""
     for name in time_fields:
         if name in fields and (time_ms := event_time_ms(fields[name][0])) is not None:
             return time_ms
@@ -208,7 +209,7 @@ def _first_time_ms(fields: Fields, time_fields: Sequence[str]) -> int | None:
 
 
 def _payload_fields(payload: bytes) -> tuple[Fields, bool]:
-    """Return the fields of a payload, and whether a person would see no others in it."""
+    """Return the payload's fields, and False if it appears to contain more that could not be extracted."""
     start = _BEFORE_OBJECT.match(payload, 0, MAX_JSON_BYTES)
     if start is None:
         return {}, not _has_other_json(payload)
@@ -216,7 +217,7 @@ def _payload_fields(payload: bytes) -> tuple[Fields, bool]:
         return {}, False
     if len(payload) > MAX_CONTAINERS and _count_containers(payload) > MAX_CONTAINERS:
         return {}, False
-    # Loggers copy bytes that are not UTF-8 into their JSON. These must not hide the other fields of an event.
+    # Loggers copy invalid UTF-8 into their JSON, which must not make the other fields unsearchable.
     text = payload[start.end() :].decode(errors="replace")
     has_escapes = "\\" in text
     walk = _Walk(may_have_surrogates=has_escapes and ("\\ud" in text or "\\uD" in text))
@@ -229,22 +230,22 @@ def _payload_fields(payload: bytes) -> tuple[Fields, bool]:
         return {}, False
     fields = walk.fields()
     if "@" in text or (has_escapes and "\\u0040" in text):
-        for name in list(filter(is_own_field, fields)):
+        for name in list(filter(is_builtin_field, fields)):
             del fields[name]
     return fields, walk.is_complete
 
 
 def _has_other_json(payload: bytes) -> bool:
-    """Return whether a payload that is no object seems to have one: in an array, in a text, or in UTF-16."""
+    """Return whether a non-object payload appears to contain an object: in an array, in text, or as UTF-16."""
     return payload.startswith(_UTF_16_STARTS) or _INNER_OBJECT.search(payload, 0, MAX_JSON_BYTES) is not None
 
 
 def _journal_text(value: Any) -> Any:
-    """Return the text of a value that journalctl has written as bytes; any other value as it is."""
+    """Decode a journalctl byte array to text. Any other value is returned unchanged."""
     if isinstance(value, list):
         with suppress(TypeError, KeyError):
             text = bytes(_BYTES[item] for item in value).decode(errors="replace")
-            # journalctl writes plain text as a string. The index relies on that to find such a value by its words.
+            # journalctl always writes plain text as a string, and the index relies on this to find values by word.
             if not (text.isascii() and text.isprintable()):
                 return text
     return value
@@ -252,7 +253,7 @@ def _journal_text(value: Any) -> Any:
 
 def _count_containers(payload: bytes) -> int:
     """Return the number of objects and arrays in JSON, without parsing it."""
-    # Anybody may be able to put brackets into a string of an event. These must not hide its fields.
+    # Ignore brackets inside strings. Otherwise anyone who controls a string could make the event's fields unsearchable.
     without_escaped_quotes = payload.replace(b"\\\\", b"").replace(b'\\"', b"")
     outside_of_strings = without_escaped_quotes.decode("latin-1").split('"')[::2]
     structure = "".join(outside_of_strings)
@@ -266,13 +267,13 @@ class _Walk:
 
     def __init__(self, *, may_have_surrogates: bool) -> None:
         self._may_have_surrogates = may_have_surrogates
-        self._first: Fields = {}  # most fields have one value, and need no list
+        self._first: Fields = {}  # most fields have a single value and do not need a list
         self._further: dict[str, list[str]] = {}
-        self._wide_objects: list[Callable[[], None]] = []  # each adds one
+        self._wide_objects: list[Callable[[], None]] = []  # deferred _add_members calls
         self.is_complete = True
 
     def add_object(self, members: Iterable[tuple[str, Any]]) -> None:
-        """Add a whole payload. Raises RecursionError."""
+        """Add the top-level object. Raises RecursionError."""
         self._add_members(members, prefix="", depth=1)
         while self._wide_objects:
             waiting = self._wide_objects
@@ -281,7 +282,7 @@ class _Walk:
                 add()
 
     def _add_members(self, members: Iterable[tuple[str, Any]], *, prefix: str, depth: int) -> None:
-        """Add the keys and values of an object. Raises RecursionError beyond MAX_DEPTH, wherever that is."""
+        """Add an object's members. Raises RecursionError if any of them is nested deeper than MAX_DEPTH."""
         if depth > MAX_DEPTH:
             raise RecursionError
         if self._may_have_surrogates:
@@ -299,7 +300,7 @@ class _Walk:
                 else:
                     self.is_complete = False
             elif value:
-                name = name[: MAX_NAME_CHARS + 1]  # it stays too long, but is cheap to repeat
+                name = name[: MAX_NAME_CHARS + 1]  # still over the limit, but cheap to copy
                 if kind is tuple and len(value) > WIDE_OBJECT_KEYS:
                     self._wide_objects.append(partial(self._add_members, value, prefix=f"{name}.", depth=depth + 1))
                 elif kind is tuple:
@@ -315,5 +316,5 @@ class _Walk:
 
 
 def _without_surrogates(value: Any) -> Any:
-    """Replace the halves of UTF-16 pairs in a string. JSON can have them alone, but UTF-8 and responses cannot."""
+    """Replace lone surrogates, which JSON allows but which cannot be encoded in a UTF-8 response."""
     return _SURROGATE.sub("\N{REPLACEMENT CHARACTER}", value) if isinstance(value, str) else value

@@ -1,4 +1,4 @@
-"""The grammar of a query, and its syntax tree. Only this module uses lark, which takes 0.1 s to load."""
+"""The query grammar and syntax tree. This is the only module that uses lark, which takes 0.1 s to import."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from replicad.query.tokens import Token, excerpt, invalid_query
 if TYPE_CHECKING:
     import lark
 
-#: docs/use/search.md prints this. The lexer tries only the terminals that can follow, so `f:a:b` has one FIELD.
+#: Reproduced in docs/use/search.md. The lexer is contextual, so `f:a:b` contains only one FIELD.
 GRAMMAR = r"""
 any: all (OR all)*
 all: clause (AND? clause)*
@@ -40,23 +40,23 @@ QUOTED: /"(\\.|[^"\\])*"/s
 
 @dataclass(frozen=True, slots=True)
 class Node:
-    """A rule of the grammar, as it has matched."""
+    """A matched grammar rule."""
 
     rule: str
-    tokens: tuple[Token, ...]  # its own, without those of the children
+    tokens: tuple[Token, ...]  # excludes the children's tokens
     children: tuple[Node, ...]
 
 
 def syntax_tree(query: str) -> Node:
-    """Return the node of the rule ``any`` for a whole query. Raises BadRequest."""
+    """Parse a query and return its root node, which matches the ``any`` rule. Raises BadRequest."""
     from lark import UnexpectedInput  # noqa: PLC0415
 
-    parser: Any = _parser().parse_interactive(query)  # lark has no type hints for its methods
+    parser: Any = _parser().parse_interactive(query)  # lark's methods are not annotated
     accepted: list[Token] = []
     try:
         for lark_token in parser.lexer_thread.lex(parser.parser_state):
             token = _token(lark_token)
-            # This comes first, because it knows a better remedy than the grammar does.
+            # Check the token first, because these errors are more helpful than a generic syntax error.
             check_token(token, accepted[-1] if accepted else None, query)
             parser.feed_token(lark_token)
             accepted.append(token)
@@ -68,12 +68,12 @@ def syntax_tree(query: str) -> Node:
 
 @cache
 def _parser() -> lark.Lark:
-    """Return the parser. It has no state of a query, so threads share it."""
+    """Return the parser. It holds no per-query state, so threads can share it."""
     import lark  # noqa: PLC0415
 
     class Nodes(lark.Transformer[lark.Token, Node]):
         def __default__(self, rule: str, parts: list[Any], meta: object) -> object:
-            if rule.startswith("_"):  # a repetition, whose parts lark moves into the parent
+            if rule.startswith("_"):  # a repetition, which lark inlines into its parent
                 return lark.Tree(rule, parts)
             tokens = tuple(_token(part) for part in parts if not isinstance(part, Node))
             children = tuple(part for part in parts if isinstance(part, Node))
@@ -87,27 +87,27 @@ def _token(token: lark.Token) -> Token:
 
 
 def _syntax_error(query: str, accepted: list[Token]) -> BadRequest:
-    """Return the error for a query that does not fit the grammar after these tokens."""
+    """Describe the syntax error that follows the ``accepted`` tokens."""
     rest = query[accepted[-1].end if accepted else 0 :].lstrip()
     offset = len(query) - len(rest)
     unclosed = _innermost_unclosed(accepted)
     if rest.startswith("]") or (unclosed and unclosed.source == "["):
-        message = "this is no range; write field:[1 TO 5], or put a text with [ or ] in quotes"
+        message = "invalid range; write field:[1 TO 5], or put text containing [ or ] in quotes"
     elif rest.startswith('"'):
-        message = r"this quote is not closed; add one. In quotes, write \" for a quote and \\ for a backslash"
+        message = r"quote is not closed; add a closing quote. Inside quotes, use \" for a quote and \\ for a backslash"
     elif rest == "\\":
-        message = r"it ends with a backslash; write \\ to search for one"
+        message = r"trailing backslash; write \\ to search for a backslash"
     elif rest.startswith(")") and not unclosed:
-        message = "this parenthesis closes none; remove it, or put the text in quotes"
+        message = "unmatched closing parenthesis; remove it, or put the text in quotes"
     elif not accepted:
         offset = 0
-        message = "it has no condition; write * for all records"
+        message = "the query is empty; write * to match all records"
     elif unclosed and not rest:
         offset = unclosed.start
-        message = "this parenthesis is not closed; add ), or put the text in quotes"
+        message = "parenthesis is not closed; add ), or put the text in quotes"
     else:
         missing = "a number or a time" if accepted[-1].kind == "COMPARE" else "a condition"
-        message = f"{missing} must follow {excerpt(accepted[-1].source)}; add one, or put the text in quotes"
+        message = f"expected {missing} after {excerpt(accepted[-1].source)}; add one, or put the text in quotes"
     return invalid_query(offset, message)
 
 

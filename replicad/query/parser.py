@@ -1,8 +1,8 @@
-"""Make a tree of conditions of a query (docs/use/search.md).
+"""Compile a query into a condition tree (docs/use/search.md).
 
-``grammar`` makes a syntax tree. This module walks it from the top, and passes the field of ``f:( )`` down to the
-leaves, whose conditions come from ``terms`` and ``ranges``. A query must do what it appears to ask, so each step
-refuses what could mean two things: this module for the operators, and ``refusals`` for single tokens.
+This module walks the syntax tree from ``grammar`` top-down, passing the field of ``f:( )`` to the leaves, which
+``terms`` and ``ranges`` compile. A query must mean what it appears to mean, so ambiguous input is rejected: this module
+checks operators, and ``ambiguity`` checks individual tokens.
 """
 
 from __future__ import annotations
@@ -20,55 +20,57 @@ from replicad.query.terms import (
     check_no_flag,
     field_condition,
     network_of,
-    note_on_value,
+    quoted_value_hint,
     text_condition,
     value_condition,
 )
 from replicad.query.tokens import EXISTS, Token, excerpt, invalid_query
+from replicad.wire.hints import Hint
 
-MAX_QUERY_CHARS = 4096  # bounds the time to parse
-MAX_CONDITIONS = 256  # each costs time for each record
-MAX_LEVELS = 16  # of parentheses; the code that walks a tree is recursive
+MAX_QUERY_CHARS = 4096  # bounds parsing time
+MAX_CONDITIONS = 256  # bounds evaluation time per record
+MAX_LEVELS = 16  # bounds nesting, because tree traversal is recursive
 
 
 class _Parsed(NamedTuple):
     condition: Condition
-    notes: tuple[str, ...]
+    hints: tuple[Hint, ...]
 
 
 def parse_query(query: str) -> Condition:
-    """Return the tree of a query. Any thread may call this.
+    """Compile a query into a condition tree. Thread-safe.
 
     Raises:
-        BadRequest: With the variant INVALID_QUERY, and the number of characters before the fault as ``offset``.
+        BadRequest: The query is invalid. The variant is INVALID_QUERY, and ``offset`` is the zero-based character
+            position of the error.
     """
     return _parsed(query).condition
 
 
-def notes_on(query: str) -> tuple[str, ...]:
-    """Return sentences on the parts of a query that are valid, but often meant otherwise. Raises BadRequest."""
-    return _parsed(query).notes
+def query_hints(query: str) -> tuple[Hint, ...]:
+    """Return hints about parts of a query that are valid but often unintended. Raises BadRequest."""
+    return _parsed(query).hints
 
 
-@lru_cache(maxsize=64)  # each page of an answer repeats its query
+@lru_cache(maxsize=64)  # the request for each page repeats the query
 def _parsed(query: str) -> _Parsed:
     if len(query) > MAX_QUERY_CHARS:
-        raise invalid_query(MAX_QUERY_CHARS, f"it has more than {MAX_QUERY_CHARS} characters; split it into several")
+        raise invalid_query(MAX_QUERY_CHARS, f"more than {MAX_QUERY_CHARS} characters; split the query")
     walk = _Walk()
     condition = walk.alternatives(syntax_tree(query), field=None, level=0)
-    return _Parsed(condition, tuple(dict.fromkeys(walk.notes)))
+    return _Parsed(condition, tuple(dict.fromkeys(walk.hints)))
 
 
 class _Walk:
-    """Makes the conditions of one syntax tree. ``field`` is the FIELD token that applies to a node, if any."""
+    """Compiles one syntax tree. In each method, ``field`` is the FIELD token that applies to the node, if any."""
 
     def __init__(self) -> None:
-        self.notes: list[str] = []
+        self.hints: list[Hint] = []
         self._leaves = 0
-        self._negations = 0  # around the current node
+        self._negations = 0  # the number of negations enclosing the current node
 
     def alternatives(self, node: Node, field: Token | None, level: int) -> Condition:
-        """Return the condition of the rule ``any``."""
+        """Compile an ``any`` node."""
         parts = []
         for alternative in node.children:
             parts.append(all_of(self._clause(clause, field, level) for clause in alternative.children))
@@ -95,7 +97,8 @@ class _Walk:
             return Not(negated)
         if node.rule == "field":
             if field:
-                raise invalid_query(token.start, f"a field is inside {excerpt(field.source)}( ); close that before it")
+                problem = f"fields cannot be nested inside {excerpt(field.source)}( ); close the parenthesis first"
+                raise invalid_query(token.start, problem)
             value = node.children[0]
             check_field(token, value.tokens[0])
             return self._value(value, token, level)
@@ -109,25 +112,25 @@ class _Walk:
             return self.alternatives(node.children[0], field, _next_level(level, token))
         self._leaves += 1
         if self._leaves > MAX_CONDITIONS:
-            raise invalid_query(token.start, f"it has more than {MAX_CONDITIONS} conditions; split it into several")
-        if field and (note := note_on_value(token, prefix=excerpt(field.source))):
-            self.notes.append(note)
+            raise invalid_query(token.start, f"more than {MAX_CONDITIONS} conditions; split the query")
+        if field and (hint := quoted_value_hint(token, prefix=excerpt(field.source))):
+            self.hints.append(hint)
         return _leaf(node, field)
 
 
 def _next_level(level: int, token: Token) -> int:
     if level == MAX_LEVELS:
-        raise invalid_query(token.start, f"it has more than {MAX_LEVELS} levels; use fewer parentheses and NOT")
+        raise invalid_query(token.start, f"more than {MAX_LEVELS} levels of nesting; use fewer parentheses and NOTs")
     return level + 1
 
 
 def _leaf(node: Node, field: Token | None) -> Condition:
-    """Return the condition of a term, a comparison or a range."""
+    """Compile a term, comparison or range."""
     token = node.tokens[0]
     if field is None or field.source == f"{EXISTS}:":
         if node.rule != "term":
-            remedy = "write field:>5 or field:[1 TO 5], or put a text in quotes"
-            raise invalid_query(token.start, f"{token.source} needs a field and a colon before it; {remedy}")
+            remedy = "write field:>5 or field:[1 TO 5], or put the text in quotes"
+            raise invalid_query(token.start, f"{token.source} must follow a field name and a colon; {remedy}")
         if field is None:
             return text_condition(token)
         check_field_name(token)
@@ -150,7 +153,7 @@ def _leaf(node: Node, field: Token | None) -> Condition:
 
 
 def _with_colon_as_text(clause: Node, field: Token | None) -> Node:
-    """Return a clause ``a:b`` as one term if it is inside ``f:( )`` or an IPv6 address, and any other as it is."""
+    """Reinterpret ``a:b`` as a single term if it is inside ``f:( )`` or is an IPv6 address."""
     if clause.rule == "field" and clause.children[0].tokens[0].kind == "TEXT":
         whole = _joined(clause.tokens[0], clause.children[0].tokens[0])
         has_escaped_name = "\\" in clause.tokens[0].source
@@ -164,7 +167,7 @@ def _joined(first: Token, second: Token) -> Token:
 
 
 def _without_and(conjunction: Node) -> list[Node]:
-    """Return the clauses of the rule ``all`` that follow another one without AND."""
+    """Return the clauses of an ``all`` node that are joined to their predecessor by an implicit AND."""
     operator_starts = [operator.start for operator in conjunction.tokens]
     return [
         right
@@ -174,16 +177,16 @@ def _without_and(conjunction: Node) -> list[Node]:
 
 
 def _check_values_are_joined(conjunction: Node, field: Token) -> None:
-    """Refuse ``f:(a b)``. For Lucene it means OR, and few fields have both values."""
+    """Reject ``f:(a b)``, because Lucene reads it as OR and a field rarely has both values."""
     for clause in _without_and(conjunction):
         if clause.rule not in ("negation", "comparison"):
             prefix = excerpt(field.source)
-            remedy = f'write {prefix}(a OR b), {prefix}(a AND b), or {prefix}"a b" for one value'
-            raise invalid_query(clause.tokens[0].start, f"these values need an operator; {remedy}")
+            remedy = f'write {prefix}(a OR b), {prefix}(a AND b), or {prefix}"a b" for a single value'
+            raise invalid_query(clause.tokens[0].start, f"missing operator between values; {remedy}")
 
 
 def _check_values_end(conjunction: Node, *, is_negated: bool) -> None:
-    """Refuse ``f:a b`` where the text may be the rest of the value."""
+    """Reject ``f:a b`` where ``b`` may have been intended as part of the value."""
     bare_starts = {clause.tokens[0].start for clause in _without_and(conjunction) if _is_unquoted_term(clause)}
     first_tokens = [clause.tokens[0] for clause in conjunction.children]
     for index, clause in enumerate(conjunction.children):
@@ -209,7 +212,7 @@ def _without_not(clause: Node) -> Node:
 
 
 def _check_or(operator: Token, *, left: Node, right: Node, field: Token | None) -> None:
-    """Refuse ``a b OR c``, which languages group differently, and ``f:a OR b``."""
+    """Reject ``f:a OR b``, and ``a b OR c``, whose precedence differs between query languages."""
     if _without_and(left):
         raise invalid_query(operator.start, "a b OR c needs parentheses; write (a b) OR c, or a (b OR c)")
     if _without_and(right):
@@ -221,5 +224,5 @@ def _check_or(operator: Token, *, left: Node, right: Node, field: Token | None) 
         prefix = excerpt(before.tokens[0].source)
         value = excerpt(before.children[0].tokens[0].source)
         text = excerpt(term.source)
-        remedy = f"write {prefix}({value} OR {text}), or ... OR ({text}) for a text in the payload"
+        remedy = f"write {prefix}({value} OR {text}), or ... OR ({text}) to search in the payload"
         raise invalid_query(term.start, f"the field does not apply after OR; {remedy}")

@@ -1,6 +1,6 @@
-"""What a record must have before a condition on a field can hold: the field, a value, and a value of the right kind.
+"""Derive the preconditions of a field condition: the field exists, it has a value, and the value is of the right type.
 
-If no record meets such a *need*, the question is probably wrong, and its answer gets a note.
+If no record satisfies a precondition (a ``Need``), the query is probably mistaken, so the result includes a hint.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from replicad.query.conditions import And, Condition, HasField, HasValue, Or
 from replicad.query.times import time_ns
 from replicad.query.tokens import excerpt
 from replicad.query.values import InNetwork, NumberRange, TimeRange, ValueTest, addresses_of, number_of
+from replicad.wire.hints import Hint, HintCode
 
 Need = HasField | HasValue
 
@@ -23,7 +24,7 @@ class _AnyValue(ValueTest):
 
 
 class _Kind(ValueTest):
-    """Accepts all values that a kind of test can compare."""
+    """Accepts any value of the type that a comparison requires."""
 
     NAME: ClassVar[str]
     REMEDY: ClassVar[str] = "count by the field to see its values"
@@ -31,8 +32,8 @@ class _Kind(ValueTest):
 
 @dataclass(frozen=True)
 class _AnyNumber(_Kind):
-    NAME = "a number"
-    REMEDY = "for a time, write 2026-12-01 or 2026-12-01T09:30:00Z"
+    NAME = "number"
+    REMEDY = "to compare times, write 2026-12-01 or 2026-12-01T09:30:00Z"
 
     def accepts(self, value: str) -> bool:
         return number_of(value) is not None
@@ -40,7 +41,7 @@ class _AnyNumber(_Kind):
 
 @dataclass(frozen=True)
 class _AnyTime(_Kind):
-    NAME = "a time"
+    NAME = "time"
 
     def accepts(self, value: str) -> bool:
         return time_ns(value) is not None
@@ -48,21 +49,21 @@ class _AnyTime(_Kind):
 
 @dataclass(frozen=True)
 class _AnyAddress(_Kind):
-    NAME = "an address"
+    NAME = "address"
 
-    network_text: str  # InNetwork accepts it, too
+    network_text: str  # InNetwork also accepts this literal string
 
     def accepts(self, value: str) -> bool:
         return value == self.network_text or any(addresses_of(value))
 
 
 def need_of_value(field: str) -> Need:
-    """Return the need for a value of the field itself. An object has none: ``user:anna`` misses ``user.name``."""
+    """Require a value in the field itself. Objects do not qualify, as ``user:anna`` does not match ``user.name``."""
     return HasValue(field, _AnyValue())
 
 
 def needs_of(condition: Condition) -> list[Need]:
-    """Return needs that each match of the condition meets. Those of a leaf begin with the weakest."""
+    """Return preconditions that every matching record satisfies. For each leaf, the weakest comes first."""
     match condition:
         case HasField():
             return [condition]
@@ -78,14 +79,15 @@ def needs_of(condition: Condition) -> list[Need]:
     return []
 
 
-def note_on_kind(need: Need) -> str:
-    """Return the note for an unmet need if it is for a kind of value, and otherwise ""."""
+def wrong_type_hint(need: Need) -> Hint | None:
+    """Return the hint for an unmet precondition on a value's type, or None for any other precondition."""
     if isinstance(need, HasValue) and isinstance(need.test, _Kind):
-        return (
-            f"the field {excerpt(need.field)!r} is compared as {need.test.NAME}, but is none in the newest records"
-            f" that were checked; {need.test.REMEDY}"
+        text = (
+            f"field {excerpt(need.field)!r} contains no {need.test.NAME} to compare in the newest records checked;"
+            f" {need.test.REMEDY}"
         )
-    return ""
+        return HintCode.WRONG_TYPE.hint(text, field=need.field, type=need.test.NAME)
+    return None
 
 
 def _kind_of(test: ValueTest) -> _Kind | None:

@@ -1,7 +1,7 @@
-"""Make the conditions for comparisons and ranges, of numbers or of times.
+"""Compile comparisons and ranges over numbers and times.
 
-A date stands for its whole day in UTC: ``<=2026-12-01`` includes the day, and ``>2026-12-01`` begins after it.
-Any other time is a moment.
+A date represents an entire UTC day, so ``<=2026-12-01`` includes that day and ``>2026-12-01`` starts after it. Any
+other time represents an instant.
 """
 
 from __future__ import annotations
@@ -17,16 +17,16 @@ from replicad.query.tokens import Token, excerpt, invalid_query
 from replicad.query.values import MAX_BOUND_EXPONENT, NumberRange, TimeRange, number_of
 
 _DAY_NS = 86_400 * NS_PER_S
-_END_NS = MAX_INT64 * NS_PER_MS  # after all times
+_END_NS = MAX_INT64 * NS_PER_MS  # later than any valid time
 _INFINITY = Decimal("Infinity")
 _FAR_TIME = re.compile(r"([0-9]{15,19})ms")  # the canonical form of a time after the year 9999
 _RELATIVE_TIME = re.compile(r"now.*|today|yesterday", re.IGNORECASE)
 
 
 def range_condition(field: str, *, low: Token | None, high: Token | None, is_inclusive: bool) -> Condition:
-    """Return the condition that a value is between two bounds. Raises BadRequest.
+    """Return a condition that matches values between the bounds. Raises BadRequest.
 
-    At least one bound is given, and both only with ``is_inclusive``.
+    At least one bound is required. If both are present, ``is_inclusive`` must be true.
     """
     bounds = [bound for bound in (low, high) if bound]
     if low and high:
@@ -50,12 +50,12 @@ def range_condition(field: str, *, low: Token | None, high: Token | None, is_inc
             condition = HasValue(field, TimeRange(text, since_ns, until_ns))
 
     if low and high and is_reversed:
-        raise invalid_query(low.start, f"this range is empty; write [{excerpt(high.source)} TO {excerpt(low.source)}]")
+        raise invalid_query(low.start, f"the range is empty; write [{excerpt(high.source)} TO {excerpt(low.source)}]")
     return condition
 
 
 def at_time(field: str, time: Token) -> Condition:
-    """Return the condition that the field has a time in this day, or in this millisecond. Raises BadRequest."""
+    """Return a condition that matches times within the given day or millisecond. Raises BadRequest."""
     condition = range_condition(field, low=time, high=time, is_inclusive=True)
     if not is_date(time.text) and not re.search(r"\.\d{3}", time.text):
         remedy = f"write {field}:>={excerpt(time.source)}, {field}:[FROM TO UNTIL], or a date for a whole day"
@@ -66,36 +66,36 @@ def at_time(field: str, time: Token) -> Condition:
 def _number(bound: Token) -> Decimal:
     number = number_of(bound.text)
     if number is None:
-        raise invalid_query(bound.start, f"{excerpt(bound.source)} is no number; give two numbers, or two times")
+        raise invalid_query(bound.start, f"{excerpt(bound.source)} is not a number; specify two numbers or two times")
     if abs(number.adjusted()) > MAX_BOUND_EXPONENT:
-        raise invalid_query(bound.start, f"this exponent is too large; give at most {MAX_BOUND_EXPONENT}")
+        raise invalid_query(bound.start, f"the exponent is too large; the maximum is {MAX_BOUND_EXPONENT}")
     return number
 
 
 def _border_ns(field: str, bound: Token, *, is_after: bool) -> int:
-    """Return the first ns of a day or a moment, or the first one after it."""
+    """Return the first nanosecond of a day or instant or, with ``is_after``, the first nanosecond after it."""
     far_time = _FAR_TIME.fullmatch(bound.text)
     start_ns = int(far_time[1]) * NS_PER_MS if far_time else time_ns(bound.text)
     if start_ns is None:
-        raise invalid_query(bound.start, _why_no_bound(field, bound))
-    if field == EVENT_TIME:  # it is rounded down, and a time that is copied from an event must find that event
+        raise invalid_query(bound.start, _invalid_bound_message(field, bound))
+    if field == EVENT_TIME:  # event times are rounded down, and a time copied from an event must match it
         start_ns -= start_ns % NS_PER_MS
     if is_after:
         return start_ns + (_DAY_NS if is_date(bound.text) else 1)
     return start_ns
 
 
-def _why_no_bound(field: str, bound: Token) -> str:
+def _invalid_bound_message(field: str, bound: Token) -> str:
     shown = excerpt(bound.source)
     times = "2026-12-01 or 2026-12-01T09:30:00Z"
     if field in TIME_FIELDS or _RELATIVE_TIME.fullmatch(bound.text):
-        return f"{shown} is no absolute time; write {times}. For an age, use since or until, as in --since 1h"
+        return f"{shown} is not an absolute time; write {times}, or use since or until, as in --since 1h"
     return (
-        f"{shown} cannot be compared; give numbers without a unit, or times such as {times}."
-        " For texts, write a pattern such as abc*; for addresses, a network such as 10.0.0.0/8"
+        f"{shown} cannot be compared; specify numbers without a unit, or times such as {times}."
+        " For text, use a pattern such as abc*; for addresses, use a network such as 10.0.0.0/8"
     )
 
 
 def _ms_rounded_up(border_ns: int) -> int:
-    """Return the first whole ms from this border on, from 0 to MAX_INT64."""
+    """Round up to whole milliseconds, clamped to the range 0 to MAX_INT64."""
     return min(max(0, (border_ns + NS_PER_MS - 1) // NS_PER_MS), MAX_INT64)

@@ -1,4 +1,4 @@
-"""Make the condition for one text or value of a query."""
+"""Compile individual search terms and field values into conditions."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from replicad.query.text import pattern_test, quoted_test
 from replicad.query.times import is_date, time_ns
 from replicad.query.tokens import Token, excerpt, invalid_query, is_capitalized_boolean
 from replicad.query.values import Equals, InNetwork, Pattern
+from replicad.wire.hints import Hint, HintCode
 from replicad.wire.visible import printable
 
 _ONLY_A_WILDCARD = ("", "")
@@ -53,7 +54,7 @@ def value_condition(field: str, term: Token) -> Condition:
 
 
 def _unquoted_value_condition(field: str, term: Token) -> Condition:
-    """Return the condition for a TEXT without wildcards. It holds for this value, and for those that it stands for."""
+    """Compile an unquoted value without wildcards, which may also denote a network, a date or a boolean."""
     if network := network_of(term):
         return HasValue(field, InNetwork(term.text, network))
     if is_date(term.source) and time_ns(term.source) is not None:
@@ -64,12 +65,12 @@ def _unquoted_value_condition(field: str, term: Token) -> Condition:
     return as_written
 
 
-def note_on_value(term: Token, *, prefix: str) -> str:
-    """Return a note if quotes turn off a pattern or a network, else "". ``prefix`` is the field with its colon."""
+def quoted_value_hint(term: Token, *, prefix: str) -> Hint | None:
+    """Return a hint if quoting disables a pattern or network match. ``prefix`` is the field name with its colon."""
     if not term.is_quoted:
-        return ""
+        return None
     pieces = term.unquoted.pieces
-    if len(pieces) > 1 and any(pieces):  # a star alone is a usual value in permissions
+    if len(pieces) > 1 and any(pieces):  # a lone asterisk is a common literal value in permissions
         meaning = "pattern"
         unquoted = quote_pattern(pieces)
         exact = in_quotes(term.text)
@@ -78,41 +79,41 @@ def note_on_value(term: Token, *, prefix: str) -> str:
         unquoted = str(network)
         exact = term.source.replace("/", r"\/")
     else:
-        return ""
-    return printable(
-        f"a value in quotes is exact; write {prefix}{excerpt(unquoted)} for the {meaning},"
-        f" or {prefix}{excerpt(exact)} for this text without a note"
-    )
+        return None
+    unquoted = printable(prefix + excerpt(unquoted))
+    escaped = printable(prefix + excerpt(exact))
+    text = f"quoted values match literally; write {unquoted} for the {meaning}, or {escaped} to suppress this hint"
+    return HintCode.QUOTED_VALUE.hint(text, kind=meaning, unquoted=unquoted, escaped=escaped)
 
 
 def field_condition(field: str, token: Token) -> Condition:
-    """Return the condition that a field has any value. Raises BadRequest at the token if all records have one."""
+    """Return a condition that the field exists. Raises BadRequest if that is true of every record."""
     if field == EVENT_TIME:
         raise invalid_query(
-            token.start, f"all records have {field}; write {UNDATED}:false for events with their own time"
+            token.start, f"all records have {field}; write {UNDATED}:false to find events with their own timestamp"
         )
     if field == TIME:
         raise invalid_query(token.start, f"all records have {field}; write a range such as {field}:>=2026-12-01")
     if not field:
-        raise invalid_query(token.start, "the field's name is empty; write field:*")
+        raise invalid_query(token.start, "the field name is empty; write field:*")
     check_no_flag(field, token)
     return HasField(field)
 
 
 def check_no_flag(field: str, token: Token) -> None:
-    """Raise BadRequest at the token if the field can only be true or false."""
+    """Raise BadRequest, pointing at the token, if the field is a boolean flag."""
     if field in FLAGS:
         raise invalid_query(token.start, f"{field} is always true or false; write {field}:true or {field}:false")
 
 
 def network_of(term: Token) -> Network | None:
-    """Return the network that a TEXT names, or that of only its IPv6 address. Raises BadRequest.
+    """Parse a TEXT token as a network, treating an IPv6 address as a single-host network. Raises BadRequest.
 
-    An IPv4 address has one spelling. So it stays an exact value, which the index finds faster.
-    Escapes change nothing here, because pySigma escapes the colons and the slash of a network.
+    An IPv4 address has only one representation, so it remains an exact value, which is faster to look up in the index.
+    Escapes are ignored because pySigma escapes the colons and the slash in a network.
     """
     text = term.text
-    if "%" in text:  # the zone of an address can be any text
+    if "%" in text:  # a zone ID can be arbitrary text
         return None
     if "/" in text:
         check_network(term)

@@ -1,8 +1,8 @@
-"""Tests of a payload's text: words, addresses and patterns.
+"""Full-text predicates for words, addresses and patterns.
 
-All tests look at each folded reading of the payload (:mod:`replicad.log.words`), so case and escapes do not matter.
-A regular expression that is made of a query begins with its literal text and has no unlimited repetition. It therefore
-takes linear time.
+Each predicate examines every folded reading of the payload (:mod:`replicad.query.words`), so matching ignores case and
+escaping. Regular expressions built from a query run in linear time because they start with literal text and use only
+bounded repetition.
 """
 
 from __future__ import annotations
@@ -15,21 +15,21 @@ from functools import cached_property, lru_cache
 from ipaddress import ip_network
 from typing import NamedTuple
 
-from replicad.log.escapes import readings_of
-from replicad.log.scanning import matches_in, position_of
-from replicad.log.words import fold, fold_text, word_line, words_in
 from replicad.query.addresses import AddressSet, Network, parse_address, parse_network
+from replicad.query.escapes import readings_of
+from replicad.query.scanning import matches_in, position_of
+from replicad.query.words import fold, fold_text, word_line, words_in
 
-MAX_TERMS = 32  # of a test; each costs a look-up, and more hardly narrow a search
-MAX_SIGNS = 4  # of the negative numbers in a text are compared; each costs a pass over the payload
-# Where punctuation counts, this many spaces in a part of this length may be spelled otherwise. More would be slow.
+MAX_TERMS = 32  # per predicate; each term costs a lookup, and additional terms barely narrow the search
+MAX_SIGNS = 4  # negative numbers whose sign is checked; each costs a pass over the payload
+# Where punctuation is significant, spaces still match other whitespace, but only within these limits to keep it fast.
 MAX_LOOSE_SPACES = 8
 MAX_LOOSE_BYTES = 128
 
-_ANY_SPACE = rb"(?:\s{1,64}+|\+)"  # URLs write a space as a plus
+_ANY_SPACE = rb"(?:\s{1,64}+|\+)"  # URLs encode a space as a plus sign
 
-# These are for the folded text of a query.
-_AROUND_ADDRESS = b" <>[]"  # is often copied with it
+# These apply to folded query text.
+_AROUND_ADDRESS = b" <>[]"  # often pasted along with an address
 _AT_DOMAIN = re.compile(rb"@(?:[a-z0-9\x80-\xff-]{1,63}\.){1,16}[a-z\x80-\xff][a-z0-9\x80-\xff-]{1,62}")
 _MAIL_ADDRESS = re.compile(rb"[\w\x80-\xff][\w\x80-\xff.+'-]{0,127}" + _AT_DOMAIN.pattern)
 _NEGATIVE_NUMBER = re.compile(rb"(?<![a-z0-9])([a-z0-9]++)[ \"':=(\[,]++(-[0-9]+)")
@@ -44,15 +44,15 @@ _OCTETS_AND_STARS = re.compile(r"(?:[0-9]{1,3}\.){1,3}\*(?:\.\*){0,2}")
 
 
 class Payload:
-    """A payload with what the tests have derived from it, so that each is computed once for a query."""
+    """A payload with cached derived forms, so that each is computed only once per query."""
 
-    # No cached_property here: in Python 3.11 it has one lock for all instances, so a large payload would stop others.
+    # Avoid cached_property: in Python 3.11 all instances share its lock, so one large payload would block the others.
     __slots__ = ("_addresses", "_readings", "_word_lines", "content")
 
     def __init__(self, content: bytes) -> None:
         self.content = content
         self._readings: list[bytes] = []
-        self._word_lines: dict[int, bytes] = {}  # by the index of the reading
+        self._word_lines: dict[int, bytes] = {}  # keyed by reading index
         self._addresses: dict[int, AddressSet] = {}
 
     def readings(self) -> list[bytes]:
@@ -62,10 +62,10 @@ class Payload:
         return self._readings
 
     def has_phrase(self, phrase: bytes) -> bool:
-        """Return whether this is a part of the word line of a reading."""
+        """Return whether the phrase occurs in the word line of any reading."""
         lines = self._word_lines
         for index, reading in enumerate(self.readings()):
-            # A word line is costly, and has no word that is not a part of its reading.
+            # Word lines are expensive to build, so first check that the reading contains the longest word.
             if index not in lines and position_of(_longest_word(phrase), reading) >= 0:
                 lines[index] = word_line(reading)
             if index in lines and position_of(phrase, lines[index]) >= 0:
@@ -77,49 +77,50 @@ class Payload:
         return any(any(matches_in(pattern, reading)) for reading in self.readings())
 
     def has_address_in(self, network: Network) -> bool:
-        """Return whether a reading has an address of this network."""
+        """Return whether any reading contains an address in the network."""
         if network.version not in self._addresses:
             self._addresses[network.version] = AddressSet(self.readings(), network.version)
         return self._addresses[network.version].has_any_in(network)
 
 
 class Term(NamedTuple):
-    """A word as in :func:`replicad.log.words.words_of`, or the beginning of one."""
+    """A word, as produced by :func:`replicad.query.words.words_of`, or a word prefix."""
 
     word: bytes
     is_prefix: bool = False
 
 
 class TextTest(ABC):
-    """A test of a whole payload. None accepts an empty one."""
+    """A predicate on an entire payload. An empty payload never matches."""
 
     @property
     @abstractmethod
     def pieces(self) -> tuple[str, ...]:
-        """The texts between the wildcards, of which :func:`pattern_test` makes this test again.
+        """The literal strings between wildcards, from which :func:`pattern_test` can rebuild this predicate.
 
-        Only the text of a network needs :func:`quoted_test` instead.
+        A network that is matched as literal text requires :func:`quoted_test` instead.
         """
 
     @abstractmethod
     def accepts(self, payload: Payload) -> bool:
-        """Return whether the payload passes."""
+        """Return whether the payload matches."""
 
     @abstractmethod
     def terms(self) -> list[Term]:
-        """Return terms that are all among the words of each accepted payload. The index looks them up."""
+        """Return terms that every matching payload contains, for lookup in the index."""
 
     def needles(self) -> list[bytes]:
-        """Return strings that are all in ``content.lower()`` of each accepted payload that ``is_plain``."""
+        """Return substrings that occur in ``content.lower()`` of every matching plain payload (see ``is_plain``)."""
         return [term.word for term in self.terms()]
 
 
 @dataclass(frozen=True)
 class Words(TextTest):
-    """The words of the text follow each other in the payload. With ``is_prefix``, the last one may go on.
+    """Matches a sequence of consecutive words. With ``is_prefix``, the last word is matched as a prefix.
 
-    Separators matter only if they change the meaning: those at the edges, as in ``.ssh`` and ``ADMIN$``, the sign in
-    ``amount=-500``, the quotes of ``"user":"mira"``, and all in a network or in a text with a star.
+    Separators are ignored unless they affect the meaning. That applies to leading and trailing punctuation (``.ssh``,
+    ``ADMIN$``), the sign in ``amount=-500``, the quotes in ``"user":"mira"``, and all separators in a network or in
+    text that contains an asterisk.
     """
 
     text: str
@@ -138,7 +139,7 @@ class Words(TextTest):
 
     @cached_property
     def phrase(self) -> bytes:
-        """What the word line of an accepted payload contains."""
+        """The substring that a matching payload's word line must contain."""
         line = word_line(fold_text(self.text))
         return line.rstrip() if self.is_prefix else line
 
@@ -166,7 +167,7 @@ class Words(TextTest):
 
 @dataclass(frozen=True)
 class IpAddress(TextTest):
-    """The payload has an address of the network as a whole. The text is that network, or its only address."""
+    """Matches a complete IP address within ``network``. ``text`` is the network or its single address."""
 
     text: str
     network: Network
@@ -180,7 +181,7 @@ class IpAddress(TextTest):
         return (self.text,)
 
     def accepts(self, payload: Payload) -> bool:
-        # The words also tell whether a letter beyond ASCII touches the address.
+        # The word check also rejects addresses adjacent to a non-ASCII letter.
         return all(map(payload.has_phrase, self._phrases)) and payload.has_address_in(self.network)
 
     def terms(self) -> list[Term]:
@@ -202,7 +203,7 @@ class IpAddress(TextTest):
         return [b" %b " % b" ".join(numbers)] if numbers else []
 
     def _fixed_numbers(self) -> list[bytes]:
-        """Return the numbers that are in each spelling of each address of the network."""
+        """Return the octets or groups common to every representation of every address in the network."""
         packed = self.network.network_address.packed
         if self.network.version == 4:
             return [b"%d" % octet for octet in packed[: self.network.prefixlen // 8]]
@@ -213,7 +214,7 @@ class IpAddress(TextTest):
 
 @dataclass(frozen=True)
 class MailAddress(TextTest):
-    """The payload has this e-mail address as a whole. A text that begins with "@" stands for all of this domain."""
+    """Matches a complete email address, or any address in the domain if ``text`` starts with "@"."""
 
     text: str
 
@@ -222,7 +223,7 @@ class MailAddress(TextTest):
         return ("", self.text) if self._is_domain else (self.text,)
 
     def accepts(self, payload: Payload) -> bool:
-        # The words also tell whether a letter beyond ASCII touches the address.
+        # The word check also rejects addresses adjacent to a non-ASCII letter.
         return payload.has_phrase(self._words.phrase) and payload.has_match(self._pattern)
 
     def terms(self) -> list[Term]:
@@ -241,22 +242,22 @@ class MailAddress(TextTest):
 
     @cached_property
     def _pattern(self) -> re.Pattern[bytes]:
-        # An apostrophe is a quote, except in names such as o'brien.
+        # Treat an apostrophe as a quote character, except in names such as o'brien.
         longer_names = [] if self._is_domain else [rb"\w", rb"\w[.+-]", rb"[\xc3-\xdf].[.+-]", rb"\b[od]'"]
         return re.compile(_not_after(longer_names, _bare_address(self.text)) + rb"(?![.-]?[a-z0-9])")
 
 
 @dataclass(frozen=True)
 class Contains(TextTest):
-    """A reading has these pieces in this order, with anything around them."""
+    """Matches if a reading contains the pieces in order, with arbitrary text around them."""
 
-    pieces: tuple[str, ...] = ()  # the default replaces the abstract property
+    pieces: tuple[str, ...] = ()  # the default overrides the abstract property
 
     def accepts(self, payload: Payload) -> bool:
         return any(map(self._is_in, payload.readings()))
 
     def terms(self) -> list[Term]:
-        # Only what follows a separator within a piece is sure to begin a word.
+        # Only text that follows a separator within a piece is guaranteed to start a word.
         return _best_terms(
             Term(word[0], is_prefix=word.end() == len(piece))
             for piece in self._folded_pieces
@@ -286,7 +287,7 @@ class Contains(TextTest):
 
     @cached_property
     def _leading_number(self) -> re.Pattern[bytes] | None:
-        """The pattern for the start of ``10.1.*``, which means no part of 110.1.2.3, 9.10.1.2 or a time of day."""
+        """Anchors a pattern such as ``10.1.*`` so that it cannot match inside 110.1.2.3, 9.10.1.2 or a time of day."""
         first_piece = fold_text(self.pieces[0])
         if not _DOTTED_NUMBER.fullmatch(first_piece):
             return None
@@ -294,36 +295,34 @@ class Contains(TextTest):
 
 
 def literal_test(text: str) -> TextTest:
-    """Return the test for a text without wildcards: an address, a network, or words. Raises ValueError."""
+    """Build the predicate for text without wildcards: an address, a network or words. Raises ValueError."""
     bare = _bare_address(text)
     if network := _network_of(bare.decode()):
         return IpAddress(str(network) if b"/" in bare else text, network)
     if not words_in(text):
-        raise ValueError(
-            "there is no word to search for; give letters or digits, or a pattern between two * in a query"
-        )
+        raise ValueError("no words to search for; include letters or digits, or use a query of the form *text*")
     if _MAIL_ADDRESS.fullmatch(bare):
         return MailAddress(text)
     if member := _NESTED_JSON_MEMBER.fullmatch(text):
         field = ".".join(text[: member.start("value")].split('"')[1::2])
         raise ValueError(
-            f"this would miss objects with their keys in another order; use the query {field}:{member['value']}"
+            f"this would miss objects whose keys are in a different order; use the query {field}:{member['value']}"
         )
     return Words(text)
 
 
 def quoted_test(text: str) -> TextTest:
-    """Return the test for a text in quotes, where a network is only its text. Raises ValueError."""
+    """Build the predicate for quoted text, in which a network is matched literally. Raises ValueError."""
     return Words(text) if _is_network(text) else literal_test(text)
 
 
 def pattern_test(pieces: Sequence[str]) -> TextTest:
-    """Return the test for a text that was split at its wildcards. Raises ValueError."""
+    """Build the predicate for text that has been split at its wildcards. Raises ValueError."""
     if len(pieces) == 1:
         return literal_test(pieces[0])
     folded = list(map(fold_text, pieces))
     if not any(folded):
-        raise ValueError("the pattern has only wildcards; add a text, or write one * for all records")
+        raise ValueError("the pattern contains only wildcards; add some text, or use a single * to match all records")
     if network := _starred_network(pieces):
         return IpAddress(str(network), network)
     match folded:
@@ -348,14 +347,14 @@ def _is_network(text: str) -> bool:
 
 
 def _trimmed(folded: bytes) -> bytes:
-    """Return a folded text without the spaces and invisible characters that were copied with it."""
+    """Strip the spaces and invisible characters that may have been pasted along with the text."""
     text = folded.decode()
     invisible = "".join(char for char in set(text) if not char.isprintable())
     return text.strip(f" {invisible}").encode()
 
 
 def _literal_pattern(part: bytes, *, is_prefix: bool) -> re.Pattern[bytes]:
-    """Return the pattern for a part of a text with its separators. It does not begin or end inside an ASCII word."""
+    """Build a pattern that matches ``part`` with its separators and cannot start or end inside an ASCII word."""
     longer_words = [rb"[a-z0-9]"] if part[:1].isalnum() else []
     end = rb"(?![a-z0-9])" if part[-1:].isalnum() and not is_prefix else b""
     start, *others = _SINGLE_SPACE.split(part, MAX_LOOSE_SPACES) if len(part) <= MAX_LOOSE_BYTES else [part]
@@ -363,20 +362,20 @@ def _literal_pattern(part: bytes, *, is_prefix: bool) -> re.Pattern[bytes]:
 
 
 def _network_of(text: str) -> Network | None:
-    """Return the network that the text is, or whose only address it is. Raises ValueError if it can mean two things."""
+    """Parse a network or a single address as a network. Raises ValueError if the text is ambiguous."""
     if address := parse_address(text):
         return ip_network(address)
     network = parse_network(text)
     host, _, _ = text.partition("/")
-    if network and network.network_address != parse_address(host):  # Cisco writes a port like this
+    if network and network.network_address != parse_address(host):  # Cisco uses this notation for ports
         raise ValueError(
-            f'{text} can mean two things; write {network} for the network, or "{text}" for the text, in a query'
+            f'{text} is ambiguous; in a query, write {network} for the network, or "{text}" for the literal text'
         )
     return network
 
 
 def _starred_network(pieces: Sequence[str]) -> Network | None:
-    """Return the network of a pattern such as ``10.1.*.*``. With fewer than four parts, it could be a version."""
+    """Convert a pattern such as ``10.1.*.*`` to a network. Four parts are required, to rule out version numbers."""
     text = "*".join(pieces)
     stars = len(pieces) - 1
     if text.count("*") != stars or not _OCTETS_AND_STARS.fullmatch(text):
@@ -390,11 +389,11 @@ def _ends_in_word(folded: bytes) -> bool:
 
 
 def _not_after(patterns: Iterable[bytes], literal: bytes) -> bytes:
-    """Return a pattern for the literal with none of the patterns right before it."""
+    """Return a pattern that matches the literal unless one of ``patterns`` immediately precedes it."""
     escaped = re.escape(literal)
     return escaped + b"".join(b"(?<!%b%b)" % (pattern, escaped) for pattern in patterns)
 
 
 def _best_terms(terms: Iterable[Term]) -> list[Term]:
-    """Return the longest different terms: they tend to be the rarest."""
+    """Return the longest distinct terms, which tend to be the most selective."""
     return sorted(dict.fromkeys(terms), key=lambda term: -len(term.word))[:MAX_TERMS]

@@ -1,9 +1,9 @@
-"""Read the times that events have in their fields.
+"""Parse timestamps in event fields.
 
-A time without a zone is in UTC. A spelling that leaves a doubt is no time: one without a year, ``01/02/2026``, or one
-with only the name of a zone, such as ``CST``.
+A timestamp without a time zone is taken as UTC. Ambiguous formats are not recognized: dates without a year, dates such
+as ``01/02/2026``, and times with only a zone abbreviation such as ``CST``.
 
-The search index stores the results. If they change, raise FORMAT in services/search/index.py.
+The search index stores the results, so increment FORMAT in services/search/index.py if you change them.
 """
 
 from __future__ import annotations
@@ -15,13 +15,14 @@ from functools import lru_cache
 NS_PER_MS = 10**6
 NS_PER_S = 10**9
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-YEAR_10000_MS = 253_402_300_800_000  # RFC 3339 and Python's dates end here
+YEAR_10000_MS = 253_402_300_800_000  # the upper limit of RFC 3339 and of Python's datetime
 
-_MAX_CHARS = 80  # no time is longer
-#: A number is a time only from 2000 to 2100. So its size gives its unit, and most durations and counters are no times.
+_MAX_CHARS = 80  # longer values are not timestamps
+#: Numeric timestamps must fall between 2000 and 2100. The magnitude then determines the unit, and most durations and
+#: counters are ruled out.
 _NUMBER_SINCE_NS = 946_684_800 * NS_PER_S
 _NUMBER_UNTIL_NS = 4_102_444_800 * NS_PER_S
-_NS_DIGITS = (9, 6, 3, 0)  # a second has 10**9 ns; then a ms, a µs and a ns
+_NS_DIGITS = (9, 6, 3, 0)  # the powers of ten that convert s, ms, µs and ns to ns
 
 _MONTHS = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
 _NUMBER = re.compile(r"(\d++)(?:\.(\d++))?(?:[eE]\+?(\d\d?))?", re.ASCII)
@@ -33,29 +34,29 @@ _YEAR_FIRST = re.compile(
         (?: :? (?P<second> [0-5]\d | 60 ) (?: [.,] (?P<fraction> \d++ ) )? )?
         (?:
             [ ]? (?: [Zz] | UTC | GMT | (?P<offset> [+-]\d\d (?: :?[0-5]\d )? ) )
-            (?: \[ [\w/+-]+ \]  # Java adds the name of the zone
-              | [ ] (?: [A-Z]{3,5} | (?<=\d[ ]) [+-]\d+ ) (?: [ ]m=\S+ )?  # Go also its monotonic clock
+            (?: \[ [\w/+-]+ \]  # Java appends the zone name
+              | [ ] (?: [A-Z]{3,5} | (?<=\d[ ]) [+-]\d+ ) (?: [ ]m=\S+ )?  # Go also appends its monotonic clock
             )?
         )?
     )?
     """,
     re.ASCII | re.VERBOSE,
 )
-#: The date of a web server's log, "01/Dec/2026:12:00:00 +0100", and of HTTP, "Tue, 01 Dec 2026 11:00:00 GMT".
+#: Access log dates ("01/Dec/2026:12:00:00 +0100") and HTTP dates ("Tue, 01 Dec 2026 11:00:00 GMT").
 _DAY_FIRST = re.compile(rf"(?:\w{{3}}, )?(\d\d?)[/ -]({'|'.join(_MONTHS)})[/ -](\d{{4}})[: ](.+)", re.ASCII)
 
 
 def event_time_ms(value: str) -> int | None:
-    """Return the time in a value as ms since 1970, rounded down and not negative; None if it is no time."""
+    """Parse a timestamp as non-negative Unix milliseconds, rounded down, or return None."""
     exact_ns = time_ns(value)
     if exact_ns is None:
         return None
     time_ms = exact_ns // NS_PER_MS
-    return time_ms if 0 <= time_ms < YEAR_10000_MS else None  # Go writes the year 1 for a time that is not set
+    return time_ms if 0 <= time_ms < YEAR_10000_MS else None  # Go writes year 1 for an unset time
 
 
 def time_ns(value: str) -> int | None:
-    """Return the time in a value as ns since 1970, or None if it is no time. A date is its midnight."""
+    """Parse a timestamp as Unix nanoseconds, or return None. A date yields the start of that day."""
     if len(value) > _MAX_CHARS:
         return None
     if match := _YEAR_FIRST.fullmatch(value):
@@ -75,14 +76,14 @@ def time_ns(value: str) -> int | None:
 
 
 def is_date(value: str) -> bool:
-    """Return whether a time names a whole day."""
+    """Return whether the value is a date without a time of day."""
     match = _YEAR_FIRST.fullmatch(value)
     return match is not None and match["hour"] is None
 
 
-@lru_cache(maxsize=1024)  # neighbors in a log have the same date
+@lru_cache(maxsize=1024)  # adjacent records usually share a date
 def _midnight_s(date: str, offset: str) -> int | None:
-    """Return the start of a day at this offset from UTC, in seconds since 1970; None if there is no such day."""
+    """Return the start of the day at this UTC offset in Unix seconds, or None if the date is invalid."""
     zone = "Z" if offset == "00" else offset
     try:
         midnight = datetime.fromisoformat(f"{date.replace('/', '-')}T00:00{zone}")
@@ -92,7 +93,7 @@ def _midnight_s(date: str, offset: str) -> int | None:
 
 
 def _number_ns(digits: int, *, exponent: int) -> int | None:
-    """Return the time of the number ``digits * 10**exponent``. A float would round it."""
+    """Interpret ``digits * 10**exponent`` as a timestamp, using integers to avoid floating-point rounding."""
     for unit_digits in _NS_DIGITS:
         shift = exponent + unit_digits
         number_ns: int = digits * 10**shift if shift >= 0 else digits // 10**-shift

@@ -1,4 +1,4 @@
-"""The tokens of a query, and the error that points at one."""
+"""Query tokens, and errors that point to a position in a query."""
 
 from __future__ import annotations
 
@@ -9,22 +9,22 @@ from replicad.errors import BadRequest, ErrorVariant
 from replicad.wire.visible import printable
 
 KEYWORDS = ("AND", "OR", "NOT")
-#: Operators of other languages. As words to search for, they would silently find nothing.
+#: Operators from other query languages. If treated as search words, they would silently match nothing.
 FOREIGN_KEYWORDS = ("BETWEEN", "CONTAINS", "ILIKE", "IN", "IS", "LIKE", "NEAR", "TO", "WHERE", "XOR")
 EXISTS = "_exists_"  # Lucene's `_exists_:f` is `f:*`
 
 ESCAPE = re.compile(r"\\(.)", re.DOTALL)
 
-# An error travels in gRPC's metadata, which has 8 KiB. A character can take 16 bytes there.
+# Errors are sent in gRPC metadata, which is limited to 8 KiB and where one character can take up 16 bytes.
 _MAX_EXCERPT_CHARS = 60
 _MAX_MESSAGE_CHARS = 360
 
 
 @dataclass(frozen=True, slots=True)
 class Token:
-    kind: str  # the name of a terminal of the grammar
-    source: str  # as in the query
-    start: int  # the number of characters before it
+    kind: str  # the name of the grammar terminal
+    source: str  # exactly as written in the query
+    start: int  # zero-based character position
 
     @property
     def end(self) -> int:
@@ -36,17 +36,17 @@ class Token:
 
     @property
     def text(self) -> str:
-        """What the token stands for, without its quotes and escapes."""
+        """The token's value, with quotes and escapes removed."""
         return ESCAPE.sub(r"\1", self.source[1:-1] if self.is_quoted else self.source)
 
     @property
     def masked(self) -> str:
-        """The source with two backslashes for each escape. All other characters in it may be special."""
+        """The source with each escape replaced by two backslashes, leaving only characters that may be special."""
         return ESCAPE.sub(r"\\\\", self.source)
 
     @property
     def unquoted(self) -> Token:
-        """What is between the quotes of a QUOTED, as a TEXT."""
+        """The content of a QUOTED token, as a TEXT token."""
         return Token("TEXT", self.source[1:-1], self.start + 1)
 
     @property
@@ -64,12 +64,12 @@ class Token:
 
 
 def is_capitalized_boolean(text: str) -> bool:
-    """Return whether this is a boolean as Python, Windows or SQL write it, and not as JSON does."""
+    """Return whether the text is a boolean in Python, Windows or SQL style rather than JSON's lowercase."""
     return text in ("True", "TRUE", "False", "FALSE")
 
 
 def invalid_query(offset: int, message: str) -> BadRequest:
-    """Return the error for a fault after ``offset`` characters of a query. The message names the remedy."""
+    """Build the error for a problem at the zero-based ``offset`` in a query. ``message`` should suggest a fix."""
     shown = printable(message[:_MAX_MESSAGE_CHARS])
     return BadRequest(
         f"invalid query at position {offset + 1}: {shown[:_MAX_MESSAGE_CHARS]}",
@@ -79,5 +79,5 @@ def invalid_query(offset: int, message: str) -> BadRequest:
 
 
 def excerpt(text: str) -> str:
-    """Return as much of a part of a query as an error can repeat."""
+    """Truncate a query fragment for use in an error message."""
     return text if len(text) <= _MAX_EXCERPT_CHARS else f"{text[:_MAX_EXCERPT_CHARS]}..."

@@ -1,4 +1,4 @@
-"""Tests of one value of a field."""
+"""Predicates on a single field value."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from decimal import Decimal
 from replicad.query.addresses import Address, Network, parse_address
 from replicad.query.times import time_ns
 
-MAX_BOUND_EXPONENT = 999_999  # of a number in a query
-#: Replaces a longer exponent, which Decimal may refuse. The number stays on the same side of each bound.
+MAX_BOUND_EXPONENT = 999_999  # the largest exponent allowed in a query
+#: Substituted for longer exponents, which Decimal may reject. This does not affect comparisons with any valid bound.
 _HUGE_EXPONENT = "99999999"
 
 _NUMBER = re.compile(r"[+-]?(?:\d++(?:\.\d++)?|\.\d++)(?:[eE][+-]?(?P<exponent>\d++))?", re.ASCII)
@@ -26,20 +26,20 @@ _ADDRESS = re.compile(
 
 
 class ValueTest(ABC):
-    """A function of one value. A scan calls it for each record, and the index once for each different value."""
+    """A predicate on one value. A scan evaluates it per record, and the index once per distinct value."""
 
     @abstractmethod
     def accepts(self, value: str) -> bool:
-        """Return whether the value passes. Never raises, and takes linear time."""
+        """Return whether the value matches. Runs in linear time and never raises."""
 
     def needles(self) -> list[str]:
-        """Return strings that each accepted value contains."""
+        """Return substrings that every matching value contains."""
         return []
 
 
 @dataclass(frozen=True)
 class Equals(ValueTest):
-    """The value is exactly this, with its case."""
+    """An exact, case-sensitive match."""
 
     value: str
 
@@ -52,7 +52,7 @@ class Equals(ValueTest):
 
 @dataclass(frozen=True)
 class Pattern(ValueTest):
-    """The value consists of these pieces, with any text between them. ``a*b*`` is ``("a", "b", "")``."""
+    """A wildcard match, stored as the literal pieces between wildcards: ``a*b*`` is ``("a", "b", "")``."""
 
     pieces: tuple[str, ...]  # at least two
 
@@ -63,7 +63,7 @@ class Pattern(ValueTest):
             return False
         position = len(first)
         end = len(value) - len(last)
-        # The first place of a piece leaves the most room for the others. A regular expression would try all places.
+        # The leftmost match leaves the most room for later pieces, so unlike a regex, this never needs to backtrack.
         for piece in self.pieces[1:-1]:
             position = value.find(piece, position, end)
             if position < 0:
@@ -77,9 +77,9 @@ class Pattern(ValueTest):
 
 @dataclass(frozen=True)
 class NumberRange(ValueTest):
-    """The value is a number between these two. The comparison is exact."""
+    """Matches numbers between ``low`` and ``high``, compared without rounding."""
 
-    text: str  # as in a query, such as ">=400"
+    text: str  # in query syntax, such as ">=400"
     low: Decimal
     high: Decimal
     is_inclusive: bool
@@ -93,9 +93,9 @@ class NumberRange(ValueTest):
 
 @dataclass(frozen=True)
 class TimeRange(ValueTest):
-    """The value is a time in this range of ns since 1970."""
+    """Matches timestamps within a range of Unix nanoseconds."""
 
-    text: str  # as in a query, such as "<2026-12-01"
+    text: str  # in query syntax, such as "<2026-12-01"
     since_ns: int
     until_ns: int  # exclusive
 
@@ -106,7 +106,7 @@ class TimeRange(ValueTest):
 
 @dataclass(frozen=True)
 class InNetwork(ValueTest):
-    """The value has an address in this network, in any spelling and with any port; or it is the network's text."""
+    """Matches an address in the network, in any notation and with any port, or the literal string ``text``."""
 
     text: str
     network: Network
@@ -118,7 +118,7 @@ class InNetwork(ValueTest):
 
 
 def addresses_of(value: str) -> Iterator[Address]:
-    """Yield the address that a value is, without its port; or those of a list, such as X-Forwarded-For."""
+    """Yield the addresses in a value, without ports. The value may be a list, as in X-Forwarded-For."""
     for item in value.split(","):
         match = _ADDRESS.fullmatch(item.strip(" "))
         if match and (address := parse_address(match["ipv4"] or match["ipv6"])):
@@ -126,7 +126,7 @@ def addresses_of(value: str) -> Iterator[Address]:
 
 
 def number_of(value: str) -> Decimal | None:
-    """Return the decimal number in a value, or None. Unlike ``int``, this takes linear time for many digits."""
+    """Parse a decimal number, or return None. Unlike ``int``, this runs in linear time on long inputs."""
     match = _NUMBER.fullmatch(value)
     if match is None:
         return None

@@ -1,4 +1,4 @@
-"""The features of a node, each in a module or directory of its own.
+"""Node features, one per module or package.
 
-A feature is a :class:`~replicad.services.service.Service`. :mod:`replicad.daemon.services` has the list of all.
+Each feature is a :class:`~replicad.services.service.Service` and is registered in :mod:`replicad.daemon.services`.
 """

@@ -1,7 +1,4 @@
-"""The node's callers: what they can ask about themselves and the API, and what the transport counts of them.
-
-A *principal* is a caller's name with its roles. *Reflection* describes the API to tools such as grpcurl.
-"""
+"""The Principal RPC, gRPC reflection, and metrics for client connections."""
 
 from __future__ import annotations
 
@@ -30,16 +27,16 @@ _REFLECTED = (public_pb2, timestamp_pb2, body_pb2, log_pb2, control_pb2, replica
 
 
 class CallerService(Service):
-    """Answers Principal and reflection, and closes idle connections if a port is crowded."""
+    """Serves Principal and reflection, and closes idle connections when a port nears its limit."""
 
     METRICS = (
-        Metric("forwarding_failures_total", "Calls that this worker failed to forward to the master.", "counter"),
-        Metric("connections", "Connections of clients that have open calls."),
+        Metric("forwarding_failures_total", "Requests that this worker failed to forward to the master.", "counter"),
+        Metric("connections", "Client connections with active requests."),
         Metric("connections_limit", "The value of limits.connections."),
-        Metric("sockets", "Open connections, with or without calls, of the gRPC port that has the most."),
-        Metric("sockets_limit", "The value of limits.sockets, or less if the process may not open so many files."),
-        Metric("limits_reached_total", "Times that a caller was refused, slowed or disconnected.", "counter", "limit"),
-        Metric("authentication_failures_total", "Calls with a refused token or certificate.", "counter", "reason"),
+        Metric("sockets", "Open connections, active or idle, on the gRPC port with the most connections."),
+        Metric("sockets_limit", "The value of limits.sockets, reduced if necessary to fit the open file limit."),
+        Metric("limits_reached_total", "Times a client was rejected, throttled or disconnected.", "counter", "limit"),
+        Metric("authentication_failures_total", "Requests with a rejected token or certificate.", "counter", "reason"),
     )
 
     def __init__(self, node: NodeContext, gate: Gate, forwarder: Forwarder) -> None:
@@ -67,14 +64,13 @@ class CallerService(Service):
             "sockets": self._sockets.count,
             "sockets_limit": self._sockets.limit,
             "limits_reached_total": dict(gate.limit_log.counts),
-            "authentication_failures_total": {**dict.fromkeys(REASONS, 0), **gate.refused_logins},
+            "authentication_failures_total": {**dict.fromkeys(REASONS, 0), **gate.rejected_logins},
         }
 
     async def _principal(self, call: Call) -> bytes:
-        """Handle Principal: tell the caller its name, its roles and its streams.
+        """Handle Principal: return the caller's name, roles and streams.
 
-        The fingerprint is for gateways. They derive the ids of events with a shared secret, the id key, and check by
-        the fingerprint that they have the right one.
+        The response includes the ID key fingerprint so that gateways can verify that they are using the correct key.
         """
         parse_request(log_pb2.PrincipalRequest, call.request)
         return log_pb2.PrincipalResponse(

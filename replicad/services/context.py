@@ -1,17 +1,17 @@
-"""What every service knows about the node that it runs in.
+"""Node state shared by all services.
 
-A node runs one state *machine* at a time, a Worker or a Master. A candidate is a Master already: it is in the state
-OPENING until a majority has accepted its epoch (its term). A master that has stepped down is DEPOSED until a Worker
-replaces it. So "is this node the master?" has several answers, from the weakest to the strongest:
+A node runs one state machine at a time, either a Worker or a Master. A candidate is already a Master and remains in the
+OPENING state until a majority has accepted its epoch. A master that has stepped down is DEPOSED until a Worker replaces
+it. There are therefore several ways to check whether this node is the master, from weakest to strongest:
 
-| ask                | succeeds if the machine is               | use it to                               |
+| Check              | Succeeds if the state machine is         | Use it to                               |
 |--------------------|------------------------------------------|-----------------------------------------|
-| master()           | a Master, in any state                   | send a worker's callers to the master   |
-| acting_master      | a Master, neither OPENING nor DEPOSED    | report metrics; it never raises         |
-| master_for_posts() | the same, and the node is not draining   | append records                          |
+| master()           | a Master, in any state                   | redirect clients to the master          |
+| acting_master      | a Master, neither OPENING nor DEPOSED    | report metrics (never raises)           |
+| master_for_posts() | as above, and the node is not draining   | append records                          |
 | confirm_master()   | a Master that a majority still follows   | rule out newer records on another node  |
 
-Only the last one asks other nodes. A master that is cut off, and was replaced without noticing, passes the others.
+Only the last check contacts other nodes. A partitioned master that has unknowingly been replaced passes the others.
 """
 
 from __future__ import annotations
@@ -37,9 +37,8 @@ from replicad.transport.addresses import redirect
 from replicad.transport.forwarding import RETRY_S
 from replicad.transport.tls import NodeTls
 
-# The least time that a refused client waits before it tries again. The values are rough: what matters is how much must
-# happen before another attempt can succeed.
-_RETRY_DEPOSED_S = 0.02  # this node must only become a worker, which then redirects or forwards the post
+# Minimum retry delays for rejected clients. They are rough estimates of how long it takes before a retry can succeed.
+_RETRY_DEPOSED_S = 0.02  # this node only has to become a worker, which then redirects or forwards the post
 _RETRY_OPENING_S = 0.2  # the candidate needs several round trips and synced writes
 _RETRY_STOPPING_S = 0.5  # another node must take over, or this one must restart
 
@@ -52,38 +51,39 @@ class NodeContext:
     runtime: Runtime
     tls: NodeTls | None
     logger: Logger
-    #: The stop has begun. Health checks fail, so that balancers turn away, but a master posts until it has handed over.
+    #: Set when shutdown starts. Health checks fail so that load balancers stop routing to this node, but a master keeps
+    #: accepting posts until it has handed over.
     is_stopping: bool = False
-    #: The second part of the stop: the node only answers the posts that it has already accepted.
+    #: Set in the second phase of shutdown, in which the node only completes posts that it has already accepted.
     is_draining: bool = False
 
     @property
     def config(self) -> Config:
-        """The current config. A reload replaces it, so never keep it."""
+        """The current config. Do not cache it, because a reload replaces it."""
         return self.live.config
 
     @property
     def tuning(self) -> Tuning:
-        """The periods and limits that are not in the config."""
+        """Intervals and limits that are not exposed in the config."""
         return self.live.tuning
 
     @property
     def acting_master(self) -> Master | None:
-        """This node's state machine if it is the master: not while it campaigns, and not after it was deposed."""
+        """The state machine if this node is the master; None if it is a worker, campaigning or deposed."""
         machine = self.runtime.machine
         if isinstance(machine, Master) and machine.state not in (State.OPENING, State.DEPOSED):
             return machine
         return None
 
     def master(self, why: str = "") -> Master:
-        """Return this node's state machine if it has the role master, in whichever state.
+        """Return this node's state machine if it is a Master, in any state.
 
         Args:
-            why: The beginning of the error's text.
+            why: A prefix for the error message.
 
         Raises:
-            NotMaster: It is a worker. For some methods, the server then forwards the call.
-            Unavailable: It is a worker that hears no master.
+            NotMaster: This node is a worker. For some RPCs, the server then forwards the request.
+            Unavailable: This node is a worker that has no contact with a master.
         """
         machine = self.runtime.machine
         if isinstance(machine, Worker):
@@ -91,7 +91,7 @@ class NodeContext:
         return machine
 
     def master_for_posts(self) -> Master:
-        """Return this node's state machine if it takes new records. Raises NotMaster or Unavailable."""
+        """Return this node's state machine if it accepts new records. Raises NotMaster or Unavailable."""
         master = self.master()
         if self.is_draining:
             raise Unavailable(f"{self.config.node} is stopping", retry_after_s=_RETRY_STOPPING_S)
@@ -106,29 +106,29 @@ class NodeContext:
         return master
 
     async def confirm_master(self, what: str, wait_s: float) -> None:
-        """Return when a majority has confirmed that this node is still the master. Raises NotMaster or Unavailable.
+        """Wait for a majority to confirm that this node is still the master. Raises NotMaster or Unavailable.
 
-        Only then is it certain that no other node has newer records. ``what`` names the request in the error.
+        Without this confirmation, another node may have newer records. ``what`` describes the request in errors.
         """
-        self.master(f"{what}: only the master can answer")
+        self.master(f"{what} requires the master")
         await self.runtime.confirm_master(wait_s)
 
     async def append_committed(self, messages: Messages, author: str) -> None:
-        """Append replicad's own records on the master, and return when a majority has them. Raises ServiceError.
+        """Append system records on the master and wait for them to commit. Raises ServiceError.
 
-        IdConflict (an id is in the log with other content) is raised only if all other messages are committed. The
-        audit service ignores it, because no retry can succeed, and takes all its events for done. If the conflict of
-        one message hid the timeout of another, that event would never be sent again, and could be lost.
+        IdConflict (the ID exists with different content) is raised only if all other messages were committed. The audit
+        service ignores that error, since retrying cannot help, and treats all its events as delivered. If one message's
+        conflict masked another's timeout, the timed-out event would never be resent and could be lost.
         """
-        answers = asyncio.Queue[FrameResult]()  # unlike a future, it takes the answer even if this task is cancelled
+        results = asyncio.Queue[FrameResult]()  # unlike a future, accepts the result even if this task is canceled
         self.runtime.submit(
             messages,
             author=author,
             nodes=self.runtime.machine.settings.commit_quorum,
             deadline=asyncio.get_running_loop().time() + self.tuning.own_commit_s,
-            answered=answers.put_nowait,
+            on_result=results.put_nowait,
         )
-        result = await answers.get()
+        result = await results.get()
         if result.error:
             raise result.error
         errors = [error for _, error in result.errors]
@@ -140,5 +140,5 @@ class NodeContext:
 
 
 def master_changed() -> Unavailable:
-    """Return the error of a call during which this node has lost its role, or has begun another epoch."""
+    """Return the error for a request during which this node stepped down or started a new epoch."""
     return Unavailable("the master has just changed; try again", retry_after_s=RETRY_S)

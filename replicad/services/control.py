@@ -1,9 +1,8 @@
-"""Promote and Switchover: an operator chooses the master (docs/understand/adr/0029).
+"""The Promote and Switchover RPCs, which let an operator choose the master (docs/understand/adr/0029).
 
-A promotion goes to a worker, because the master has failed. A switchover goes to the master, which hands over.
-
-In both cases the chosen node *campaigns*: it asks the voters to accept it for a new epoch, its term as master. Its
-state *machine* is a Master from the start of the campaign, and is *open* once it accepts posts.
+Promote is sent to a worker after the master has failed, whereas Switchover is sent to the running master. In both
+cases, the chosen node campaigns for a new epoch. Its state machine is a Master from the start of the campaign, but
+accepts posts only once it is active (``State.OPEN``).
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ MAX_TIMEOUT_S = 600.0
 
 
 class ControlService(Service):
-    """Passes the operator's commands to the core, and records them for the audit."""
+    """Passes operator commands to the core and records them as audit events."""
 
     def __init__(self, node: NodeContext, recorder: AuditRecorder) -> None:
         self._node = node
@@ -41,9 +40,9 @@ class ControlService(Service):
         return {rpcs.PROMOTE: self._promote, rpcs.SWITCHOVER: self._switchover}
 
     async def _promote(self, call: Call) -> bytes:
-        """Handle Promote: make this node the master, and return when it accepts posts.
+        """Handle Promote: make this node the master and wait until it accepts posts.
 
-        It is safe to repeat: it waits for a promotion under way, and returns at once if this node is the master.
+        The RPC is idempotent: it joins a promotion in progress and returns immediately if this node is already master.
         """
         request = parse_request(pb.PromoteRequest, call.request)
         operator = call.principal.name
@@ -66,28 +65,28 @@ class ControlService(Service):
         if (error := machine.promotion_error(accept_data_loss=accept_data_loss)) is not None:
             raise error
         try:
-            self._runtime.store.check_disk_space()  # the machine hears of a full disk only a second later
+            self._runtime.store.check_disk_space()  # the state machine learns of a full disk up to a second later
         except DiskFullError as exc:
             name = self._node.config.node
             raise Unavailable(f"{name} cannot become the master: {exc}; promote another node") from exc
 
     async def _campaign(self, request: pb.PromoteRequest, operator: str) -> None:
-        """Start a campaign, and return when it has succeeded or failed. Raises Unavailable after the timeout."""
+        """Start a campaign and wait for it to succeed or fail. Raises Unavailable on timeout."""
         runtime = self._runtime
         name = self._node.config.node
         option = " with --accept-data-loss" if request.accept_data_loss else ""
-        self._node.logger.warning("promote", f"{operator} promotes {name} to master{option}", principal=operator)
+        self._node.logger.warning("promote", f"{operator} is promoting {name} to master{option}", principal=operator)
         runtime.feed(Promote(request.accept_data_loss))
         timeout_s = _timeout_s(request.timeout_ms)
         if not await runtime.sizes.wait_until(self._has_campaign_ended, timeout_s):
             raise Unavailable(
-                f"{name} is not open after {timeout_s:g} s, but may still succeed: {runtime.machine.detail}"
+                f"{name} is not active after {timeout_s:g} s, but may still become master: {runtime.machine.detail}"
             )
 
     def _has_campaign_ended(self) -> bool:
-        """Return whether this node leads, or has given up.
+        """Return whether this node has won or abandoned its campaign.
 
-        During a change of role, its machine is still the former one.
+        The outcome is not known during a role change, because the previous state machine is still in place.
         """
         if self._runtime.is_changing_role:
             return False
@@ -96,18 +95,18 @@ class ControlService(Service):
         return has_given_up or _leads(machine)
 
     async def _switchover(self, call: Call) -> bytes:
-        """Handle Switchover: make another node the master. Without a name, the master chooses."""
+        """Handle Switchover: hand over to another node. The master chooses one if the request does not name it."""
         request = parse_request(pb.SwitchoverRequest, call.request)
         operator = call.principal.name
         config = self._node.config
-        self._node.master()  # a worker refuses
+        self._node.master()  # raises on a worker
         if request.to == config.node:
             return pb.SwitchoverResponse(master=config.node).SerializeToString()
         names = [node.name for node in config.nodes]
         if request.to and request.to not in names:
-            raise BadRequest(f"{request.to!r} is not a node of the cluster; its nodes are {', '.join(names)}")
+            raise BadRequest(f"{request.to!r} is not a cluster node; choose one of {', '.join(names)}")
 
-        text = f"{operator} asks for a switchover to {request.to or 'any worker'}"
+        text = f"{operator} requested a switchover to {request.to or 'any worker'}"
         self._node.logger.warning("switchover", text, principal=operator)
         with self._recorder.command("switchover", by=operator, to=request.to or None) as audited:
             successor = await self._runtime.switchover(request.to, _timeout_s(request.timeout_ms))
@@ -116,10 +115,10 @@ class ControlService(Service):
 
 
 def _leads(machine: Machine) -> bool:
-    """Return whether this node is a master that a promotion could not improve.
+    """Return whether this node is a working master, so that a promotion is unnecessary.
 
-    An open master whose other voters have mostly lost their disks is none: it can commit again only after a promotion
-    with --accept-data-loss.
+    An active master does not qualify if most of the other voters have lost their disks, because it cannot commit until
+    it is promoted with --accept-data-loss.
     """
     return isinstance(machine, Master) and machine.state is State.OPEN and machine.has_whole_majority
 

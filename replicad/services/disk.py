@@ -1,8 +1,4 @@
-"""Watch the node's disk: its free space, the write-ahead log, the quarantine, and the age of the last backup.
-
-The write-ahead log (WAL) is SQLite's file of recent writes, not the replicated log. The *quarantine* keeps copies of
-records that were truncated after a change of the master.
-"""
+"""Monitor free disk space, SQLite's write-ahead log (WAL), the quarantine and the age of the last backup."""
 
 from __future__ import annotations
 
@@ -24,42 +20,43 @@ from replicad.storage.quarantine import quarantined_records
 from replicad.wire import problems
 from replicad.wire.v1.log_pb2 import StatusResponse
 
-CHECK_S = 1.0  # between two checks; other programs use the disk too
+CHECK_S = 1.0  # polling interval; other programs also use the disk
 
 
 class DiskService(Service):
-    """Checks the disk each second, even if nothing is written: a node without space must not become the master."""
+    """Checks the disk every second, even when idle, because a node with a full disk must not become master."""
 
     METRICS = (
         Metric("sync_duration_seconds", "Time to write batches to disk and sync them.", "histogram"),
-        Metric("written_bytes_total", "Bytes of batches that this node has stored.", "counter"),
-        Metric("disk_stalled_seconds", "How long the current write has made no progress; 0 if there is none."),
-        Metric("disk_free_bytes", "Free space on the file system of the data directory."),
-        Metric("disk_size_bytes", "Size of the file system of the data directory."),
+        Metric("written_bytes_total", "Total size of the batches stored by this node.", "counter"),
+        Metric("disk_stalled_seconds", "How long the current write has been stalled; 0 if no write is in progress."),
+        Metric("disk_free_bytes", "Free space on the data directory's file system."),
+        Metric("disk_size_bytes", "Size of the data directory's file system."),
         Metric(
-            "disk_reserve_bytes", "The value of limits.disk_reserve: with less free space, the node stores no records."
+            "disk_reserve_bytes",
+            "The value of limits.disk_reserve. The node stops storing records when free space falls below it.",
         ),
         Metric("disk_full", "1 if this node has no space for records."),
         Metric("quarantined_records", "Records in this node's quarantine."),
         Metric(
-            "last_backup_timestamp_seconds", "When the last complete backup of this node began. Absent without one."
+            "last_backup_timestamp_seconds", "Start time of this node's last completed backup. Absent if there is none."
         ),
     )
 
     def __init__(self, node: NodeContext, *, space_changed: Callable[[], None]) -> None:
-        """``space_changed`` is called when the disk becomes full, and when it has space again."""
+        """``space_changed`` is called when the disk fills up and when space becomes available again."""
         self._node = node
         self._runtime = node.runtime
         self._data_dir = Path(node.config.data_dir)
         self._space_changed = space_changed
         self._wal_warning = ""  # why the write-ahead log cannot shrink
         self._quarantined = 0  # records
-        self._measured: Values = {}  # the metrics that need the disk, from the last check
+        self._measured: Values = {}  # cached values of the metrics that require disk access
 
     async def run(self) -> None:
         if self._node.config.metrics is None:
             await self._watch()
-        else:  # a loop of its own, because the other one waits behind a write that hangs
+        else:  # measure in a separate loop, because a hung write blocks _watch()
             await run_together(self._watch(), self._measure())
 
     def problems(self) -> Iterator[Problem]:
@@ -67,8 +64,8 @@ class DiskService(Service):
         if self._quarantined:
             yield problems.quarantined(self._quarantined, node=name)
         if self._wal_warning:
-            text = "its write-ahead log cannot shrink while another process reads the database"
-            remedy = f"on {name}, stop the process that its log names in the event checkpoint_blocked"
+            text = "the write-ahead log cannot shrink while another process is reading the database"
+            remedy = f"on {name}, stop the process named in the checkpoint_blocked log event"
             yield Problem(Reason.CHECKPOINT_BLOCKED.value, text, remedy, private_text=self._wal_warning)
 
     def metrics(self) -> Values:
@@ -94,14 +91,14 @@ class DiskService(Service):
             await asyncio.sleep(CHECK_S)
 
     async def _shrink_wal(self) -> None:
-        """Free the space of the write-ahead log. If something prevents that, such as a long read, warn once."""
+        """Shrink the write-ahead log, warning once if something such as a long-running read prevents it."""
         warning = await self._runtime.disk.written(self._runtime.store.shrink_wal)
         if warning and not self._wal_warning:
             self._node.logger.warning("checkpoint_blocked", warning)
         self._wal_warning = warning
 
     async def _check_space(self) -> None:
-        """Tell the node when the disk becomes full, and when it has space again."""
+        """Notify the node when the disk fills up or space becomes available again."""
         runtime = self._runtime
         try:
             await runtime.disk.read(runtime.store.check_disk_space)
@@ -109,7 +106,7 @@ class DiskService(Service):
             if not runtime.no_space:
                 runtime.no_space = str(error)
                 self._space_changed()
-                text = f"{error}; until there is free space, this node cannot be the master"
+                text = f"{error}; this node cannot be the master until space is freed"
                 self._node.logger.warning("disk_full", text)
         else:
             if runtime.no_space:

@@ -1,9 +1,10 @@
-"""Liveness and readiness of this node, and the standard gRPC health service (grpc/doc/health-checking.md) for them.
+"""Node liveness and readiness, exposed through the standard gRPC health service (grpc/doc/health-checking.md).
 
-It needs no authentication, because health checks have no token.
+The service is unauthenticated because health checkers do not send a token.
 
-A check names a *service*. POSTS asks whether a post to this node can commit, also by forwarding. MASTER asks the same,
-but fails on a worker. SYNC asks whether this node has the log and keeps up, so that another one may restart.
+The service name in a request selects the check. POSTS checks whether a post sent to this node can commit, directly or
+through forwarding. MASTER is the same but fails on a worker. SYNC checks whether this node is in sync, so that another
+node can safely be restarted.
 """
 
 from __future__ import annotations
@@ -27,43 +28,43 @@ from replicad.transport.call import Call, Methods
 from replicad.wire import rpcs
 from replicad.wire.health import MASTER, POSTS, SYNC
 
-#: The names that a check can ask for. Those other than POSTS, SYNC and MASTER mean liveness.
+#: Supported service names. All except POSTS, SYNC and MASTER are liveness checks.
 SERVICES = ("", POSTS, SYNC, MASTER, "replicad.v1.Log", "replicad.wire.v1.Log", "replicad.wire.v1.Replication")
-WATCH_S = 0.1  # between two checks of a Watch: readiness also ends without an event, when heartbeats stop
+WATCH_S = 0.1  # Watch must poll, because no event signals the loss of readiness when heartbeats stop
 
 _STATUS = pb.HealthCheckResponse
 
-#: Callers without a token see these texts, so they have no names and no paths.
+#: Unauthenticated clients see these messages, so they must not contain names or paths.
 _OBSTACLES = {
     Obstacle.NOT_OPEN: "the master is {state}",
     Obstacle.DISK_FULL: "the master's disk is full",
     Obstacle.DISK_STALLED: "the master's disk is stalled",
-    Obstacle.MIN_NODES: "the master reaches fewer voters than min_nodes",
+    Obstacle.MIN_NODES: "the master can reach fewer voters than min_nodes",
     Obstacle.NO_MAJORITY: "the master has no majority",
     Obstacle.WRITE_CONCERN: "the master has fewer voters than write_concern.default",
 }
 
 
 def why_no_posts(runtime: Runtime) -> str:
-    """Return why a post with the default write concern cannot commit if it is sent to this node; "" if it can."""
+    """Return why a post sent to this node cannot commit with the default write concern, or "" if it can."""
     machine = runtime.machine
     if runtime.is_changing_role:
-        return "the node is changing its role"
+        return "the node is changing roles"
     if not isinstance(machine, Worker):
         obstacle = machine.obstacle
         return _OBSTACLES[obstacle].format(state=machine.state.value) if obstacle else ""
     now = asyncio.get_running_loop().time()
     if not machine.known_master(now):
-        return "the node hears no master"
-    if not machine.gets_log(now):
-        return "the node gets no log from the master"
-    if not machine.can_call_master:
+        return "the node has no contact with a master"
+    if not machine.is_replicating(now):
+        return "the node is not replicating from the master"
+    if not machine.can_reach_master:
         return "the node cannot forward posts to the master"
     return "" if machine.master_can_commit else "the master cannot commit posts"
 
 
 def why_not_in_sync(runtime: Runtime) -> str:
-    """Return why this node cannot stand in for another one that restarts; "" if it can."""
+    """Return why this node cannot cover for another node during a restart, or "" if it can."""
     machine = runtime.machine
     if runtime.monitor.observed.has_expired(machine.settings.node):
         return "the node's certificate has expired"
@@ -71,15 +72,15 @@ def why_not_in_sync(runtime: Runtime) -> str:
         return ""
     if not isinstance(machine, Worker):
         return why_no_posts(runtime)
-    if not machine.gets_log(asyncio.get_running_loop().time()):
-        return "the node gets no log from a master"
+    if not machine.is_replicating(asyncio.get_running_loop().time()):
+        return "the node is not replicating from a master"
     if machine.election.unfit or runtime.monitor.observed.disk_of(machine.settings.node):
-        return "the node's disk is full, damaged or slow"
+        return "the node's disk is full, corrupt or slow"
     return "the node has not caught up with the master"
 
 
 class HealthService(Service):
-    """gRPC's health service. The probes of the metrics port ask it, too."""
+    """The gRPC health service, which also backs the probes on the metrics port."""
 
     METRICS = (Metric("accepts_posts", "1 if a post with the default write concern can commit. Only on the master."),)
 
@@ -95,7 +96,7 @@ class HealthService(Service):
         return {"accepts_posts": not self.why_not_serving(POSTS)}
 
     def why_not_serving(self, service: str) -> str:
-        """Return why one of SERVICES is NOT_SERVING; "" if it is SERVING."""
+        """Return why ``service``, one of SERVICES, is NOT_SERVING, or "" if it is SERVING."""
         runtime = self._node.runtime
         if self._node.is_stopping:
             return "the node is stopping"
@@ -117,11 +118,11 @@ class HealthService(Service):
         """Handle Check."""
         service = parse_request(pb.HealthCheckRequest, call.request).service
         if service not in SERVICES:
-            raise NotFound(f"this node has no service {service[:64]!r}")
+            raise NotFound(f"unknown service {service[:64]!r}")
         return self._response(service)
 
     async def _watch(self, call: Call) -> AsyncGenerator[bytes, None]:
-        """Handle Watch: send the status now and at each change. The protocol also allows unknown services here."""
+        """Handle Watch: send the current status and every change. The protocol allows unknown services here."""
         service = parse_request(pb.HealthCheckRequest, call.request).service
         last_response = None
         while True:

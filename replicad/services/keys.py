@@ -1,7 +1,7 @@
-"""The node's keys: the one that it signs with, the public ones that verify its log, and its certificate.
+"""Track the node's signing key, its certificate, and the public keys that verify its log.
 
-In a *rotation*, an operator replaces the signing key, and limits the former one to the records that it has signed. The
-*id key* is a secret of the gateways; a node only reports its fingerprint.
+In a key rotation, an operator replaces the signing key and restricts the old key to the records it has already signed.
+The ID key is held by the gateways; a node only reports its fingerprint.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ from replicad.transport.tls import NodeTls
 from replicad.wire import problems
 from replicad.wire.v1.log_pb2 import StatusResponse
 
-CERTIFICATE_CHECK_S = 1.0  # between two checks whether the certificate has expired
+CERTIFICATE_CHECK_S = 1.0  # interval between certificate expiry checks
 
 
 class KeyService(Service):
-    """Holds the signing key, and reports keys and certificates that need an operator."""
+    """Holds the signing key and reports key and certificate problems that need an operator's attention."""
 
     METRICS = (
         Metric(
@@ -38,13 +38,13 @@ class KeyService(Service):
         self._node = node
         self.signer = signer
         self._former_signer = signer
-        self._former_signed_size = 0  # the size of the log when the former key was replaced
-        self._missing_keys = ""  # public keys that the config lacks, and what to add
+        self._former_signed_size = 0  # the log size when the previous key was replaced
+        self._missing_keys = ""  # describes the public keys missing from the config and what to add
         self._reloaded = asyncio.Event()
         node.live.on_replaced(self._reloaded.set)
 
     def use(self, signer: Signer) -> None:
-        """Sign with this key from now on. After most reloads it is the same one."""
+        """Sign with this key from now on. Most reloads leave the key unchanged."""
         if signer.verifier != self.signer.verifier:
             self._former_signer = self.signer
             self._former_signed_size = self._node.runtime.log.tip
@@ -69,8 +69,8 @@ class KeyService(Service):
 
     def add_status(self, status: StatusResponse) -> None:
         node = self._node
-        # A rotation takes the size in the status for the end of the former key's records. So the new key is reported
-        # only when all of these are on disk.
+        # Key rotation treats the reported log size as the end of the old key's range, so the new key is not reported
+        # until all records signed with the old key are on disk.
         is_rotation_complete = node.runtime.log.stored_size >= self._former_signed_size
         status.key_id = self.signer.key_id if is_rotation_complete else self._former_signer.key_id
         status.public_keys.extend(public_lines(node.config))
@@ -79,7 +79,7 @@ class KeyService(Service):
             status.certificate_expires_ms = node.tls.identity.expires_ms
 
     async def _watch_public_keys(self) -> None:
-        """Check at the start and after each reload whether the config has all public keys that signed the log."""
+        """At startup and after each reload, check that the config lists every public key needed to verify the log."""
         while True:
             self._reloaded.clear()
             missing = await asyncio.to_thread(missing_keys.record_and_check_keys, self._node.config)
@@ -89,7 +89,7 @@ class KeyService(Service):
             await self._reloaded.wait()
 
     async def _watch_expiry(self, tls: NodeTls) -> None:
-        """Tell the core whether the certificate has expired: such a node should not be the master."""
+        """Report certificate expiry to the core, because a node with an expired certificate should not be master."""
         while True:
             has_expired = tls.identity.expires_ms <= time.time() * 1000
             self._node.runtime.feed(CertificateChecked(has_expired))

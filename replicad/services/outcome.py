@@ -1,10 +1,11 @@
-"""Outcome: whether the message with an id is in the log, and where.
+"""The Outcome RPC, which reports whether a message ID is in the log and at which offset.
 
-A client asks after a post whose answer was lost, and relies on a "no". So only a master that a majority has just
-confirmed answers NOT_FOUND: it has every acknowledged record. Any node can answer "yes".
+Clients use it when the response to a post was lost, so a negative result must be reliable. Any node can confirm that a
+record exists, but NOT_FOUND is returned only by a master that a majority has just confirmed, because such a master has
+every acknowledged record.
 
-The gateway stores an event of a log shipper under an id that only begins with the sender's own, its *key*
-(:mod:`replicad.log.source_ids`). If a caller gives such a key, the error names the ids of these records.
+The gateway stores a log shipper's event under an ID that is merely prefixed with the sender's ID, called the *key*
+(:mod:`replicad.log.source_ids`). If a caller passes such a key, the error lists the matching record IDs.
 """
 
 from __future__ import annotations
@@ -33,11 +34,11 @@ from replicad.v1 import log_pb2 as pb
 from replicad.wire import rpcs
 from replicad.wire.filters import Filter
 
-_KEY_RECORDS = 32  # that are looked at for an error's text; each can cost the read of a block
+_KEY_RECORDS = 32  # records examined to build an error message; each may cost a block read
 
 
 class OutcomeService(Service):
-    """Finds a record by its id."""
+    """Looks up records by ID."""
 
     def __init__(self, node: NodeContext) -> None:
         self._node = node
@@ -50,46 +51,46 @@ class OutcomeService(Service):
         request = parse_request(pb.OutcomeRequest, call.request)
         offset = await self.find(request.id, call)
         machine = self._runtime.machine
-        # The order matters. An uncommitted record can be replaced, and the other one committed. Only a record that is
-        # read after the commit size shows that the committed record has this id.
+        # Read the commit size before the record. An uncommitted record can be replaced by another that then commits, so
+        # only this order guarantees that the committed record has the requested ID.
         is_committed = await self._runtime.visible_size("committed") > offset
         record = await self._record(request.id, offset, call.principal.name)
-        nodes = machine.nodes_with(offset + 1) if isinstance(machine, Master) else 1  # a worker knows only of itself
+        nodes = machine.nodes_with(offset + 1) if isinstance(machine, Master) else 1  # a worker can only count itself
         response = pb.OutcomeResponse(offset=offset, epoch=record.epoch, committed=is_committed, nodes=nodes)
         response.time.FromMilliseconds(record.time_ms)
         call.trace.returned(1, [range(offset, offset + 1)], only_system=record.id.startswith(RESERVED_ID_PREFIX))
         return response.SerializeToString()
 
     async def find(self, message_id: str, call: Call) -> int:
-        """Return the offset of the message. Raises ServiceError; NotMaster on a worker that lacks it.
+        """Return the message's offset. Raises ServiceError, including NotMaster if a worker cannot find it.
 
-        Another record can take that offset until it is committed, so compare the id of the record that you read there.
+        An uncommitted record can still be replaced, so callers must check the ID of the record they read at the offset.
         """
-        call.trace.asked(Filter(id=message_id))
+        call.trace.set_filter(Filter(id=message_id))
         authorize_id(call.principal, message_id)
         try:
             return await self._find_exactly(message_id, call.principal.name)
-        except (NotFound, BadRequest) as error:  # a key need not be a valid id
+        except (NotFound, BadRequest) as error:  # a key need not be a valid ID
             if record_ids := await self._ids_with_key(message_id, call):
                 raise NotFound(stored_as_text(message_id, record_ids), variant=ErrorVariant.SOURCE_EVENT_ID) from error
             raise
 
     async def _find_exactly(self, message_id: str, principal: str) -> int:
         if not (has_id_length(message_id) and message_id.isascii() and message_id.isprintable()):
-            raise BadRequest(f"invalid id: an id has 1 to {MAX_ID_BYTES} characters of printable ASCII")
+            raise BadRequest(f"invalid ID: must be 1 to {MAX_ID_BYTES} printable ASCII characters")
         runtime = self._runtime
         runtime.check_readable("committed")
         offset = await self._offset_of(message_id, principal)
         if offset is None:
-            await self._node.confirm_master(f"outcome of id {message_id!r}", self._node.tuning.read_wait_s)
-            # Look again: this node may have become the master, with a longer log, since the first look.
+            await self._node.confirm_master(f"looking up ID {message_id!r}", self._node.tuning.read_wait_s)
+            # Repeat the lookup, because this node may have become master and gained records in the meantime.
             offset = await self._offset_of(message_id, principal)
         if offset is None:
             raise await self._not_found(message_id)
         return offset
 
     async def _offset_of(self, message_id: str, principal: str) -> int | None:
-        """Return the offset of the id on this node's disk, or None. Wait for a record that is being written."""
+        """Return the ID's offset on this node's disk, or None. Waits if the record is still being written."""
         runtime = self._runtime
         if isinstance(runtime.machine, Master):
             offset = runtime.machine.posts.ids.get(message_id)
@@ -102,9 +103,9 @@ class OutcomeService(Service):
         return offsets.get(message_id)
 
     async def _ids_with_key(self, key: str, call: Call) -> list[str]:
-        """Return some ids of the records with this key, the oldest first. A mere writer gets only its own.
+        """Return some of the record IDs with this key, oldest first.
 
-        Raises NotFound if there are too many records to tell.
+        Callers without the ``reader`` role see only their own records. Raises NotFound if there are too many to check.
         """
         runtime = self._runtime
         principal = call.principal.name
@@ -120,24 +121,23 @@ class OutcomeService(Service):
             except Unavailable as error:
                 if call.has_role(Role.READER):
                     raise
-                # The error's text may be about another author's record.
-                raise Unavailable("this node cannot look up the id now; try again") from error
+                # The original message may refer to another author's record.
+                raise Unavailable("this node cannot look up the ID right now; try again") from error
             has_role = call.has_role(Role.READER) or record.author == principal
             if has_role and streams.includes_id(record.id) and has_key(record.id, key=key):
                 record_ids.append(record.id)
                 call.trace.returned(1, [range(offset, offset + 1)], only_system=False)
         if not record_ids and len(offsets) == _KEY_RECORDS:
             raise NotFound(
-                f"no record has exactly this id, and {STORED_AS} too many records to look for yours",
+                f"no record has this exact ID, and {STORED_AS} too many records to search for yours",
                 variant=ErrorVariant.SOURCE_EVENT_ID,
             )
         return record_ids
 
     async def _record(self, message_id: str, offset: int, principal: str) -> StoredRecord:
-        """Return the record with that id.
+        """Return the record at ``offset`` after checking that it has the expected ID.
 
-        Raises Unavailable if it cannot be read, or if this node has truncated it for a new master since, and perhaps
-        stored another.
+        Raises Unavailable if the record is unreadable, or was truncated (and possibly replaced) after a master change.
         """
         record = await self._record_at(offset, message_id, principal)
         if record.id != message_id:
@@ -145,24 +145,24 @@ class OutcomeService(Service):
         return record
 
     async def _record_at(self, offset: int, message_id: str, principal: str) -> StoredRecord:
-        """Return the record at the offset that the index has for this id or key. Raises Unavailable, OffsetExpired."""
+        """Return the record at an offset found in the ID index. Raises Unavailable or OffsetExpired."""
         runtime = self._runtime
         try:
             [record] = await runtime.disk.read(lambda: list(runtime.store.records([offset])), principal)
         except CorruptionError as exc:
-            if offset >= runtime.log.stored_size:  # it is missing for a good reason
+            if offset >= runtime.log.stored_size:  # truncated, not corrupt
                 raise self._truncated(message_id) from None
-            raise runtime.damaged(exc) from exc
+            raise runtime.report_corruption(exc) from exc
         return record
 
     def _truncated(self, message_id: str) -> Unavailable:
-        text = f"{self._node.config.node} has truncated uncommitted records since, including {message_id!r}"
-        return Unavailable(f"{text}; ask the master")
+        text = f"{self._node.config.node} has just truncated uncommitted records, including {message_id!r}"
+        return Unavailable(f"{text}; query the master")
 
     async def _not_found(self, message_id: str) -> NotFound:
-        """Return the error for a missing id. If retention has dropped records, the id may have been among them."""
-        text = f"id {message_id!r} is not in the log"
+        """Return the error for a missing ID, pointing out if retention may have deleted the record."""
+        text = f"ID {message_id!r} is not in the log"
         if begin := self._runtime.store.begin:
             hint = await LogReader(self._node).retention_hint(begin)
-            return NotFound(f"{text} from offset {begin} on; {hint}", offset=begin)
+            return NotFound(f"{text} at or after offset {begin}; {hint}", offset=begin)
         return NotFound(text)

@@ -1,10 +1,8 @@
-"""Find damaged records on this node's disk, and get good copies from other nodes; and give such copies to them.
+"""Detect corrupt records on this node's disk, fetch intact copies from peers, and serve such copies to them.
 
-:class:`RepairService` answers, and :class:`RepairClient` asks. The node that asks verifies each batch, so it need not
-trust the other one. :mod:`replicad.node.scrub` and :mod:`replicad.node.repair` decide what is fetched.
-
-The *scrub* is the regular check of all stored records. The *log id* is random for each new or restored log. A *base*
-stands for the records that retention has dropped. A *checkpoint* is the log's size and hash, signed by the voters.
+:class:`RepairService` is the server side and :class:`RepairClient` the client side. The requesting node verifies every
+batch, so it does not have to trust its peer. :mod:`replicad.node.scrub` and :mod:`replicad.node.repair` decide what to
+fetch.
 """
 
 from __future__ import annotations
@@ -46,28 +44,29 @@ from replicad.wire.frames import decode_master_frame, decode_worker_frame, encod
 from replicad.wire.v1 import replication_pb2 as pb
 from replicad.wire.v1.log_pb2 import StatusResponse
 
-MAX_FETCH_BYTES = 256 << 20  # held in memory until it is verified
-END_WAIT_S = 4.0  # for each of the two waits of End; together less than PEER_TIMEOUT_S
+MAX_FETCH_BYTES = 256 << 20  # fetched batches are held in memory until verified
+END_WAIT_S = 4.0  # timeout for each of the two waits in End; their sum is less than PEER_TIMEOUT_S
 
 
 class RepairService(Service):
-    """Runs the scrub, and answers nodes that have lost a part of the log."""
+    """Runs the scrub and serves repair requests from nodes that have lost part of the log."""
 
     METRICS = (
-        Metric("damaged", "1 if this node has found damage on its disk that is not repaired yet."),
+        Metric("damaged", "1 if this node has detected disk corruption that has not been repaired yet."),
         Metric(
-            "last_scrub_timestamp_seconds", "When the last complete scrub ended. Absent until one ends after a start."
+            "last_scrub_timestamp_seconds",
+            "When the last full scrub finished. Absent if none has finished since startup.",
         ),
-        Metric("scrub_interval_seconds", "The value of timeouts.scrub_interval. Absent if the scrub is turned off."),
+        Metric("scrub_interval_seconds", "The value of timeouts.scrub_interval. Absent if scrubbing is disabled."),
     )
 
-    def __init__(self, node: NodeContext, store: RepairableStore, damage: KnownCorruption, *, fetch: Fetch) -> None:
-        """``damage`` is what all reads of this node have found, and ``fetch`` gets batches from another node."""
+    def __init__(self, node: NodeContext, store: RepairableStore, corruption: KnownCorruption, *, fetch: Fetch) -> None:
+        """``corruption`` tracks the corruption detected by any read. ``fetch`` retrieves batches from a peer."""
         self._node = node
         self._runtime = node.runtime
         self._store = store
-        self._damage = damage
-        self._scrubber = Scrubber(node.live, node.runtime, store, damage, fetch=fetch, log=node.logger)
+        self._corruption = corruption
+        self._scrubber = Scrubber(node.live, node.runtime, store, corruption, fetch=fetch, log=node.logger)
 
     def methods(self) -> Methods:
         return {rpcs.PEER_BATCHES: self._batches, rpcs.PEER_BASE: self._base}
@@ -76,14 +75,14 @@ class RepairService(Service):
         await self._scrubber.run()
 
     def problems(self) -> Iterator[Problem]:
-        if self._damage.text:
-            yield problems.damaged(self._damage.text)
+        if self._corruption.text:
+            yield problems.corruption(self._corruption.text)
 
     def metrics(self) -> Values:
         config = self._node.config
         scrubbed_ms = self._scrubber.scrubbed_ms
         return {
-            "damaged": bool(self._damage.text),
+            "damaged": bool(self._corruption.text),
             "last_scrub_timestamp_seconds": scrubbed_ms / 1000 if scrubbed_ms else None,
             "scrub_interval_seconds": config.timeouts.scrub_interval_s if config.limits.scrub_rate else None,
         }
@@ -108,14 +107,14 @@ class RepairService(Service):
             offset = within_range[-1].end
 
     async def _base(self, call: Call) -> bytes:
-        """Handle Base: return what stands for the records that retention has dropped."""
+        """Handle Base: return the log base."""
         self._check_same_log(parse_request(pb.BaseRequest, call.request))
         if not self._store.begin:
-            raise BadRequest("the log of this node begins at offset 0")
+            raise BadRequest("this node's log starts at offset 0")
         return encode_master_frame(await self._runtime.read(lambda: read_base(self._store)))
 
     def _check_same_log(self, request: pb.BatchesRequest | pb.BaseRequest) -> None:
-        """Raise BadRequest if the caller has another cluster, or another log of it, as after a restore."""
+        """Raise BadRequest if the caller's cluster or log ID differs from ours, for example after a restore."""
         cluster = self._node.config.cluster
         if request.cluster != cluster:
             raise BadRequest(f"this node belongs to cluster {cluster!r}, not to {request.cluster[:64]!r}")
@@ -125,10 +124,10 @@ class RepairService(Service):
 
 
 class RepairClient:
-    """Calls other nodes with a node's credentials, over a new connection for each call. It verifies nothing.
+    """Sends repair RPCs with this node's credentials, using a new connection each time. Results are not verified.
 
-    With ``log_id``, a node with another log refuses the call. The methods raise ServiceError if the node is unreachable
-    or refuses, and PeerError if its response is invalid.
+    If ``log_id`` is passed, a node with a different log ID rejects the request. Methods raise ServiceError if the peer
+    is unreachable or rejects the request, and PeerError if its response is invalid.
     """
 
     def __init__(self, config: Config, *, tls: NodeTls | None) -> None:
@@ -136,9 +135,9 @@ class RepairClient:
         self._tls = tls
 
     async def batches(self, name: str, start: int, end: int, log_id: int | None = None) -> Sequence[Batch]:
-        """Return the committed batches of node ``name`` with offsets ``start`` to ``end - 1``, as many as it has.
+        """Fetch whichever committed batches node ``name`` has for offsets ``start`` to ``end - 1``.
 
-        Beyond MAX_FETCH_BYTES the rest is left out.
+        Fetching stops once MAX_FETCH_BYTES is exceeded.
         """
         request = pb.BatchesRequest(cluster=self._config.cluster, from_offset=start, until_offset=end, log_id=log_id)
         batches: list[Batch] = []
@@ -153,31 +152,31 @@ class RepairClient:
                     break
                 frame = decode_worker_frame(response)
                 if not isinstance(frame, Supply):
-                    raise PeerError("malformed", "its response has no batches")
+                    raise PeerError("malformed", "the response contains no batches")
                 batches += frame.batches
                 size_bytes += bodies_bytes(frame.batches)
         return batches
 
     async def base(self, name: str, log_id: int) -> InstallBase:
-        """Return the base of node ``name``, with its first batch."""
+        """Fetch the log base and first batch from node ``name``."""
         request = pb.BaseRequest(cluster=self._config.cluster, log_id=log_id).SerializeToString()
         response = await call_node(name, rpcs.PEER_BASE, request, config=self._config, tls=self._tls)
         frame = decode_master_frame(response)
         if not isinstance(frame, InstallBase):
-            raise PeerError("malformed", "its response has no base")
+            raise PeerError("malformed", "the response contains no log base")
         return frame
 
     async def checkpoint(self) -> Checkpoint:
-        """Return the newest checkpoint. All voters are asked at once, and only the master has one.
+        """Fetch the latest checkpoint. All voters are queried concurrently, but only the master can provide it.
 
-        Raises Unavailable with the reasons of all.
+        Raises Unavailable, listing each voter's error, if none succeeds.
         """
         calls = [asyncio.create_task(self._checkpoint_of(node.name)) for node in self._config.nodes if node.voter]
         reasons: list[str] = []
         try:
-            for answer in asyncio.as_completed(calls):
+            for attempt in asyncio.as_completed(calls):
                 try:
-                    return await answer
+                    return await attempt
                 except ReplicadError as error:
                     if str(error) not in reasons:
                         reasons.append(str(error))

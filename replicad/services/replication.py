@@ -1,7 +1,6 @@
-"""Accept the replication streams of other nodes, and report the state of replication.
+"""Accept replication streams from other nodes and report the replication state.
 
-The protocol itself is in :mod:`replicad.core`. An *epoch* is the term of one master. A worker's *window* is the limit
-for the bytes that it was sent and has not acknowledged.
+The protocol itself is implemented in :mod:`replicad.core`.
 """
 
 from __future__ import annotations
@@ -24,46 +23,46 @@ from replicad.wire import problems, rpcs
 
 
 class ReplicationService(Service):
-    """Passes the streams that other nodes open to this node's state machine, and reports its metrics and problems.
+    """Connects incoming replication streams to the state machine and reports its metrics and problems.
 
-    The streams that this node opens belong to ``peers``. The daemon runs those, because they must outlast all services
-    at a stop.
+    Outgoing streams belong to ``peers``. The daemon runs them because they must outlive all services during shutdown.
     """
 
     METRICS = (
-        Metric("is_master", "1 if this node is the master, and has opened its epoch."),
-        Metric("has_master", "1 if this node is the master, or hears one."),
-        Metric("in_sync", "1 if this node has the log, and stores new records in time."),
+        Metric("is_master", "1 if this node is the master and has opened its epoch."),
+        Metric("has_master", "1 if this node is the master or is in contact with one."),
+        Metric("in_sync", "1 if this node has caught up and is keeping up with new records."),
         Metric("epoch", "The highest epoch that this node has promised."),
-        Metric("elections_total", "Campaigns of this node, also for a switchover or a promotion.", "counter"),
-        Metric("master_changes_total", "Epochs that began while this node ran.", "counter"),
+        Metric("elections_total", "Campaigns started by this node, including switchovers and promotions.", "counter"),
+        Metric("master_changes_total", "New epochs since this node started.", "counter"),
         Metric("log_records", "Records on this node's disk."),
         Metric("committed_records", "Records that this node knows to be committed."),
-        Metric("voters", "Nodes with a vote."),
+        Metric("voters", "Number of voting nodes."),
         Metric(
-            "spare_voters", "Voters that may still fail before posts stop; negative if they have. Only on the master."
+            "spare_voters",
+            "Additional voters that can fail before posts stop; negative if too many have failed. Only on the master.",
         ),
-        Metric("worker_up", "1 if the worker answers and gets the log. Only on the master.", label="worker"),
+        Metric("worker_up", "1 if the worker is responsive and replicating. Only on the master.", label="worker"),
         Metric(
             "worker_lag_records",
-            "Records that the worker has not acknowledged. Only on a master that has reached it.",
+            "Records that the worker has not acknowledged. Only on the master, once it has reached the worker.",
             label="worker",
         ),
         Metric(
             "worker_lag_seconds",
-            "How long the master has had the oldest record that the worker has not acknowledged. Only on the master.",
+            "Time since the master received the worker's oldest unacknowledged record. Only on the master.",
             label="worker",
         ),
+        Metric("worker_window_bytes", "Unacknowledged bytes sent to the worker. Only on the master.", label="worker"),
         Metric(
-            "worker_window_bytes", "Bytes sent to the worker and not acknowledged. Only on the master.", label="worker"
+            "window_limit_bytes", "Maximum unacknowledged bytes per worker. At this limit, the master pauses sending."
         ),
-        Metric("window_limit_bytes", "Size of each worker's window. If it is full, the master sends no more."),
     )
 
     def __init__(self, node: NodeContext, peers: Peers) -> None:
         self._node = node
-        # A node that calls this one is running again. So connect back to it now, instead of waiting out a delay that
-        # has grown to seconds while it was down.
+        # An incoming connection shows that the peer is back up, so reconnect to it immediately instead of waiting out a
+        # backoff that grew to several seconds while it was down.
         self._acceptor = Acceptor(
             node.runtime, has_tls=node.tls is not None, on_peer=peers.connect_back, logger=node.logger
         )
@@ -77,7 +76,10 @@ class ReplicationService(Service):
             yield problems.not_listed(self._node.config.node)
 
     def _waits_to_be_listed(self) -> bool:
-        """Return whether this node is new, and others do not know it. One with records may have been removed."""
+        """Return whether this is a new node that a peer does not list yet.
+
+        A node that already has records does not qualify, because it may have been removed instead.
+        """
         machine = self._node.runtime.machine
         if not isinstance(machine, Worker) or machine.state is not State.WAITING or machine.log.stored_size:
             return False
@@ -106,7 +108,7 @@ class ReplicationService(Service):
 
 
 def _worker_metrics(master: Master) -> Values:
-    """Return the metrics that only a master knows: how well each worker keeps up, and how many voters may fail."""
+    """Return the master-only metrics: each worker's replication progress and the cluster's fault tolerance."""
     is_up = {}
     lag_records = {}
     for name, worker in master.workers.items():

@@ -13,42 +13,42 @@ from replicad.wire.v1.log_pb2 import StatusResponse
 
 
 class Service:
-    """A feature of the node. It overrides only what it needs.
+    """Base class for node features. Subclasses override only the hooks they need.
 
-    Everything is called on the event loop. :meth:`problems`, :meth:`metrics` and :meth:`add_status` must not touch the
-    disk, because a node must be able to report that its disk hangs: they return what :meth:`run` has found.
+    All hooks are called on the event loop. :meth:`problems`, :meth:`metrics` and :meth:`add_status` must not access the
+    disk, because a node must be able to report a hung disk. They return values cached by :meth:`run` instead.
     """
 
-    #: The metrics of the service. Names and labels never change, because dashboards and alerts use them. The names
+    #: The service's metrics. Names and labels must never change, because dashboards and alerts depend on them. Names
     #: follow https://prometheus.io/docs/practices/naming/.
     METRICS: ClassVar[tuple[Metric, ...]] = ()
 
     def methods(self) -> Methods:
-        """Return the handler of each method in :mod:`replicad.wire.rpcs` that this service answers."""
+        """Return a handler for each RPC in :mod:`replicad.wire.rpcs` that this service implements."""
         return {}
 
     async def run(self) -> None:
-        """Do the work in the background, until it is cancelled at the stop. An exception stops the node."""
+        """Run background work until canceled at shutdown. An exception stops the node."""
 
     def problems(self) -> Iterable[Problem]:
-        """Return what is wrong now. It appears in the log, the status, the verdict, a metric and an alert."""
+        """Return the current problems, which are surfaced in the log, status, verdict, metrics and alerts."""
         return ()
 
     def metrics(self) -> Values:
-        """Return the values of METRICS by name. Another thread reads the result, so it must not change afterwards."""
+        """Return the values of METRICS by name. Another thread reads the result, so do not mutate it afterward."""
         return {}
 
     def add_status(self, status: StatusResponse) -> None:
-        """Set this service's fields of the node's status."""
+        """Fill in this service's fields in the node status."""
 
     async def close(self) -> None:
-        """Save and free what is left, after the last call has ended. The store is still open."""
+        """Save state and release resources. Called after the last RPC finishes, while the store is still open."""
 
 
 async def run_together(*works: Coroutine[Any, Any, None]) -> None:
-    """Run several loops as one. If one fails, cancel the others, and raise its exception.
+    """Run coroutines concurrently. If one fails, cancel the others and re-raise its exception.
 
-    asyncio.TaskGroup would wrap the exception, whose class decides the node's exit code.
+    asyncio.TaskGroup is unsuitable because it wraps the exception, whose class determines the node's exit code.
     """
     tasks = [asyncio.create_task(work) for work in works]
     try:

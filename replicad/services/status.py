@@ -1,8 +1,7 @@
-"""Status: what a node reports about itself and the other nodes.
+"""The Status RPCs, which report a node's own state and its view of the other nodes.
 
-A *problem* is a fault that a node finds by itself; its *reason* is a stable name such as disk_full. A *partial* node
-has a new or restored disk, and counts in no majority until it has caught up. proto/replicad/wire/v1/log.proto describes
-the fields of the status.
+Each problem is identified by a stable reason, such as disk_full. The status fields are documented in
+proto/replicad/wire/v1/log.proto.
 """
 
 from __future__ import annotations
@@ -36,9 +35,9 @@ from replicad.wire.public import encode_status
 from replicad.wire.v1 import log_pb2 as pb
 
 _PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
-LOG_CHECK_S = 1.0  # between two looks for problems that have begun or ended
+LOG_CHECK_S = 1.0  # interval between checks for new and resolved problems
 
-#: The code that finds these problems logs them, with its own level and details. This service logs all others.
+#: These problems are logged where they are detected, with their own level and details. This service logs the rest.
 _LOGGED_AT_SOURCE = {
     Reason.FORK,
     Reason.ROLLED_BACK,
@@ -65,12 +64,12 @@ _LOGGED_AT_SOURCE = {
 
 
 class StatusService(Service):
-    """Collects the status and the problems of all other services."""
+    """Aggregates the status and problems of all other services."""
 
     METRICS = (
-        Metric("build_info", "Always 1. The label has the release of replicad.", label="version"),
-        Metric("node_info", "Always 1. The label has the name of this node.", label="name"),
-        Metric("problem", "1 while this node has the problem, which it has found by itself.", label="reason"),
+        Metric("build_info", "Always 1. The label contains the replicad version.", label="version"),
+        Metric("node_info", "Always 1. The label contains the node name.", label="name"),
+        Metric("problem", "1 while this node detects the problem named by the label.", label="reason"),
     )
 
     def __init__(self, node: NodeContext, services: Sequence[Service]) -> None:
@@ -78,7 +77,7 @@ class StatusService(Service):
         self._live = node.live
         self._log = node.logger
         self._services = services
-        self._logged: dict[str, Problem] = {}  # by reason: the current problems that this service has logged
+        self._logged: dict[str, Problem] = {}  # active problems that this service has logged, keyed by reason
         self._started = time.monotonic()
 
     def methods(self) -> Methods:
@@ -94,13 +93,13 @@ class StatusService(Service):
             self.log_changes()
 
     def log_changes(self) -> None:
-        """Log the problems that have begun or ended since the last call."""
+        """Log the problems that have appeared or been resolved since the last call."""
         current = {
             problem.reason: problem for problem in self.all_problems() if problem.reason not in _LOGGED_AT_SOURCE
         }
         for reason, problem in self._logged.items():
             if reason not in current:
-                self._log.info("problem_ended", f"no longer: {problem.text}", reason=reason)
+                self._log.info("problem_ended", f"resolved: {problem.text}", reason=reason)
         for reason, problem in current.items():
             if reason not in self._logged:
                 self._log.warning(reason, f"{problem.text}; {problem.remedy}")
@@ -115,17 +114,17 @@ class StatusService(Service):
         }
 
     def all_problems(self) -> list[Problem]:
-        """Return the problems of the node, causes first."""
+        """Return the node's problems, root causes first."""
         problems = [problem for service in self._services for problem in service.problems()]
         return sorted(problems, key=lambda problem: rank_of(problem.reason))
 
     async def _public_status(self, call: Call) -> bytes:
-        """Handle Status of the public API, which has only a part of the fields."""
+        """Handle the public Status RPC, which returns a subset of the fields."""
         parse_request(rpcs.STATUS.request, call.request)
         return encode_status(await self.report())
 
     async def _full_status(self, call: Call) -> bytes:
-        """Handle Status for the library, the gateway and the other nodes."""
+        """Handle Status for the client library, the gateway and other nodes."""
         parse_request(pb.StatusRequest, call.request)
         status = await self.report()
         if call.principal.streams.is_limited:
@@ -133,7 +132,7 @@ class StatusService(Service):
         return status.SerializeToString()
 
     async def report(self) -> pb.StatusResponse:
-        """Return the state of this node. Nothing is read from the disk: a node must be able to report that it hangs."""
+        """Return this node's status without reading from disk, so that a hung disk can still be reported."""
         commit_size = await self._runtime.visible_size("committed")
         runtime = self._runtime
         config = self._live.config
@@ -180,7 +179,7 @@ class StatusService(Service):
         return response
 
     def _nodes(self, machine: Master | Worker, master: str) -> list[pb.NodeStatus]:
-        """Return what this node knows of each node in its config. ``master`` is "" if it hears none."""
+        """Return this node's view of each configured node. ``master`` is "" if no master is known."""
         config = self._live.config
         monitor = self._runtime.monitor
         linked = monitor.observed.reached_by(config.node, self._runtime.links)
@@ -208,13 +207,13 @@ class StatusService(Service):
 
 
 def _hide_others(status: pb.StatusResponse, principal: Principal) -> None:
-    """Remove from a status what tells a limited principal about the records and consumers of others."""
+    """Redact status fields that would reveal others' records or consumers to a stream-limited principal."""
     consumers = consumers_for(principal, status.consumers)
     del status.consumers[:]
     status.consumers.extend(consumers)
     status.wait_for[:] = [consumer.name for consumer in consumers if consumer.name in status.wait_for]
 
-    # The progress of retention shows the positions of the consumers that it waits for.
+    # Retention progress reveals the positions of the consumers that retention waits for.
     problems = [problem for problem in status.problems if problem.reason != Reason.RETENTION_WAITS]
     del status.problems[:]
     status.problems.extend(problems)
@@ -222,21 +221,21 @@ def _hide_others(status: pb.StatusResponse, principal: Principal) -> None:
     status.expired_size = 0
     status.overdue = 0
 
-    # The index ends where a block is full, which depends on the lengths of its records.
+    # The index ends at a block boundary, which would leak information about record sizes.
     status.indexed -= status.indexed % BLOCK_RECORDS
 
 
 def _describe_self(entry: pb.NodeStatus, machine: Master | Worker) -> None:
-    """Fill in this node's entry for itself."""
+    """Fill in this node's own entry."""
     entry.role = role_of(machine)
     entry.health = "self"
     entry.size = machine.log.stored_size
     entry.partial = machine.log.membership.partial
-    entry.ready = isinstance(machine, Master)  # whether a worker is ready is the master's decision
+    entry.ready = isinstance(machine, Master)  # only the master decides whether a worker is ready
 
 
 def _describe_worker(entry: pb.NodeStatus, master: Master) -> None:
-    """Fill in what only the master knows of a worker."""
+    """Fill in the worker details that are available only on the master."""
     worker = master.workers[entry.name]
     entry.health = worker.shown_health.value
     entry.size = worker.acked_size
@@ -249,7 +248,7 @@ def _describe_worker(entry: pb.NodeStatus, master: Master) -> None:
 
 
 def rss_bytes() -> int:
-    """Return this process's resident memory: proc_pid_statm(5). 0 if no file descriptor is free to read it."""
+    """Return the resident set size from proc_pid_statm(5), or 0 if no file descriptor is available."""
     try:
         resident_pages = Path("/proc/self/statm").read_text().split()[1]
     except OSError:

@@ -1,5 +1,6 @@
 """A node's data directory.
 
-``store`` is the interface of the log, and ``sqlite`` implements it. The other modules know no tables. They handle the
-other files of the directory (``lock``, ``quarantine``), or a log as a whole (``backup``, ``restore``, ``verify``).
+``store`` defines the log storage interface, and ``sqlite`` implements it. The remaining modules are independent of the
+schema: they manage other files in the directory (``lock``, ``quarantine``) or operate on an entire log (``backup``,
+``restore``, ``verify``).
 """

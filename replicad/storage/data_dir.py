@@ -1,4 +1,4 @@
-"""Look at the log in a data directory from another process than its node, which may be running."""
+"""Inspect a node's log from a separate process, even while the daemon is running."""
 
 from __future__ import annotations
 
@@ -15,18 +15,18 @@ from replicad.storage.sqlite.reader import LogReader
 
 @contextmanager
 def open_log(data_dir: Path) -> Iterator[LogReader]:
-    """Open the log for reading. Raises DataDirectoryError if there is none, or it cannot be opened; StorageError."""
+    """Open the log for reading. Raises DataDirectoryError if it is missing or inaccessible, or StorageError."""
     path = database.existing_database(data_dir)
     with closing(LogReader(path)) as log:
         with opening(path):
-            log.prepare(connections=1)  # so that a file that cannot be opened fails here
+            log.prepare(connections=1)  # fail early if the file cannot be opened
         yield log
 
 
 def reusable_bytes(data_dir: Path) -> int:
-    """Return the free space within the log's file; 0 if it cannot be read.
+    """Return the free space inside the database file, or 0 if the file cannot be read.
 
-    The file does not shrink when retention drops records. New records use that space before they need any of the disk.
+    The file does not shrink when retention deletes records. Instead, new records reuse that space before it grows.
     """
     with suppress(StorageError, DataDirectoryError, OSError):
         path = database.existing_database(data_dir)
@@ -36,12 +36,12 @@ def reusable_bytes(data_dir: Path) -> int:
 
 
 def log_files(data_dir: Path) -> list[Path]:
-    """Return the file of the log, which may be missing, and then the other files that SQLite has for it."""
+    """Return the database path, whether or not it exists, followed by SQLite's auxiliary files."""
     path = database.database_path(data_dir)
     return [path, *data_dir.glob(f"{path.name}-*")]
 
 
 def check_owner(path: Path, *, cluster: str, node: str) -> None:
-    """Raise DataDirectoryError unless the file is a log of this node; StorageError if it cannot be read."""
+    """Raise DataDirectoryError if the file is not this node's log, or StorageError if it cannot be read."""
     with open_read_only(path) as connection:
         schema.check_meta(connection, path, cluster=cluster, node=node)

@@ -1,11 +1,8 @@
-"""Compare a copy of the log with checkpoints (docs/operate/backup.md).
+"""Verify a copy of the log against checkpoints (docs/operate/backup.md).
 
-Signatures of batches show that a copy is undamaged, but any one node's key can make them. A checkpoint needs the keys
-of a majority, and proves the records below its size. Keys never come from the copy.
-
-A *checkpoint* is a size and Merkle root of the log that the nodes have signed. A *policy* has the public keys that the
-user trusts. A *kept* checkpoint is one that the operator has saved outside the copy. A *note* is the text of a
-checkpoint.
+Batch signatures show that a copy is intact, but anyone with a single node's key can produce them. A checkpoint requires
+the keys of a majority, so it authenticates all records below its size. Checkpoints may be embedded in the copy or saved
+separately by the operator (``kept``). Keys are never taken from the copy.
 """
 
 from __future__ import annotations
@@ -18,67 +15,67 @@ from replicad.errors import BadSignatureError, VerificationError
 from replicad.log.checkpoint import Checkpoint, Consistency, parse_consistency
 from replicad.log.policy import OUTDATED, Cosigned, PolicyFor, verify_with_any
 
-TRUNCATED = "truncated"  # the check that fails if retention has dropped all records of a kept checkpoint
+TRUNCATED = "truncated"  # the check that fails if retention has deleted every record that a saved checkpoint covers
 
 _STORED = "the checkpoint in the backup"
 
 
 class Proof(NamedTuple):
-    """The largest checkpoint that agrees with a copy."""
+    """The result of checkpoint verification, including the largest checkpoint that matches the copy."""
 
     cosigned: Cosigned | None = None
-    # Whether a checkpoint that the operator kept elsewhere agrees. Only that shows that nobody has shortened the copy.
+    # Whether a separately saved checkpoint matches, which is the only evidence that the copy was not truncated.
     was_kept: bool = False
-    remark: str = ""  # why the copy's own checkpoint proves nothing
-    size: int = 0  # of the records that it proves; less than its own in a backup from an archive
-    is_outdated: bool = False  # the copy's own checkpoint covers all of it, but was signed by retired keys
-    unverified: tuple[str, ...] = ()  # the kept checkpoints that match the copy, but that no policy accepts
-    expired: tuple[str, ...] = ()  # the kept checkpoints that end before the copy starts, and so were not compared
+    remark: str = ""  # why the embedded checkpoint could not be used
+    size: int = 0  # records verified; can be less than the checkpoint's size in a backup made from an archive
+    is_outdated: bool = False  # the embedded checkpoint covers the entire copy but was signed with retired keys
+    unverified: tuple[str, ...] = ()  # saved checkpoints that match the copy but satisfy no policy
+    expired: tuple[str, ...] = ()  # saved checkpoints that were skipped because they precede the start offset
 
 
 class _Claim(NamedTuple):
-    """What a checkpoint says about the first records of the log."""
+    """A checkpoint's assertion about a prefix of the log."""
 
-    name: str  # of the checkpoint, for errors
+    name: str  # identifies the checkpoint in error messages
     consistency: Consistency
 
     @property
     def size(self) -> int:
-        """The number of records. An archive may end before its checkpoint; a consistency proof then links the two."""
+        """The prefix length. If an archive ends before its checkpoint, a consistency proof links the two sizes."""
         return self.consistency.old_size
 
     def check(self, sizes: range, root_at: Callable[[int], bytes]) -> None:
-        """Raise VerificationError unless the copy, which has roots at ``sizes``, has these records."""
+        """Raise VerificationError unless the copy matches this prefix. ``root_at`` is defined for ``sizes``."""
         if sizes[-1] < self.size:
-            text = f"records are missing: it has {sizes[-1]}, and {self.name} shows that the log had {self.size}"
+            text = f"records are missing: the copy has {sizes[-1]}, but {self.name} shows that the log had {self.size}"
             raise VerificationError("size", text)
         if self.size < sizes.start:
-            text = f"it begins at offset {sizes.start}, so it cannot be compared with the {self.size} records"
-            raise VerificationError("expired", f"{text} of {self.name}; use a newer one, or verify the archive")
+            text = f"the copy starts at offset {sizes.start}, so it cannot be compared with the {self.size} records"
+            raise VerificationError("expired", f"{text} in {self.name}; use a newer checkpoint or verify the archive")
         if not self.consistency.covers(root_at(self.size)):
-            text = f"it was rewritten, or is another log: its first {self.size} records contradict {self.name}"
+            text = f"the copy was rewritten or is a different log: its first {self.size} records contradict {self.name}"
             raise VerificationError("root", text)
 
 
 @dataclass(frozen=True, slots=True)
 class Evidence:
-    """What the operator has outside the copy."""
+    """The policies and checkpoints that the operator supplies independently of the copy."""
 
     policies: Sequence[PolicyFor] = ()
-    is_required: bool = False  # a copy without a valid checkpoint fails
-    kept: Mapping[str, Checkpoint] = field(default_factory=dict)  # checkpoints, by the names of their files
+    is_required: bool = False  # fail if there is no valid checkpoint
+    kept: Mapping[str, Checkpoint] = field(default_factory=dict)  # saved checkpoints, keyed by file name
 
     def prove(self, stored_note: str | None, *, sizes: range, root_at: Callable[[int], bytes]) -> Proof:
-        """Return what the checkpoints prove of an undamaged copy.
+        """Verify an intact copy against the checkpoints.
 
         Args:
-            stored_note: The checkpoint in the copy itself, if it has one.
-            sizes: The sizes for which the copy has a root: from its begin to its end.
+            stored_note: The checkpoint embedded in the copy, if any.
+            sizes: The log sizes at which a root is available, from the copy's start offset to its end.
             root_at: Returns the copy's root at one of these sizes.
 
         Raises:
-            VerificationError: A checkpoint contradicts the copy, a kept one is neither valid nor covered by a valid
-                one, or a valid one is required and there is none.
+            VerificationError: A checkpoint contradicts the copy, a saved checkpoint is neither valid nor covered by a
+                valid one, or a valid checkpoint is required but missing.
         """
         proof = self._prove_by_stored(stored_note, sizes, root_at)
         # Largest first: a valid checkpoint vouches for all smaller ones that match, whichever keys signed them.
@@ -97,22 +94,22 @@ class Evidence:
                 if checkpoint.size >= proof.size:
                     proof = proof._replace(cosigned=cosigned, size=checkpoint.size)
         if self.is_required and proof.cosigned is None:
-            raise VerificationError("checkpoint", f"the policy proves nothing: {proof.remark}")
+            raise VerificationError("checkpoint", f"no checkpoint satisfies the policy: {proof.remark}")
         return proof._replace(was_kept=bool(self.kept))
 
     def _prove_by_stored(self, note: str | None, sizes: range, root_at: Callable[[int], bytes]) -> Proof:
-        """Return what the copy's own checkpoint proves. Raises VerificationError if it contradicts the copy."""
+        """Verify the embedded checkpoint. Raises VerificationError if it contradicts the copy."""
         if note is None:
-            return Proof(remark="it has no checkpoint")
+            return Proof(remark="no checkpoint is embedded")
         try:
             stored = parse_consistency(note)
-        except VerificationError as error:  # the copy is then as good as one without a checkpoint
+        except VerificationError as error:  # treat a malformed checkpoint as missing
             return Proof(remark=str(error))
         try:
             cosigned = verify_with_any(stored.checkpoint, self.policies)
         except VerificationError as error:
             is_outdated = error.check == OUTDATED
-            if is_outdated:  # a rotation must not be blamed for a copy that was changed
+            if is_outdated:  # do not mistake a modified copy for a key rotation
                 _Claim(_STORED, stored).check(sizes, root_at)
                 is_outdated = stored.old_size == sizes[-1]
             return Proof(remark=f"{_STORED} cannot be verified: {error}", is_outdated=is_outdated)

@@ -1,4 +1,4 @@
-"""Create, check and lock the data directory: only one daemon may use it."""
+"""Create and validate the data directory, and lock it so that only one daemon can use it."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from replicad.errors import DataDirectoryError, DirectoryInUseError
 from replicad.files import access_of_others, exists, our_user, sync_directory
 
 LOCK_NAME = "lock"
-ANOTHER_INSTANCE_NAME = "another-instance"  # created by a node that stops because it is a second instance
-FORK_NAME = "fork"  # created by a node whose master has other committed records
-#: The remedy for a node that has stopped because another process runs under its name.
+ANOTHER_INSTANCE_NAME = "another-instance"  # marker file: the node stopped because it is a duplicate instance
+FORK_NAME = "fork"  # marker file: the node's committed records differ from the master's
+#: The remedy for a node that stopped because another process is running under the same name.
 ONE_INSTANCE = (
     "if this host is a copy, remove it; to use it instead of the other instance, stop that one and run `replicad-cli "
     "reset --follow NODE` here, where NODE is the master"
@@ -31,54 +31,54 @@ class Owner(NamedTuple):
 
 
 def prepare_directory(directory: Path) -> None:
-    """Check the data directory; create it with mode 0700 if it is missing.
+    """Validate the data directory, creating it with mode 0700 if necessary.
 
-    Its parent must exist: if it does not, the path is probably mistyped or a disk is not mounted. Raises
-    DataDirectoryError, with the remedy.
+    The parent must already exist, because a missing parent usually indicates a typo or an unmounted disk. Raises
+    DataDirectoryError with a suggested fix.
     """
     check_directory(directory)
     try:
         directory.mkdir(mode=0o700, exist_ok=True)
     except OSError as exc:
         raise DataDirectoryError(f"data directory {directory} cannot be created: {exc.strerror}") from exc
-    # Sync the directory's name even if it existed: the process that created it may have died before it could. If the
-    # parent cannot be read, another user created the directory.
+    # Sync the directory entry even if it already existed, because its creator may have crashed before syncing. An
+    # unreadable parent means that another user created the directory.
     with contextlib.suppress(PermissionError):
         sync_directory(directory.parent)
 
 
 def check_directory(directory: Path) -> None:
-    """Check that only this user can write to the data directory, or that it can be created.
+    """Check that the data directory is writable only by the current user, or that it can be created.
 
-    Raises DataDirectoryError, with the remedy.
+    Raises DataDirectoryError with a suggested fix.
     """
     try:
         status = directory.stat()
     except FileNotFoundError:
         if not exists(directory.parent):
             raise DataDirectoryError(
-                f"{directory.parent} does not exist: create it (mkdir -p), or correct data_dir"
+                f"{directory.parent} does not exist; create it (mkdir -p) or correct data_dir"
             ) from None
         _check_writable(directory.parent, f"install -d -m 0700 -o {our_user()} {directory}")
         return
     except OSError as exc:
         raise DataDirectoryError(
-            f"data directory {directory} cannot be read ({exc.strerror}): correct data_dir"
+            f"data directory {directory} cannot be read ({exc.strerror}); correct data_dir"
         ) from exc
     if not stat.S_ISDIR(status.st_mode):
-        raise DataDirectoryError(f"data directory {directory} is not a directory: correct data_dir")
+        raise DataDirectoryError(f"data directory {directory} is not a directory; correct data_dir")
     if access_of_others(directory, status) & (stat.S_IWGRP | stat.S_IWOTH):
         raise DataDirectoryError(
-            f"data directory {directory} has mode {stat.S_IMODE(status.st_mode):04o}, so others may write to it: "
-            f"chmod go-w {directory}"
+            f"data directory {directory} has mode {stat.S_IMODE(status.st_mode):04o}, so other users can write to it; "
+            f"run: chmod go-w {directory}"
         )
     _check_writable(directory, f"chown -R {our_user()}: {directory}")
 
 
 def check_one_instance(directory: Path, node: str) -> None:
-    """Raise DataDirectoryError, with the remedy, if the node has stopped as a second instance.
+    """Raise DataDirectoryError if the node previously stopped because it was a duplicate instance.
 
-    A second instance is another process under the same node name, such as a cloned host. Both could vote as that node.
+    Two processes with the same node name, for example on a cloned host, could both vote as that node.
     """
     marker = directory / ANOTHER_INSTANCE_NAME
     if os.path.exists(marker):  # noqa: PTH110 - never raises
@@ -86,21 +86,21 @@ def check_one_instance(directory: Path, node: str) -> None:
 
 
 def _check_writable(directory: Path, remedy: str) -> None:
-    """Raise DataDirectoryError unless this process may create files there. ``remedy`` is for missing rights."""
+    """Raise DataDirectoryError if the directory is not writable, suggesting ``remedy`` for permission errors."""
     if os.access(directory, os.R_OK | os.W_OK | os.X_OK, effective_ids=True):
         return
     if os.statvfs(directory).f_flag & os.ST_RDONLY:
         raise DataDirectoryError(
-            f"{directory} is read-only: under systemd, allow the daemon to write there with ReadWritePaths= in a "
-            "drop-in of the unit (systemctl edit); otherwise mount it for writing"
+            f"{directory} is read-only; under systemd, add it to ReadWritePaths= in a "
+            "unit drop-in (systemctl edit), or otherwise remount it read-write"
         )
-    raise DataDirectoryError(f"user {our_user()} may not write to {directory}: {remedy}")
+    raise DataDirectoryError(f"user {our_user()} cannot write to {directory}; run: {remedy}")
 
 
 def owner_for(directory: Path) -> Owner | None:
-    """Return the user id and group id for files that root creates in a data directory; None for other users.
+    """Return the owner to assign to new files when running as root, or None for other users.
 
-    They are those of the directory, or of its parent if it is missing.
+    This is the owner of the directory or, if it does not exist yet, of its parent.
     """
     if os.geteuid() == 0:
         for path in (directory, directory.parent):
@@ -111,19 +111,19 @@ def owner_for(directory: Path) -> Owner | None:
 
 
 def set_owner(owner: Owner | None, *paths: Path) -> None:
-    """Set the owner of files, unless it is None. Raises OSError."""
+    """Change the owner of ``paths``, unless ``owner`` is None. Raises OSError."""
     if owner is not None:
         for path in paths:
-            os.chown(path, owner.uid, owner.gid, follow_symlinks=False)  # the daemon's user could link to any file
+            os.chown(path, owner.uid, owner.gid, follow_symlinks=False)  # the daemon's user could plant a symlink
 
 
 @contextlib.contextmanager
 def as_owner_of(directory: Path) -> Iterator[None]:
-    """If this process is root, run the block as the directory's owner, to whom new files then belong."""
+    """When running as root, temporarily switch to the directory's owner so that new files belong to that user."""
     owner = owner_for(directory)
     with contextlib.ExitStack() as stack:
         if owner is not None:
-            # Only root may change the group. So it changes first, and is restored last: callbacks run in reverse.
+            # Changing the group requires root, so change it first and restore it last (callbacks run in reverse).
             stack.callback(os.setegid, os.getegid())
             stack.callback(os.seteuid, 0)
             os.setegid(owner.gid)
@@ -132,11 +132,11 @@ def as_owner_of(directory: Path) -> Iterator[None]:
 
 
 class DirectoryLock:
-    """The lock of a data directory (flock on DATA/lock), held until :meth:`close` or the end of the process.
+    """An flock on DATA/lock, held until :meth:`close` is called or the process exits.
 
-    ``shared=True`` is for readers: they may run together, but not while a daemon runs. It writes nothing.
-    Raises DirectoryInUseError, with the process that holds the lock, if it is taken; DataDirectoryError if it cannot be
-    opened.
+    Readers pass ``shared=True``, which writes nothing and excludes the daemon but not other readers. Raises
+    DirectoryInUseError, naming the holder, if the lock is already held, or DataDirectoryError if the lock file cannot
+    be opened.
     """
 
     def __init__(self, directory: Path, *, shared: bool = False) -> None:
@@ -147,7 +147,7 @@ class DirectoryLock:
             handle = os.open(path, flags | os.O_CLOEXEC, 0o600)
         except FileNotFoundError:
             if shared:
-                return  # a copy of a data directory without the lock: no daemon uses it
+                return  # a copied directory may have no lock file, in which case no daemon is using it
             raise DataDirectoryError(f"data directory {directory} does not exist") from None
         except OSError as exc:
             raise DataDirectoryError(f"{path} cannot be opened: {exc.strerror}") from exc
@@ -156,32 +156,32 @@ class DirectoryLock:
         except BlockingIOError as exc:
             holder = _holder(handle)
             os.close(handle)
-            text = f"data directory {directory} is in use by {holder}: stop that process first"
+            text = f"data directory {directory} is in use by {holder}; stop that process first"
             raise DirectoryInUseError(text) from exc
         except OSError as exc:
             os.close(handle)
             raise DataDirectoryError(f"{path} cannot be locked: {exc.strerror}") from exc
         self._handle = handle
         if not shared:
-            with contextlib.suppress(OSError):  # the process id is only for error messages, and the disk may be full
+            with contextlib.suppress(OSError):  # the PID is only for error messages, and the disk may be full
                 os.ftruncate(handle, 0)
                 os.pwrite(handle, f"{os.getpid()}\n".encode(), 0)
 
     def close(self) -> None:
-        """Release the lock. Keep the file: if it were deleted, two daemons could each lock a different one."""
+        """Release the lock. The file is kept, because deleting it could let two daemons lock different files."""
         if self._handle is not None:
             os.close(self._handle)
             self._handle = None
 
 
 def _holder(handle: int) -> str:
-    """Describe the holder of the lock, from the process id in the file. Holders of a shared lock write none."""
+    """Describe the lock holder using the PID in the lock file, which only exclusive holders write."""
     text = os.pread(handle, 32, 0).decode("ascii", "replace").strip()
     if not text.isdigit():
         return "another process"
-    with contextlib.suppress(PermissionError):  # it runs as another user
+    with contextlib.suppress(PermissionError):  # the process belongs to another user
         try:
-            os.kill(int(text), 0)  # sends no signal, but checks that the process exists
+            os.kill(int(text), 0)  # signal 0 only checks that the process exists
         except ProcessLookupError:
-            return f"another process (the last daemon, process {text}, has ended: a verify may be running)"
+            return f"another process (the last daemon, process {text}, has exited, but `verify` may be running)"
     return f"process {text}"

@@ -1,13 +1,13 @@
-"""Make sure that no other program has a database open when it is replaced.
+"""Ensure that no other program has a database open while it is being replaced.
 
-Such a program keeps the old file, but SQLite finds the write-ahead log by its name. So it would move the commits of the
-new database into the old file, where they are lost. Locks do not show the program: a ``sqlite3`` shell takes none
-before its first statement.
+Such a program would keep the old file open, but SQLite locates the write-ahead log by name. The program would therefore
+checkpoint the new database's commits into the old file, losing them. Locks cannot detect this, because a ``sqlite3``
+shell holds none until its first statement.
 
-Linux grants a *write lease* only on a file that is open nowhere else (fcntl(2)). The file's owner needs no privilege
-for it, and it also shows processes of root, and those outside of a sandbox or container.
+Instead, we request a write lease, which Linux grants only if the file is not open anywhere else (fcntl(2)). This
+requires no privileges for the file's owner, and detects even root processes and those outside a sandbox or container.
 
-The caller must have no connection to the database. That would count as another program, and would lose its locks.
+The caller must close its own connections first. They would be mistaken for another program and lose their locks.
 """
 
 from __future__ import annotations
@@ -24,36 +24,38 @@ from typing import BinaryIO
 
 from replicad.errors import DataDirectoryError, DirectoryInUseError
 
-CLOSE_WAIT_S = 10.0  # for programs that only take a look, such as `replicad-cli doctor`
+CLOSE_WAIT_S = 10.0  # grace period for brief readers such as `replicad-cli doctor`
 _POLL_S = 0.05
 
 
 def check_unopened(path: Path) -> None:
-    """Raise DirectoryInUseError if another program keeps the file open; DataDirectoryError if it is unreadable."""
+    """Raise DirectoryInUseError if another program keeps the file open, or DataDirectoryError if it is unreadable."""
     with _open(path) as file:
         if _stays_open_elsewhere(file.fileno()):
             raise DirectoryInUseError(
-                f"{path} was not replaced, because another program has it open, and could destroy later records: "
-                f"end that program (as root, `fuser -v {path}` shows it), and try again"
+                f"{path} was not replaced because another program has it open and could destroy later records; "
+                f"stop that program (find it with `fuser -v {path}` as root) and try again"
             )
 
 
 @contextmanager
 def replacing(path: Path) -> Iterator[None]:
-    """Check that no other program has the file open, before and after the block that replaces it.
+    """Check that no other program has the file open, both before and after the caller replaces it.
 
     Raises:
-        DirectoryInUseError: The block has not run.
-        DataDirectoryError: A program opened the old file during the block. systemd does not restart the node then.
+        DirectoryInUseError: The file was open on entry, so the ``with`` block did not run.
+        DataDirectoryError: A program opened the old file during the replacement. systemd does not restart the node
+            after this error.
     """
     check_unopened(path)
-    # Holding the lease would not help: a program that waits for its end gets the old file nevertheless.
+    # Holding the lease throughout would not help, because a program blocked on it would still open the old file.
     with _open(path) as old:
         yield
         if _stays_open_elsewhere(old.fileno()):
             raise DataDirectoryError(
-                f"{path} was replaced, but another program has just opened the old file, and could destroy later "
-                f"records: do not start the node before it has ended (as root, `lsof | grep {path.name}` shows it)"
+                f"{path} was replaced, but another program has just opened the old file and could destroy later "
+                f"records; do not start the node until that program exits "
+                f"(find it with `lsof | grep {path.name}` as root)"
             )
 
 
@@ -61,13 +63,13 @@ def _open(path: Path) -> BinaryIO:
     try:
         return path.open("rb")
     except OSError as exc:
-        raise DataDirectoryError(f"{path} cannot be read ({exc.strerror}): check its owner and mode") from exc
+        raise DataDirectoryError(f"{path} cannot be read ({exc.strerror}); check its owner and mode") from exc
 
 
 def _stays_open_elsewhere(handle: int) -> bool:
     deadline = time.monotonic() + CLOSE_WAIT_S
     if _is_open_elsewhere(handle):
-        gc.collect()  # a closed connection keeps its file while the traceback of an error refers to one of its cursors
+        gc.collect()  # a closed connection holds the file open while a traceback references one of its cursors
     while _is_open_elsewhere(handle):
         if time.monotonic() >= deadline:
             return True
@@ -77,23 +79,23 @@ def _stays_open_elsewhere(handle: int) -> bool:
 
 def _is_open_elsewhere(handle: int) -> bool:
     try:
-        # Opening a leased file sends a signal to the holder. SIGIO, the default, would end it; SIGURG is ignored.
+        # Opening a leased file signals the holder. The default, SIGIO, would kill us, whereas SIGURG is ignored.
         fcntl.fcntl(handle, fcntl.F_SETSIG, signal.SIGURG)
         fcntl.fcntl(handle, fcntl.F_SETLEASE, fcntl.F_WRLCK)
     except BlockingIOError:
         return True
-    except OSError:  # the file system has no leases, or the file has another owner
+    except OSError:  # leases are unsupported, or another user owns the file
         return _visible_handles(os.fstat(handle)) > 1
     fcntl.fcntl(handle, fcntl.F_SETLEASE, fcntl.F_UNLCK)
     return False
 
 
 def _visible_handles(file: os.stat_result) -> int:
-    """Count the handles of a file in the processes that this one may inspect, including itself."""
+    """Count the file's open descriptors in all processes that we can inspect, including this one."""
     count = 0
     for process in Path("/proc").glob("[0-9]*"):
-        with suppress(OSError):  # it has ended, or is of another user
+        with suppress(OSError):  # the process exited or belongs to another user
             for link in (process / "fd").iterdir():
-                with suppress(OSError):  # it was closed
+                with suppress(OSError):  # the descriptor was closed
                     count += os.path.samestat(link.stat(), file)
     return count

@@ -1,4 +1,4 @@
-"""Check that the disk of the data directory still takes synced writes, without touching the log."""
+"""Check that the data directory's disk still accepts synced writes, without touching the log."""
 
 from __future__ import annotations
 
@@ -10,23 +10,23 @@ from typing import IO
 
 BLOCK_BYTES = 4096
 
-#: A full disk is reported elsewhere, and a lack of file descriptors or memory says nothing about the disk.
+#: A full disk is reported elsewhere, and running out of file descriptors or memory is not a disk fault.
 _NO_FAULT = (errno.ENOSPC, errno.EDQUOT, errno.EMFILE, errno.ENFILE, errno.ENOMEM)
 
 
 class DiskProbe:
-    """Overwrites one block of a file without a name, which the system removes when the process ends."""
+    """Overwrites one block of an anonymous file, which the OS removes when the process exits."""
 
     def __init__(self, data_dir: Path) -> None:
         self._data_dir = data_dir
         self._file: IO[bytes] | None = None
 
     def __call__(self) -> str:
-        """Write and sync. Return the error of a disk that fails, else ""."""
+        """Write and sync a block. Return the error message if the disk fails, otherwise ""."""
         try:
             if self._file is None:
                 self._file = tempfile.TemporaryFile(dir=self._data_dir, buffering=0)  # noqa: SIM115 - stays open
-            os.pwrite(self._file.fileno(), os.urandom(BLOCK_BYTES), 0)  # random: some disks skip an unchanged block
+            os.pwrite(self._file.fileno(), os.urandom(BLOCK_BYTES), 0)  # some disks skip writes of unchanged data
             os.fdatasync(self._file.fileno())
         except OSError as exc:
             if exc.errno not in _NO_FAULT:

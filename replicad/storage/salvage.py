@@ -1,15 +1,12 @@
-"""Replace a database: rebuild a damaged one from its readable batches, or reset one to an empty log.
+"""Replace a database, either by rebuilding it from its readable batches or by resetting it to an empty log.
 
-The new database is built in a subdirectory, and replaces the old one in one step. The old file is kept under another
-name. A rebuild keeps the node's *promise*, the highest epoch that it has accepted, so that the node may still vote.
+The new database is built in a subdirectory and swapped in atomically, and the old file is kept under another name. A
+rebuild preserves the node's promise, so the node can still vote.
 
-An operator empties a log with ``replicad-cli reset --follow``: after a *fork*, in which this node has committed other
-records than the cluster, or to use a copy of a node in place of the original. That discards the promise. It is safe
-because the node then counts as one with a new disk: it has no vote until the master has sent it the log. The stamps
-(:mod:`replicad.core.rollback`) go too: the nodes that it joins may remember higher ones of another node with its name.
-
-An *epoch* is the number of a master's term. The *commit size* is the number of records that a majority is known to
-have. The *membership* says to which log the node belongs, and whether its vote counts.
+An operator resets a log with ``replicad-cli reset --follow`` to resolve a fork or to replace a node with its clone. A
+reset discards the promise, which is safe because the node is then treated as having a new disk and cannot vote until it
+has caught up with the master. The rollback counters (:mod:`replicad.core.rollback`) are discarded too, because its
+peers may remember higher counters from another node with the same name.
 """
 
 from __future__ import annotations
@@ -43,11 +40,16 @@ _DRAFT = "rebuild.unfinished"  # the subdirectory in which the new database is b
 
 @contextmanager
 def rebuilding(data_dir: Path, *, cluster: str, node: str) -> Iterator[tuple[Salvaged, SqliteStore]]:
-    """Open the damaged log, and a new, empty one that the block must fill.
+    """Yield the corrupt log and an empty store for the caller to fill.
 
-    After the block, the new log gets the old one's promise and commit size and replaces it. If the block fails, or the
-    new log is shorter, nothing is changed. Raises DataDirectoryError if there is no log, a daemon uses it, or it is of
-    another cluster or node; PromiseLostError if the node's promise cannot be read; DiskFullError; DiskFailedError.
+    On exit, the new log inherits the promise and commit size and replaces the old one. Nothing changes if the caller
+    raises or the new log is too short.
+
+    Raises:
+        DataDirectoryError: The log is missing, is in use by a daemon, or belongs to another cluster or node.
+        PromiseLostError: The node's promise cannot be read.
+        DiskFullError: The disk is full.
+        DiskFailedError: The disk has failed.
     """
     path = database.existing_database(data_dir)
     if not path.stat().st_size:
@@ -66,10 +68,10 @@ def rebuilding(data_dir: Path, *, cluster: str, node: str) -> Iterator[tuple[Sal
 
 @contextmanager
 def emptying(data_dir: Path, *, cluster: str, node: str) -> Iterator[OldLog]:
-    """Open the log for reading. After the block, replace it with an empty one, and allow the node to start.
+    """Yield the log for reading. On exit, replace it with an empty log and allow the node to start.
 
-    If the block fails, the log is unchanged. Raises DataDirectoryError as :func:`rebuilding` does; CorruptionError;
-    DiskFullError; DiskFailedError.
+    The log is unchanged if the caller raises. Raises DataDirectoryError in the same cases as :func:`rebuilding`, and
+    may also raise CorruptionError, DiskFullError or DiskFailedError.
     """
     path = database.existing_database(data_dir)
     with _locked(data_dir), draft_directory(data_dir / _DRAFT) as draft:
@@ -79,8 +81,8 @@ def emptying(data_dir: Path, *, cluster: str, node: str) -> Iterator[OldLog]:
             old.check_owner(cluster=cluster, node=node)
             yield old
         _swap(path, database.database_path(draft), kept_as="replaced")
-        # Remove the markers that keep the node out of the cluster. This comes last, so that after a crash, a copy of a
-        # node never starts with its old promise.
+        # Remove the markers that keep the node out of the cluster. Do this last, so that a crash can never let a cloned
+        # node start with its old promise.
         with translated(f"write to {data_dir}"):
             (data_dir / ANOTHER_INSTANCE_NAME).unlink(missing_ok=True)
             (data_dir / FORK_NAME).unlink(missing_ok=True)
@@ -89,53 +91,53 @@ def emptying(data_dir: Path, *, cluster: str, node: str) -> Iterator[OldLog]:
 
 @contextmanager
 def _locked(data_dir: Path) -> Iterator[None]:
-    """Lock the data directory to replace its log. That may create the lock's file, which stays even if the block fails.
+    """Lock the data directory in order to replace its log. A newly created lock file remains even on failure.
 
-    Raises DirectoryInUseError if any other program has the log open, so that :func:`_swap` does not fail at the end.
+    Raises DirectoryInUseError up front if another program has the log open, rather than failing later in :func:`_swap`.
     """
     with closing(DirectoryLock(data_dir)):
         with translated(f"write to {data_dir}"):
-            _give_to_owner(data_dir / LOCK_NAME, of=database.database_path(data_dir))
+            _copy_owner(data_dir / LOCK_NAME, of=database.database_path(data_dir))
         check_unopened(database.database_path(data_dir))
         yield
 
 
-def _give_to_owner(file: Path, *, of: Path) -> None:
-    """If this process is root, give a file to the owner of another, so that the daemon's user can open it."""
+def _copy_owner(file: Path, *, of: Path) -> None:
+    """When running as root, copy the ownership of ``of`` to ``file`` so that the daemon's user can open it."""
     if os.geteuid() == 0:
         status = of.stat()
         set_owner(Owner(status.st_uid, status.st_gid), file)
 
 
 def _finish(old: Salvaged, store: SqliteStore) -> None:
-    """Check the size of the new log, and store the old one's promise, membership, commit size and stamps."""
+    """Check the new log's size, then carry over the promise, membership, commit size and rollback counters."""
     state = store.load()
-    # The node may have acknowledged every record that it had.
+    # Any of the old records may have been acknowledged.
     if state.size < old.size and not old.is_superseded(size=state.size, last_epoch=state.last_epoch):
         raise CorruptionError(f"only {state.size} of {old.size} records could be recovered")
     if state.last_epoch > old.promised_epoch:
-        # Other nodes supplied records of a later epoch, and a promise must not be lower than the epoch of a record. If
-        # this node signed them, the promise names nobody (""). With a promise to itself, the node would start as the
-        # former master, and could campaign without an operator even if failover is manual.
+        # Peers supplied records from a later epoch, and the promise must be at least as high as every record's epoch.
+        # If this node signed them, promise to no one (""). With a promise to itself, it would start as the former
+        # master and could campaign automatically even when failover is manual.
         master = batch_at(store, state.size - 1).signer
         store.set_promise(state.last_epoch, "" if master == old.node else master, old.membership)
     else:
         store.set_promise(old.promised_epoch, old.promised_to, old.membership)
     store.set_commit_size(old.commit_size)
-    # The old file may be from a snapshot. Its promise is then outdated, and only its stamps can show that.
+    # If the old file came from a snapshot, its promise is stale, and only the rollback counters can reveal that.
     store.set_stamps(old.stamps())
 
 
 def _swap(path: Path, rebuilt: Path, *, kept_as: str) -> None:
-    """Replace the old file by the new one in one step, and keep the old one under another name.
+    """Atomically replace the old database, keeping it under another name.
 
-    Raises DataDirectoryError if another program has the old file open. This process must have closed it, too.
+    The caller must have closed the old file. Raises DataDirectoryError if another program has it open.
     """
     sync_closed(rebuilt)
     with translated(f"replace {path}"), replacing(path):
-        _give_to_owner(rebuilt, of=path)
+        _copy_owner(rebuilt, of=path)
         now_ms = time.time_ns() // 1_000_000
-        # A link, not a rename: after a crash without a log.db, the node would start with a new one.
+        # Link instead of renaming: if a crash left no log.db, the node would start with an empty log.
         os.link(path, path.with_name(f"{path.name}.{kept_as}-{now_ms}"))
         for name in (f"{path.name}-wal", f"{path.name}-shm"):
             path.with_name(name).unlink(missing_ok=True)  # the WAL is empty

@@ -1,8 +1,4 @@
-"""Find out which keys signed which batches. This also works while the daemon runs.
-
-The *begin* is the oldest offset that retention has kept. An *epoch* is the number of a master's term. The *end* of a
-batch is the offset after its last record.
-"""
+"""Determine which keys signed which batches. Safe to use while the daemon is running."""
 
 from __future__ import annotations
 
@@ -16,14 +12,13 @@ from replicad.storage.sqlite.signers import ends_of_epochs, signed_by
 
 
 def last_signed(data_dir: Path, *, cluster: str, node: str, keys: Sequence[TrustedKey]) -> dict[str, int]:
-    """Return, by key id, the end of the last batch that ``node`` signed with each of its ``keys``.
+    """Return the end offset of the last batch that ``node`` signed with each of ``keys``, indexed by key ID.
 
-    For a key without a kept batch, return the begin of the log: it may have signed dropped records.
+    Key rotation uses these offsets to keep an old key valid exactly as far as necessary. A key that signed no retained
+    batch maps to the start offset, because it may have signed deleted records.
 
-    Searches backwards from the end of the log until all keys are found, and verifies each batch with each missing key.
-    Raises DataDirectoryError if there is no log, or it cannot be opened; StorageError if it cannot be read.
-
-    A key rotation needs these offsets: an old key must stay valid up to there, and no further.
+    The search runs backward from the end of the log, trying every remaining key on each batch until all are found.
+    Raises DataDirectoryError if the log is missing or cannot be opened, or StorageError if it cannot be read.
     """
     missing = {key.key_id: key for key in keys}
     with signed_by(database.existing_database(data_dir), node) as signed:
@@ -38,12 +33,11 @@ def last_signed(data_dir: Path, *, cluster: str, node: str, keys: Sequence[Trust
 
 
 def epoch_boundary_batches(data_dir: Path, *, cluster: str) -> Iterator[tuple[Batch, int]]:
-    """Return the first and the last intact batch of each epoch, with the offset at which the epoch ends.
+    """Yield each epoch's first and last batch, if intact, paired with the epoch's end offset.
 
-    These show every key that signed the log without reading all of it, except a key that was both introduced and
-    replaced within one epoch. ``data_dir`` may be a backup. Raises DataDirectoryError if there is no log of
-    ``cluster``; StorageError.
+    This sample is used to report public keys that are missing from the config without reading the entire log. It
+    includes every signing key except those introduced and retired within a single epoch.
 
-    They are used to tell the operator which public keys the config lacks.
+    ``data_dir`` may be a backup file. Raises DataDirectoryError if it contains no log for ``cluster``, or StorageError.
     """
     yield from ends_of_epochs(database.existing_database(data_dir), cluster=cluster)

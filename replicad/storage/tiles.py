@@ -1,11 +1,8 @@
-"""Restore the Merkle tree from what a store keeps of it.
+"""Reconstruct the Merkle tree from stored tiles.
 
-A *tile* has up to 256 neighboring hashes. Those of level 0 are leaf hashes, and each hash of the next level covers one
-full tile (:mod:`replicad.log.tree`). A store keeps all tiles above level 0. Those of level 0 that it does not keep are
-computed from the records.
-
-Retention drops old records. The *begin* is the oldest offset that is kept, and the *base* has the hashes that stand for
-the records below it. Its *edge* is the last tile of each level at the begin.
+Level 0 tiles contain leaf hashes, and each hash at a higher level covers one full tile of the level below
+(:mod:`replicad.log.tree`). All tiles above level 0 are stored. Level 0 tiles that are not stored are recomputed from
+the records.
 """
 
 from __future__ import annotations
@@ -30,33 +27,33 @@ from replicad.log.tree import (
 
 #: Returns the hashes of the tile (level, index), or None if it is not stored.
 StoredTile = Callable[[int, int], bytes | None]
-#: Returns the leaf hashes of the records start to stop - 1, which belong to one tile.
+#: Returns the leaf hashes for offsets [start, stop), which must lie within one tile.
 LeafHashes = Callable[[int, int], list[bytes]]
 
 
 class PartialTile(NamedTuple):
-    """The last tile on one level, which is not full."""
+    """The rightmost, incomplete tile at one level."""
 
     level: int
-    number: int  # its index on that level
+    number: int  # tile index within the level
     length: int  # 0 to 255 hashes
 
 
 def partial_tiles(size: int) -> Iterator[PartialTile]:
-    """Yield the last tile on each level of the tree over ``size`` records, the lowest first."""
+    """Yield the partial tile at each level of a tree of ``size`` records, lowest level first."""
     for level in range(tile_levels(size)):
         yield PartialTile(level, edge_start(size, level) // TILE_WIDTH, edge_length(size, level))
 
 
 def hash_in(tile: bytes, index: int) -> bytes:
-    """Return one of the joined hashes of a tile."""
+    """Return the hash at position ``index`` in a tile."""
     return tile[index * HASH_BYTES : (index + 1) * HASH_BYTES]
 
 
-def dropped_hashes(base: Base | None, start: int, stop: int) -> list[bytes]:
-    """Return the leaf hashes of those records from ``start`` up to ``stop`` that retention has dropped.
+def deleted_hashes(base: Base | None, start: int, stop: int) -> list[bytes]:
+    """Return the leaf hashes of the records in ``[start, stop)`` that retention has deleted.
 
-    The base has them only for the tile in which the log begins, so ``start`` must not be in an earlier one.
+    The log base keeps these only for the tile containing the start offset, so ``start`` must not precede that tile.
     """
     if base is None:
         return []
@@ -65,7 +62,7 @@ def dropped_hashes(base: Base | None, start: int, stop: int) -> list[bytes]:
 
 
 def restore_tree(size: int, *, tile: StoredTile, leaf_hashes: LeafHashes) -> Tree:
-    """Return the tree of a log of ``size`` records. Raises CorruptionError if a tile is missing or has a wrong length."""
+    """Rebuild the tree of ``size`` records. Raises CorruptionError if a tile is missing or the wrong length."""
     edge = []
     for level, index, length in partial_tiles(size):
         if level == 0:
@@ -76,17 +73,17 @@ def restore_tree(size: int, *, tile: StoredTile, leaf_hashes: LeafHashes) -> Tre
             continue
         hashes = tile(level, index) or b""
         if len(hashes) != length * HASH_BYTES:
-            raise TreeCorruptionError(f"tile ({level}, {index}) is damaged or missing")
+            raise TreeCorruptionError(f"tile ({level}, {index}) is corrupt or missing")
         edge.append(single_hashes(hashes))
     return Tree.restore(size, edge)
 
 
 def stored_hashes(log_size: int, *, tile: StoredTile, leaf_hashes: LeafHashes) -> Hashes:
-    """Return the function that looks up a hash in the tree of ``log_size`` records.
+    """Return a hash lookup function for the tree of ``log_size`` records.
 
-    That function raises CorruptionError if a tile is missing.
+    The function raises CorruptionError if a tile is missing.
     """
-    tiles: dict[tuple[int, int], bytes] = {}  # a cache: successive nodes are mostly in the same tile
+    tiles: dict[tuple[int, int], bytes] = {}  # cached because successive lookups usually hit the same tile
 
     def content_of(tile_level: int, tile_index: int) -> bytes:
         stored = tile(tile_level, tile_index)
@@ -102,6 +99,6 @@ def stored_hashes(log_size: int, *, tile: StoredTile, leaf_hashes: LeafHashes) -
         try:
             return tile_node(tiles[place], level, index)
         except LookupError as exc:
-            raise TreeCorruptionError(f"tile {place} of the stored tree is damaged or missing") from exc
+            raise TreeCorruptionError(f"tile {place} of the stored tree is corrupt or missing") from exc
 
     return hashes

@@ -1,17 +1,12 @@
-"""Verify a log offline, with only the public keys. Nothing in the data directory is trusted, and nothing is changed.
+"""Verify a log offline using only public keys, without trusting or modifying the data directory.
 
-There are two levels:
+There are two levels of assurance:
 
-1. The log is *undamaged* if every batch passes the checks of a worker, from the first kept one on, and if the indexes
-   and the stored tree match it exactly. A log that begins after offset 0 must also have the *retain record* by which
-   the cluster decided to drop the older records.
-2. Whoever has the key of one node can write an undamaged log. Records are *proved* only by a checkpoint, which a
-   majority of the nodes has signed (:mod:`replicad.storage.evidence`).
-
-Retention drops old records. The *begin* is the oldest offset that is kept, and the *base* has the hashes that stand for
-the records below it. A *tile* has up to 256 neighboring hashes of the log's Merkle tree. A node's *promise* is the
-highest epoch (a master's term) that it has accepted, with the master of that epoch. A *surplus* row is one that no
-verified record accounts for.
+1. The log is *intact* if every retained batch passes the same checks as during replication, and the indexes and stored
+   tree match the batches exactly. If the start offset is above 0, the log must also contain the retention record that
+   authorized deleting the older records.
+2. Anyone with a single node's key can forge an intact log, so records are *verified* only if they are covered by a
+   checkpoint signed by a majority (:mod:`replicad.storage.evidence`).
 """
 
 from __future__ import annotations
@@ -42,16 +37,16 @@ from replicad.storage.sqlite.inspection import Inspection, InvalidLogError, insp
 
 @dataclass(frozen=True, slots=True)
 class Violation:
-    """Why a log is not valid."""
+    """The reason that a log failed verification."""
 
-    offset: int | None  # of the first invalid batch, block or entry; None if the error concerns no record
+    offset: int | None  # first invalid batch, block or entry; None if no particular record is affected
     reason: str
-    unknown_key: bool = False  # the signature matches none of the given keys: it is forged, or a key is missing
-    check: str = ""  # the failed check of a checkpoint; "" if the log is damaged
+    unknown_key: bool = False  # no known key matches the signature, so it is forged or a key is missing
+    check: str = ""  # name of the failed checkpoint check; "" if the log is corrupt
 
 
 class SignerRun(NamedTuple):
-    """Consecutive batches of one epoch with one signer."""
+    """Consecutive batches with the same epoch and signer."""
 
     epoch: int
     first_offset: int
@@ -60,24 +55,24 @@ class SignerRun(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class VerificationReport:
-    """The result of a verification.
+    """The result of verifying a log.
 
-    ``records``, ``batches``, ``epochs``, ``last_epoch`` and ``root`` describe the valid prefix of the log. That is
-    the whole log if ``fault`` is None. (An invalid index or tile may concern a record below ``records``.)
+    ``records``, ``batches``, ``epochs``, ``last_epoch`` and ``root`` describe the log's valid prefix, which is the
+    entire log if ``fault`` is None. A fault in an index or tile may still refer to a record within that prefix.
     """
 
     cluster: str
-    node: str  # whose log it is
+    node: str  # the node that the log belongs to
     records: int
     batches: int
-    epochs: int  # the number of different epochs
-    last_epoch: int  # 0 for none
+    epochs: int  # number of distinct epochs
+    last_epoch: int  # 0 for an empty log
     root: bytes
-    commit_size: int  # as the node has stored it
+    commit_size: int  # as stored by the node
     fault: Violation | None
     signers: tuple[SignerRun, ...] = ()
     proof: Proof = NO_PROOF
-    begin: int = 0  # the records below it were dropped; ``records`` includes them
+    begin: int = 0  # start offset; ``records`` includes the deleted records below it
 
     @property
     def ok(self) -> bool:
@@ -91,23 +86,23 @@ def verify_directory(
     keyring: Keyring,
     evidence: Evidence = NO_EVIDENCE,
 ) -> VerificationReport:
-    """Verify all records, roots and signatures of a log, and its indexes and tiles. Compare it with checkpoints.
+    """Verify a log's records, roots, signatures, indexes and tiles, then compare it against checkpoints.
 
-    Keeps only a few batches in memory.
+    Only a few batches are held in memory at a time.
 
     Args:
-        data_dir: The data directory of a stopped node, a copy of one, or a backup file.
-        cluster: The name of the cluster to which the log must belong.
-        keyring: The public keys of the nodes that may have signed batches.
+        data_dir: A stopped node's data directory, a copy of one, or a backup file.
+        cluster: The expected cluster name.
+        keyring: The public keys of all nodes that may have signed batches.
         evidence: The operator's policy and checkpoints.
 
     Returns:
-        A report, also if the log is not valid.
+        A report, even if the log is invalid.
 
     Raises:
-        DataDirectoryError: There is no log, a daemon uses it, it is of another cluster or schema version, or it cannot
-            be opened.
-        CorruptionError: Nothing can be read.
+        DataDirectoryError: The log is missing, cannot be opened, is in use by a daemon, belongs to another cluster,
+            or has an unsupported schema version.
+        CorruptionError: The database is completely unreadable.
     """
     path = database.existing_database(data_dir)
     if path == data_dir:  # a backup, which no daemon can be using
@@ -118,7 +113,7 @@ def verify_directory(
 
 
 def _verify_file(path: Path, cluster: str, keyring: Keyring, evidence: Evidence) -> VerificationReport:
-    """Run a verification, and turn its first error into the report's fault."""
+    """Verify a database file, recording the first error as the report's fault."""
     with inspecting(path, cluster=cluster) as stored:
         verification = _Verification(stored, cluster, keyring)
         try:
@@ -132,7 +127,7 @@ def _verify_file(path: Path, cluster: str, keyring: Keyring, evidence: Evidence)
         except StorageError as exc:
             return verification.report(Violation(verification.size, str(exc)))
     try:
-        database.check_wal(path)  # damage in SQLite's write-ahead log makes a log look valid, but shorter
+        database.check_wal(path)  # a corrupt WAL would make the log look valid but shorter
     except PromiseLostError as exc:
         return verification.report(Violation(verification.size, str(exc)))
     return verification.report(None)
@@ -149,12 +144,14 @@ class _Verification:
         self._batches = 0
         self._last_epoch = 0
         self._signers: list[SignerRun] = []
-        self._retain_offset: int | None = None  # of the retain record that allows the log to begin where it does
+        self._retention_record_offset: int | None = (
+            None  # offset of the retention record that authorizes the start offset
+        )
         self._proof = NO_PROOF
 
     @property
     def size(self) -> int:
-        """The offset of the first record that is not verified."""
+        """The offset of the first unverified record."""
         return self._tree.size
 
     def check_intact(self) -> None:
@@ -167,13 +164,15 @@ class _Verification:
                 self._check_batch(batch)
             stored.check_surplus_tiles(self.size)
         except InvalidLogError:
-            # The report names the lowest invalid offset. A surplus id among the verified records would be lower.
+            # Report the lowest invalid offset, which could be an orphaned index entry within the valid prefix.
             stored.check_surplus_ids(last_offset=self.size - 1)
             raise
         stored.check_surplus_ids()
-        if stored.base and self._retain_offset is None:
-            why = "its older records were cut off, or the node has not caught up since it got its base"
-            raise InvalidLogError(None, f"it begins at offset {stored.begin}, but has no retain record for that: {why}")
+        if stored.base and self._retention_record_offset is None:
+            why = "older records were removed, or the node has not caught up since receiving the log base"
+            raise InvalidLogError(
+                None, f"the log starts at offset {stored.begin} without a matching retention record: {why}"
+            )
         stored.check_surplus_batches(self._batches)
         self._check_state()
         stored.check_surplus_blocks(self.size)
@@ -181,19 +180,23 @@ class _Verification:
         stored.check_structure()
 
     def prove(self, evidence: Evidence) -> None:
-        """Compare the undamaged log with checkpoints. Raises VerificationError."""
+        """Compare the intact log against checkpoints. Raises VerificationError."""
         begin = self._stored.begin
         hashes = self._stored.tree_hashes(self.size)
         self._proof = evidence.prove(
             self._stored.note, sizes=range(begin, self.size + 1), root_at=partial(root_at, hashes)
         )
-        # With one node's key, somebody could cut off old records and append a retain record that allows it.
-        if self._proof.cosigned and self._retain_offset is not None and self._retain_offset >= self._proof.size:
-            text = f"it begins at offset {begin}, and no checkpoint proves the retain record that allows this"
-            raise VerificationError("begin", f"{text}: its older records were cut off, or you need a newer checkpoint")
+        # An attacker with one node's key could delete old records and append a retention record to cover it up.
+        if (
+            self._proof.cosigned
+            and self._retention_record_offset is not None
+            and self._retention_record_offset >= self._proof.size
+        ):
+            text = f"the log starts at offset {begin}, but no checkpoint covers the matching retention record"
+            raise VerificationError("begin", f"{text}: older records were removed, or you need a newer checkpoint")
         if self._proof.expired:
             names = ", ".join(self._proof.expired)
-            text = f"retention has dropped the records below offset {begin}, so it cannot be compared with {names}"
+            text = f"retention deleted the records below offset {begin}, so the log cannot be compared with {names}"
             raise VerificationError(TRUNCATED, text)
 
     def report(self, violation: Violation | None) -> VerificationReport:
@@ -213,7 +216,7 @@ class _Verification:
         )
 
     def _check_batch(self, batch: Batch) -> None:
-        """Check the next batch and its entries in the indexes. It counts as verified only if both are valid."""
+        """Verify the next batch and its index entries, advancing only if both are valid."""
         try:
             append, tree = check_batch(
                 batch, tree=self._tree, last_epoch=self._last_epoch, cluster=self._cluster, keyring=self._keyring
@@ -222,33 +225,33 @@ class _Verification:
             unknown_key = exc.reason in ("signer", "signature")
             raise InvalidLogError(self.size, f"{exc.reason}: {exc}", unknown_key=unknown_key) from exc
         self._stored.check_entries(append)
-        self._look_for_retain_record(append)
+        self._find_retention_record(append)
         self._tree = tree
         self._batches += 1
         if batch.epoch != self._last_epoch or batch.signer != self._signers[-1].signer:
             self._signers.append(SignerRun(batch.epoch, batch.first_offset, batch.signer))
         self._last_epoch = batch.epoch
 
-    def _look_for_retain_record(self, append: Append) -> None:
-        """Note the offset if the batch has the retain record of which the base, which is not signed, has a copy."""
+    def _find_retention_record(self, append: Append) -> None:
+        """If the batch contains the retention record that matches the unsigned log base, remember its offset."""
         base = self._stored.base
         if base is None or retention_record_id(base.begin) not in append.ids:
             return
         index = append.ids.index(retention_record_id(base.begin))
-        with suppress(ValueError):  # an invalid retain record allows nothing
+        with suppress(ValueError):  # an invalid retention record authorizes nothing
             if parse_retention_record(append.records.payloads[index]) == base.retain:
-                self._retain_offset = append.batch.first_offset + index
+                self._retention_record_offset = append.batch.first_offset + index
 
     def _check_state(self) -> None:
-        """Check that the node's commit size and promise fit the log."""
+        """Check that the stored commit size and promise are consistent with the log."""
         state = self._stored.state
         if not 0 <= state.commit_size <= self.size:
             text = f"the commit size is {state.commit_size}, but the log has {self.size} records"
             raise InvalidLogError(self.size, text)
         if state.promised_epoch < self._last_epoch:
-            text = f"the promised epoch is {state.promised_epoch}, but the last record is of epoch {self._last_epoch}"
+            text = f"the promised epoch is {state.promised_epoch}, but the last record has epoch {self._last_epoch}"
             raise InvalidLogError(None, text)
         if not state.intact:
-            raise InvalidLogError(None, "the stored promise of the node is damaged: its checksum is wrong")
+            raise InvalidLogError(None, "the node's stored promise is corrupt: checksum mismatch")
         if state.size != self.size:
             raise InvalidLogError(None, f"the stored size is {state.size}, but the log has {self.size} records")

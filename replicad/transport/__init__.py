@@ -1,4 +1,4 @@
-"""How calls reach a node and leave it: the gRPC server, TLS, authentication, limits, forwarding, and other nodes.
+"""A node's RPC transport: the gRPC server, TLS, authentication, limits, forwarding and peer connections.
 
-Nothing here knows what a method does. The handlers are in :mod:`replicad.services`.
+This package is independent of what individual RPCs do. Their handlers are in :mod:`replicad.services`.
 """

@@ -1,7 +1,7 @@
-"""Authenticate callers by their bearer token or client certificate, as gRPC presents them.
+"""Authenticate gRPC callers by bearer token or client certificate.
 
-A *principal* is a caller with a name and roles. The principals are *open* on a node without any tokens, which accepts
-every caller unless it has TLS. ``roles == NODES`` marks a method that only other nodes may call.
+A node with no tokens configured (``principals.is_open``) accepts every caller, unless TLS is enabled. ``roles ==
+NODES`` marks an RPC that only other nodes may call.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ from replicad.security.roles import ANONYMOUS, NO_CREDENTIAL, NODE_REFUSAL, NODE
 
 Context = Any  # grpc.aio.ServicerContext; its type arguments add nothing here
 
-NAMES_CHARS = 256  # of an unknown certificate, in the log
+NAMES_CHARS = 256  # length limit for an unknown certificate's names in log messages
 
 _BEARER = "Bearer "
 
 
 class Caller(NamedTuple):
-    """A caller: its principal, whether it uses TLS, and its certificate (PEM); empty without one."""
+    """A caller's principal, whether it uses TLS, and its PEM certificate (empty if none was presented)."""
 
     principal: Principal
     secure: bool
@@ -34,9 +34,9 @@ class Caller(NamedTuple):
 class Access:
     """Identifies callers and checks their roles.
 
-    1. A token takes precedence over a certificate, and a certificate does not make up for a wrong token.
-    2. Over TLS a node is identified by its certificate alone, and no caller is anonymous.
-    3. Roles belong to a token or certificate, never to a name: several entries can have the same name.
+    1. A token takes precedence over a certificate, so an invalid token is rejected even with a valid certificate.
+    2. Over TLS, nodes are identified only by their certificates, and anonymous access is not allowed.
+    3. Roles are attached to a token or certificate, never to a name, because several entries can share a name.
     """
 
     def __init__(self, live: LiveConfig) -> None:
@@ -52,11 +52,14 @@ class Access:
             shared_token=config.auth_token,
             is_open=not config.tokens_file,
         )
-        #: The number of principals that share the total rate of posts.
+        #: The number of principals that share the total post rate limit.
         self.writers = max(1, len(self.principals.names_with(Role.WRITER)))
 
     def identify(self, context: Context, roles: tuple[Role, ...]) -> Caller:
-        """Return who calls a method that needs one of ``roles``. It is not authorized yet. Raises LoginRejected."""
+        """Identify the caller of an RPC that requires one of ``roles``, but do not authorize it.
+
+        Raises LoginRejected.
+        """
         auth = context.auth_context()
         secure = is_secure(auth)
         certificate = peer_pem(auth)
@@ -72,7 +75,7 @@ class Access:
         return Caller(principal, secure, certificate)
 
     def _by_token(self, context: Context) -> Principal | None:
-        """Return the principal of the call's token; None if the call or this node has none. Raises LoginRejected."""
+        """Return the token's principal, or None if no token was sent or none are configured. Raises LoginRejected."""
         metadata = context.invocation_metadata() or ()
         headers = [value for key, value in metadata if key == "authorization"]
         if not headers or self.principals.is_open:
@@ -83,8 +86,8 @@ class Access:
         return principal
 
     def _by_certificate(self, certificate: bytes) -> Principal | None:
-        """Return the principal of the certificate; None if there is no name in it. Raises LoginRejected."""
-        names = names_in(certificate)  # gRPC's own list mixes all kinds of names
+        """Return the certificate's principal, or None if it contains no names. Raises LoginRejected."""
+        names = names_in(certificate)  # gRPC's own list mixes different name types
         if not names:
             return None
         principal = self.principals.by_certificate(names)
@@ -93,7 +96,7 @@ class Access:
         return principal
 
     def _node_by_certificate(self, certificate: bytes) -> Principal:
-        """Return the node of the certificate. Raises LoginRejected, also for one that is only valid for clients."""
+        """Return the node that the certificate identifies. Raises LoginRejected if it is unknown or client-only."""
         principal = self.principals.by_certificate(names_in(certificate, of_server=True))
         if principal is None:
             reason = "unknown" if certificate else "missing"
@@ -103,28 +106,28 @@ class Access:
     def recheck(self, caller: Caller, roles: tuple[Role, ...]) -> None:
         """Check that the caller would still be accepted. Raises Unauthorized or Forbidden.
 
-        A call can stay open while its token expires, or while a reload revokes it.
+        A token can expire, or be revoked by a reload, while an RPC is in progress.
         """
         self.principals.recheck(caller.principal, roles, now_s=time.time(), secure=caller.secure)
 
     def can_read(self, name: str) -> bool:
-        """Return whether some credential of that name has the role reader. This grants nothing to a call.
+        """Return whether any credential with this name has the ``reader`` role. This is not an authorization check.
 
-        It lets an admin's request fail early if it gives a consumer an owner who could never read.
+        It lets a request fail early when an admin assigns a consumer to an owner that could never read.
         """
         return self.principals.is_open or name in self.principals.names_with(Role.READER)
 
 
 def _names_text(names: frozenset[str]) -> str:
-    """Return a certificate's names for the log: an operator needs them to add an entry."""
+    """Format a certificate's names for the log, so that an operator can add a matching entry."""
     return ",".join(sorted(names))[:NAMES_CHARS]
 
 
 def is_secure(auth: Mapping[str, Sequence[bytes]]) -> bool:
-    """Return whether a call's auth_context is that of a TLS connection."""
+    """Return whether an auth_context belongs to a TLS connection."""
     return any(kind in (b"ssl", b"tls") for kind in auth.get("transport_security_type", ()))
 
 
 def peer_pem(auth: Mapping[str, Sequence[bytes]]) -> bytes:
-    """Return the certificate in a call's auth_context, with its chain; empty without one."""
+    """Return the client certificate and chain from an auth_context, or empty bytes if there is none."""
     return b"".join(part for key in ("x509_pem_cert", "x509_pem_cert_chain") for part in auth.get(key, ()))

@@ -1,7 +1,4 @@
-"""What a handler knows about the call that it answers.
-
-The *gate* authenticates and limits each call before its handler runs. A *principal* is a caller with a name and roles.
-"""
+"""Per-RPC state that is passed to handlers."""
 
 from __future__ import annotations
 
@@ -19,14 +16,14 @@ from replicad.wire.rpcs import Rpc
 
 
 class Call:
-    """A call that the gate has accepted: its caller has one of the roles of ``rpc``.
+    """An RPC that the gate has accepted, meaning that the caller has one of the roles that ``rpc`` requires.
 
     Attributes:
-        rpc: The method.
-        principal: Who calls. Its name is the author of the records that the call appends.
-        request: The encoded request. It is empty if the client sends a stream; use :meth:`read` then.
-        context: gRPC's own object for the call.
-        trace: For the audit. A handler that reads tells it the question, and the records of each response.
+        rpc: The RPC definition.
+        principal: The caller, whose name becomes the author of any appended records.
+        request: The encoded request. Empty for client-streaming RPCs, which use :meth:`read` instead.
+        context: The gRPC servicer context.
+        trace: The audit trace, to which read handlers report the filter and the records in each response.
     """
 
     __slots__ = ("_access", "_quota", "_share", "caller", "context", "principal", "request", "rpc", "trace")
@@ -45,15 +42,15 @@ class Call:
         self._share: Share | None = None
 
     async def read(self) -> bytes | None:
-        """Return the next request of a client's stream; None at its end."""
+        """Return the next request in the client's stream, or None at the end of the stream."""
         request = await self.context.read()
         return None if request is aio.EOF else bytes(request)
 
     def has_role(self, role: Role) -> bool:
-        """Return whether the caller's token or certificate has the role now. Raises Unauthorized if it was revoked.
+        """Return whether the caller's credential currently has the role. Raises Unauthorized if it was revoked.
 
-        It is for handlers whose answer depends on a further role: a writer gets the receipts of its own records, and a
-        reader those of all.
+        Use this when a response depends on an additional role. For example, a writer can fetch receipts only for its
+        own records, whereas a reader can fetch any receipt.
         """
         try:
             self._access.recheck(self.caller, (role,))
@@ -63,17 +60,17 @@ class Call:
 
     @property
     def share(self) -> Share:
-        """This call's part of its principal's memory for records. It is given back when the call ends.
+        """This RPC's share of the principal's read memory quota, released when the RPC finishes.
 
-        A handler takes from it before it reads records, so that a client with many slow reads cannot fill the node's
-        memory.
+        Handlers reserve memory from it before reading records, so that a client with many slow reads cannot exhaust the
+        node's memory.
         """
         if self._share is None:
             self._share = self._quota.share(self.principal.name)
         return self._share
 
     def close(self) -> None:
-        """Give back what the call holds, because it has ended."""
+        """Release the finished RPC's resources."""
         if self._share is not None:
             self._share.close()
 
@@ -82,5 +79,5 @@ class Call:
 UnaryHandler = Callable[[Call], Coroutine[Any, Any, bytes]]
 #: Yields the encoded responses, or raises ServiceError.
 StreamHandler = Callable[[Call], AsyncGenerator[bytes, None]]
-#: The handler of each method. The method's shape says which kind it is.
+#: Maps each RPC to its handler. The RPC's shape determines the handler type.
 Methods = Mapping[Rpc[Any, Any], UnaryHandler | StreamHandler]

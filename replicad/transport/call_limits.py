@@ -1,16 +1,15 @@
-"""Limit the calls that are open at a time, so that no caller can lock out another.
+"""Limit concurrent RPCs so that no caller can lock out the others.
 
-There are four kinds of calls:
+The limits depend on the kind of caller:
 
-- Nodes have no limit: clients must not be able to lock out the master.
-- A method that needs no token has a few calls, of which one address gets at most half.
-- A client has CONNECTION_CALLS calls on one connection, ``limits.principal_calls`` in all, and a share of the
-  ``limits.connections`` connections that have calls.
-- An admin whom these limits refuse still has ADMIN_CALLS calls, to see the status and to act.
+- Nodes are exempt, because clients must not be able to lock out the master.
+- Each unauthenticated method allows a few concurrent RPCs, at most half of them from any one address.
+- A client is limited to CONNECTION_CALLS RPCs per connection and ``limits.principal_calls`` in total. It is also
+  limited to a share of the ``limits.connections`` active connections: three quarters of whatever other principals are
+  not using.
+- An admin who reaches these limits is allowed ADMIN_CALLS additional RPCs, to check the status and intervene.
 
-``peer`` is gRPC's name for a connection: the caller's address and port.
-
-A *principal* is a caller's name. Its *share* is three quarters of what the other principals leave.
+``peer`` is gRPC's identifier for a connection, consisting of the caller's address and port.
 """
 
 from __future__ import annotations
@@ -34,23 +33,23 @@ ADMIN_CALLS = 32
 
 class _ReachedLimit(NamedTuple):
     limit: Limit
-    text: str  # for the caller and the log
+    text: str  # returned to the caller and logged
 
 
 class CallLimits:
-    """Counts the open calls, and refuses those beyond a limit."""
+    """Counts active RPCs and rejects any that would exceed a limit."""
 
-    def __init__(self, live: LiveConfig, turns: FairScheduler, limit_log: LimitLog) -> None:
+    def __init__(self, live: LiveConfig, scheduler: FairScheduler, limit_log: LimitLog) -> None:
         self._live = live
-        self._turns = turns
+        self._scheduler = scheduler
         self._limit_log = limit_log
 
         self._client_calls_by_peer: Counter[str] = Counter()
         self._client_calls_by_principal: Counter[str] = Counter()
-        self._connections = Shares()  # those with calls of clients, by principal
-        self._connection_owners: dict[str, str] = {}  # by peer: the principal of its first call, for which it counts
+        self._connections = Shares()  # client connections with active RPCs, by principal
+        self._connection_owners: dict[str, str] = {}  # by peer; a connection is charged to its first RPC's principal
 
-        self._exempt_calls_by_peer: Counter[str] = Counter()  # of nodes, and of admins beyond the limits
+        self._exempt_calls_by_peer: Counter[str] = Counter()  # RPCs from nodes, and from admins over the limits
         self._exempt_calls_by_admin: Counter[str] = Counter()
 
         self._anonymous_calls_by_path: Counter[str] = Counter()
@@ -58,18 +57,18 @@ class CallLimits:
 
     @property
     def connections(self) -> int:
-        """The number of clients' connections with open calls."""
+        """The number of client connections with active RPCs."""
         return len(self._client_calls_by_peer)
 
     def busy_peers(self) -> list[str]:
-        """Return the connections on which an authenticated caller has an open call.
+        """Return the connections with an active authenticated RPC.
 
-        They are spared when the node closes idle connections of a crowded port.
+        These are exempt when the node closes idle connections on a port that is near its limit.
         """
         return [*self._client_calls_by_peer, *self._exempt_calls_by_peer]
 
     def counting(self, call: Call) -> AbstractContextManager[None]:
-        """Return a context in which the call counts as open. Raises RateLimited."""
+        """Return a context manager that counts the RPC as active. Raises RateLimited."""
         peer = call.context.peer()
         name = call.principal.name
         if call.rpc.is_for_nodes:
@@ -78,36 +77,37 @@ class CallLimits:
             return self._counting_anonymous(call.rpc.path, host=host_of(peer))
 
         if call.rpc.is_post:
-            self._turns.of(name).post_arrived(open_calls=self._client_calls_by_principal[name])
+            self._scheduler.of(name).post_arrived(open_calls=self._client_calls_by_principal[name])
         reached = self._reached_limit(peer, principal=name)
         if reached is None:
             return self._counting_client(peer, principal=name)
         if is_admin_call(call) and self._exempt_calls_by_admin[name] < ADMIN_CALLS:
             return self._counting_admin(peer, principal=name)
-        self._turns.of(name).refused()  # a refusal costs processor time, too
-        raise self._limit_log.refusal(reached.limit, reached.text, principal=name)
+        self._scheduler.of(name).rejected()  # rejections also cost CPU time
+        raise self._limit_log.rejection(reached.limit, reached.text, principal=name)
 
     def _reached_limit(self, peer: str, *, principal: str) -> _ReachedLimit | None:
-        """Return the limit that refuses another call of this client; None if there is room."""
+        """Return the limit that another RPC from this client would exceed, or None."""
         limits = self._live.config.limits
         if self._client_calls_by_peer[peer] >= CONNECTION_CALLS:
-            return _ReachedLimit("calls", f"this connection has {CONNECTION_CALLS} open calls, the maximum")
+            return _ReachedLimit("calls", f"this connection is at its limit of {CONNECTION_CALLS} active requests")
         if self._client_calls_by_principal[principal] >= limits.principal_calls:
             return _ReachedLimit(
-                "calls", f"{principal} has {limits.principal_calls} open calls (limits.principal_calls)"
+                "calls",
+                f"{principal} is at its limit of {limits.principal_calls} active requests (limits.principal_calls)",
             )
         is_new_connection = peer not in self._client_calls_by_peer
         if is_new_connection and not self._connections.has_room(principal, limits.connections):
             text = (
-                f"{principal} has its share of the connections with open calls: {self._connections.of(principal)} of "
-                f"{self._connections.total}, and limits.connections is {limits.connections}"
+                f"{principal} has used up its share of active connections: it holds {self._connections.of(principal)} "
+                f"of {self._connections.total}, and limits.connections is {limits.connections}"
             )
             return _ReachedLimit("connections", text)
         return None
 
     @contextmanager
     def _counting_client(self, peer: str, *, principal: str) -> Iterator[None]:
-        """Count a client's call. Its connection counts from the start of the first call to the end of the last."""
+        """Count a client RPC. The connection is counted for as long as it has at least one active RPC."""
         if peer not in self._client_calls_by_peer:
             self._connection_owners[peer] = principal
             self._connections.take(principal)
@@ -128,13 +128,15 @@ class CallLimits:
 
     @contextmanager
     def _counting_anonymous(self, path: str, *, host: str) -> Iterator[None]:
-        """Count a call without a token. Raises RateLimited."""
+        """Count an unauthenticated RPC. Raises RateLimited."""
         limit = self._live.tuning.anonymous_calls
         if self._anonymous_calls_by_path[path] >= limit:
-            raise self._limit_log.refusal("calls", f"this method has {limit} open calls, the maximum", peer=host)
-        if self._anonymous_calls_by_path_and_host[path, host] >= limit / 2:  # health checks of others must succeed
-            text = f"this address has half of the {limit} open calls that this method allows"
-            raise self._limit_log.refusal("calls", text, peer=host)
+            raise self._limit_log.rejection(
+                "calls", f"this method is at its limit of {limit} active requests", peer=host
+            )
+        if self._anonymous_calls_by_path_and_host[path, host] >= limit / 2:  # leave room for other hosts' health checks
+            text = f"this address is already using half of the {limit} active requests allowed for this method"
+            raise self._limit_log.rejection("calls", text, peer=host)
         with (
             _counting(self._anonymous_calls_by_path, path),
             _counting(self._anonymous_calls_by_path_and_host, (path, host)),
@@ -143,13 +145,13 @@ class CallLimits:
 
 
 def is_admin_call(call: Call) -> bool:
-    """Return whether the role admin allows this call. An admin who reads records is a client like any other."""
+    """Return whether the ``admin`` role authorizes this RPC. An admin who reads records is an ordinary client."""
     return Role.ADMIN in call.rpc.roles and Role.ADMIN in call.principal.roles
 
 
 @contextmanager
 def _counting(counter: Counter[Any], key: Hashable) -> Iterator[None]:
-    """Add one to the key's count during the block."""
+    """Increment the key's count for the duration of the block."""
     counter[key] += 1
     try:
         yield
@@ -160,4 +162,4 @@ def _counting(counter: Counter[Any], key: Hashable) -> Iterator[None]:
 def _count_down(counter: Counter[Any], key: Hashable) -> None:
     counter[key] -= 1
     if not counter[key]:
-        del counter[key]  # callers choose the keys, so kept zeros would grow without a limit
+        del counter[key]  # callers control the keys, so zero entries would accumulate without bound

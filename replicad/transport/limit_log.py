@@ -1,4 +1,4 @@
-"""Log and count that a caller has reached a limit."""
+"""Logging and counters for callers that reach a limit."""
 
 from __future__ import annotations
 
@@ -11,26 +11,26 @@ Limit = Literal["calls", "connections", "sockets", "rate", "size", "waiting_post
 
 
 class LimitLog:
-    """``counts`` has how often each limit was reached since the start."""
+    """Logs each time a limit is reached. ``counts`` holds the totals since startup."""
 
     def __init__(self, log: Logger) -> None:
         self._log = log
         self.counts: dict[str, int] = dict.fromkeys(get_args(Limit), 0)
 
     def reached(self, limit: Limit, text: str, *, principal: str = "", peer: str = "") -> None:
-        """Report the limit. The caller is a principal or, without a token, the address ``peer``."""
+        """Report a reached limit. The caller is identified by ``principal`` or, if unauthenticated, by ``peer``."""
         self.counts[limit] += 1
         caller = {"principal": principal} if principal else {"peer": peer}
         self._log.warning("limit_reached", text, reason=limit, **caller)
 
-    def refusal(
+    def rejection(
         self, limit: Limit, text: str, *, principal: str = "", peer: str = "", retry_after_s: float = 1.0
     ) -> RateLimited:
-        """Report the limit, and return the error for the caller."""
+        """Report a reached limit and return the error for the caller."""
         self.reached(limit, text, principal=principal, peer=peer)
         return RateLimited(text, retry_after_s=retry_after_s)
 
     def report_slowdown(self, principal: str) -> None:
-        """Report that the principal's calls wait for their turn on the processor."""
-        text = f"calls of {principal} wait: they use more than a share of the processor"
+        """Report that the principal's RPCs are waiting for a CPU time slice."""
+        text = f"throttling requests from {principal}: they exceed a fair share of CPU time"
         self.reached("processor", text, principal=principal)

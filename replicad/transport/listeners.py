@@ -1,7 +1,7 @@
-"""Resolve the addresses in a config, and find the node's ports that other hosts cannot reach.
+"""Resolve configured addresses and detect ports that other hosts cannot reach.
 
-A node that listens on loopback by mistake would start well, but no other node could call it. So the start and
-``--check-config`` look for such ports.
+A node that listens on loopback by mistake would start normally but be unreachable by its peers, so both startup and
+``--check-config`` check for this.
 """
 
 from __future__ import annotations
@@ -12,31 +12,31 @@ from typing import NamedTuple
 
 from replicad.address import is_local, split_address
 from replicad.config.model import Config
-from replicad.net.dial import resolve_patiently
+from replicad.net.dial import resolve_with_timeout
 
-#: By address of the config: IP:PORT for each of its IP addresses, or why there is none.
+#: Maps each configured address to its resolved IP:PORT targets or to the resolution error.
 Targets = Mapping[str, list[str] | ConnectionError]
 
 
 class LoopbackPort(NamedTuple):
-    """A port that listens on loopback, although other nodes are on other hosts."""
+    """A port that is bound to loopback even though the cluster has nodes on other hosts."""
 
-    key: str  # in the config
+    key: str  # the config key
     problem: str
     remedy: str
-    is_error: bool  # False: the config asks for loopback, and a proxy may forward the port
+    is_error: bool  # False if loopback is configured explicitly, since a proxy may forward the port
 
     def __str__(self) -> str:
         return f"{self.problem}; {self.remedy}"
 
 
 def host_and_port(address: str) -> tuple[str, int]:
-    """Return the parts of a valid HOST:PORT."""
+    """Split a valid HOST:PORT."""
     return split_address(address) or (address, 0)
 
 
 def cluster_ports(config: Config) -> dict[str, str]:
-    """Return the addresses that the node listens on for clients and other nodes, by config key."""
+    """Return the listen addresses for clients and other nodes, by config key."""
     addresses = {"listen": config.listen}
     if config.tls:
         addresses["tls.mutual_listen"] = config.tls.mutual_listen
@@ -44,7 +44,7 @@ def cluster_ports(config: Config) -> dict[str, str]:
 
 
 def listen_addresses(config: Config) -> dict[str, str]:
-    """Return the addresses that the node listens on, by config key."""
+    """Return all listen addresses, by config key."""
     addresses = cluster_ports(config)
     if config.metrics:
         addresses["metrics.listen"] = config.metrics.listen
@@ -52,11 +52,11 @@ def listen_addresses(config: Config) -> dict[str, str]:
 
 
 async def resolve_each(addresses: Iterable[str]) -> dict[str, list[str] | ConnectionError]:
-    """Resolve the addresses, all at once."""
+    """Resolve the addresses concurrently."""
 
     async def resolve_one(address: str) -> tuple[str, list[str] | ConnectionError]:
         try:
-            return address, await resolve_patiently(address)
+            return address, await resolve_with_timeout(address)
         except ConnectionError as exc:
             return address, exc
 
@@ -64,7 +64,7 @@ async def resolve_each(addresses: Iterable[str]) -> dict[str, list[str] | Connec
 
 
 async def find_loopback_ports(config: Config) -> list[LoopbackPort]:
-    """Return the result of :func:`loopback_ports`. Resolves the names of the nodes only if it depends on them."""
+    """Call :func:`loopback_ports`, resolving the nodes' hostnames only if the result depends on them."""
     listening = await resolve_each(cluster_ports(config).values())
     if not any(map(_is_loopback, listening.values())):
         return []
@@ -73,7 +73,7 @@ async def find_loopback_ports(config: Config) -> list[LoopbackPort]:
 
 
 def loopback_ports(config: Config, targets: Targets) -> list[LoopbackPort]:
-    """Return the node's ports that other nodes cannot reach. ``targets`` has their addresses and those of the nodes."""
+    """Return the ports that other nodes cannot reach. ``targets`` must cover the listen and node addresses."""
     nodes = [targets[node.address] for node in config.nodes]
     if all(isinstance(resolved, ConnectionError) or _is_loopback(resolved) for resolved in nodes):
         return []  # no node is known to be on another host
@@ -86,17 +86,17 @@ def loopback_ports(config: Config, targets: Targets) -> list[LoopbackPort]:
 
 
 def _loopback_port(key: str, *, address: str, target: str) -> LoopbackPort:
-    """Describe the config's ``address``, which resolves to the loopback address ``target``."""
+    """Describe a configured ``address`` that resolves to the loopback address ``target``."""
     _, port = host_and_port(address)
     change = f"set `{key}` to 0.0.0.0:{port}"
     if is_local(address):
         cause = "is a loopback address"
         remedy = f"{change}, unless a proxy forwards the port"
-    else:  # Debian's installer gives the host's name 127.0.1.1
+    else:  # Debian's installer maps the hostname to 127.0.1.1
         ip_address, _ = host_and_port(target)
         cause = f"resolves to the loopback address {ip_address} on this host"
         remedy = f"{change}, or correct /etc/hosts"
-    problem = f"{address} ({key}) {cause}: no other host reaches it"
+    problem = f"{address} ({key}) {cause}, so other hosts cannot reach it"
     return LoopbackPort(key, problem, remedy, is_error=not is_local(address))
 
 

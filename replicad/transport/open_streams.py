@@ -1,9 +1,9 @@
-"""End open streams whose caller is no longer accepted, or does not read what is sent to it.
+"""Close gRPC streams whose caller is no longer authorized or has stopped reading.
 
-All streams are checked once a second, so that a stream costs nothing between its messages.
+The gate authenticates an RPC only when it starts, but a stream can stay open for days. A stream must not outlive a
+revoked token, and a stalled client must not tie up the node's memory.
 
-The *gate* authenticates a call only at its start, but a stream can stay open for days. It must not outlast a revoked
-token, and a client that has stopped reading must not keep the node's memory.
+A single timer checks all streams once per second, so a stream has no overhead between messages.
 """
 
 from __future__ import annotations
@@ -17,23 +17,23 @@ from replicad.errors import ServiceError, Unavailable
 from replicad.transport.access import Caller
 from replicad.transport.call import Call
 
-CHECK_INTERVAL_S = 1.0  # a stream ends at most this late after its token has expired
+CHECK_INTERVAL_S = 1.0  # maximum time a stream stays open after its token expires
 
 
 class OpenStream:
-    """The stream of responses that the current task sends."""
+    """The response stream served by the current task."""
 
     __slots__ = ("_task", "call", "fault", "is_stalled", "writing_since")
 
     def __init__(self, call: Call) -> None:
         self.call = call
-        self.writing_since: float | None = None  # by the loop's clock, while a response waits for the client
-        self.fault: ServiceError | None = None  # why the node ends the stream, if it does
+        self.writing_since: float | None = None  # loop time at which the pending write started, if any
+        self.fault: ServiceError | None = None  # set when the node closes the stream
         self.is_stalled = False
         self._task = asyncio.current_task()
 
     def end(self, fault: ServiceError) -> None:
-        """Cancel the stream's task, in which the gate then sends this error."""
+        """Cancel the stream's task, which causes the gate to send this error."""
         if self.fault is None and self._task is not None:
             self.fault = fault
             self._task.cancel()
@@ -43,11 +43,11 @@ class OpenStreams:
     """The open streams of all authenticated callers."""
 
     def __init__(self, recheck: Callable[[Caller, tuple[Role, ...]], None], *, stalled_s: float) -> None:
-        """Begin without any stream.
+        """Create an empty set of streams.
 
         Args:
-            recheck: Raises ServiceError if the caller no longer has one of the roles.
-            stalled_s: A client that reads nothing for so long is disconnected.
+            recheck: Raises ServiceError if the caller no longer has any of the roles.
+            stalled_s: How long a client may go without reading before it is disconnected.
         """
         self._recheck = recheck
         self._stalled_s = stalled_s
@@ -56,7 +56,7 @@ class OpenStreams:
 
     @contextmanager
     def watching(self, call: Call) -> Iterator[OpenStream]:
-        """Check the call's stream regularly during the block, unless its method needs no token."""
+        """Check the stream periodically for the duration of the block, unless the method is unauthenticated."""
         stream = OpenStream(call)
         if not call.rpc.needs_no_token:
             self._streams.add(stream)
@@ -76,14 +76,14 @@ class OpenStreams:
         self._set_timer()
 
     def end_untrusted(self, trusts: Callable[[bytes], bool]) -> None:
-        """End the streams on connections whose certificate is no longer trusted."""
+        """Close streams on connections whose certificate is no longer trusted."""
         for stream in list(self._streams):
             certificate = stream.call.caller.certificate
             if certificate and not trusts(certificate):
-                stream.end(Unavailable("the CA of this connection's certificate was removed; connect again"))
+                stream.end(Unavailable("the CA that issued this connection's certificate was removed; reconnect"))
 
     def check(self) -> None:
-        """End the streams whose caller is no longer accepted, and those that are stalled."""
+        """Close streams that are stalled or whose caller is no longer authorized."""
         now = asyncio.get_running_loop().time()
         for stream in list(self._streams):
             call = stream.call
@@ -91,7 +91,7 @@ class OpenStreams:
                 self._recheck(call.caller, call.rpc.roles)
             except ServiceError as error:
                 stream.end(error)
-            if call.rpc.is_for_nodes:  # replication has timeouts of its own
+            if call.rpc.is_for_nodes:  # replication has separate timeouts
                 continue
             if stream.writing_since is not None and now - stream.writing_since > self._stalled_s:
                 stream.is_stalled = True

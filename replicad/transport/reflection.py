@@ -17,7 +17,7 @@ from replicad.transport.call import Call
 
 
 class Reflection:
-    """Describes the services that are defined in ``files``, which include all files that they import."""
+    """Describes the services defined in ``files``, which must include all imported files."""
 
     def __init__(self, files: Sequence[FileDescriptor]) -> None:
         self._files = files
@@ -25,10 +25,10 @@ class Reflection:
     async def info(self, call: Call) -> AsyncGenerator[bytes, None]:
         """Handle ServerReflectionInfo."""
         while (request := await call.read()) is not None:
-            yield self.answer(request)
+            yield self.respond(request)
 
-    def answer(self, encoded: bytes) -> bytes:
-        """Return the response to one request of the stream. Raises BadRequest."""
+    def respond(self, encoded: bytes) -> bytes:
+        """Return the response to one reflection request. Raises BadRequest."""
         request = parse_request(pb.ServerReflectionRequest, encoded)
         response = pb.ServerReflectionResponse(valid_host=request.host)
         response.original_request.CopyFrom(request)
@@ -44,7 +44,7 @@ class Reflection:
             code = grpc.StatusCode.NOT_FOUND if kind else grpc.StatusCode.INVALID_ARGUMENT
             number, _ = code.value
             response.error_response.error_code = number
-            response.error_response.error_message = "this node does not describe that"
+            response.error_response.error_message = "unknown file or symbol, or unsupported request"
         return response.SerializeToString()
 
     def _requested_file(self, request: pb.ServerReflectionRequest) -> FileDescriptor | None:
@@ -55,7 +55,7 @@ class Reflection:
 
 
 def _defines(file: FileDescriptor, symbol: str) -> bool:
-    """Return whether the file defines the service, message or enum ``symbol``, or one that has it as a part."""
+    """Return whether ``symbol`` is a service, message or enum defined in the file, or is nested in one."""
     if not symbol.startswith(f"{file.package}."):
         return False
     name, _, _ = symbol.removeprefix(f"{file.package}.").partition(".")

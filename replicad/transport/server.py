@@ -1,7 +1,7 @@
-"""The node's gRPC server. It serves the handlers that it is given, each behind the gate. Messages are bytes here.
+"""The node's gRPC server, which passes messages to and from handlers as raw bytes.
 
-The *gate* authenticates and limits each call. The *forwarder* passes a call on to the master if this node is a worker.
-With TLS there are two ports: one for callers with a token, and a *mutual* one for callers with a certificate.
+Every handler is wrapped by the gate, which authenticates RPCs and enforces limits. On a worker, the forwarder relays
+RPCs to the master. With TLS, the server listens on two ports: one for token authentication and one for mutual TLS.
 """
 
 from __future__ import annotations
@@ -25,17 +25,17 @@ from replicad.transport.gate import Gate, means_client_left
 from replicad.transport.tls import NodeTls
 from replicad.wire.rpcs import Rpc, Shape
 
-RECORD_OVERHEAD_BYTES = 600  # leaf, salt and framing of one record with the longest id and author
-SPARE_MESSAGE_BYTES = 1 << 20  # for all other fields of a message
-PENDING_CALLS = 16_384  # that gRPC has not given us yet; it cancels further ones, whoever calls
-METADATA_BYTES = 16 << 10  # of a call: a token of at most 4096 characters, and the metadata of proxies and tracing
-KEEPALIVE_S = 20.0  # an idle connection gets a ping after this time, so a failed client is detected in half a minute
-KEEPALIVE_ANSWER_S = 10.0  # the connection is closed if the ping has no answer by then
-STOP_CALLS_S = 0.5  # for the last responses to be sent; tails and replication never end by themselves
+RECORD_OVERHEAD_BYTES = 600  # leaf, salt and framing of one record with a maximum-length ID and author
+SPARE_MESSAGE_BYTES = 1 << 20  # headroom for all other message fields
+PENDING_CALLS = 16_384  # RPCs queued inside gRPC, which cancels any excess regardless of the caller
+METADATA_BYTES = 16 << 10  # per RPC; fits a token of up to 4096 characters plus proxy and tracing metadata
+KEEPALIVE_S = 20.0  # idle time before a ping, so that a dead client is detected within 30 s
+KEEPALIVE_TIMEOUT_S = 10.0  # the connection is closed if the ping is not acknowledged in time
+STOP_CALLS_S = 0.5  # grace period for final responses; tail and replication streams never finish on their own
 
 
 class Server:
-    """Serves ``methods`` as :mod:`replicad.wire.rpcs` describes them."""
+    """Serves ``methods`` according to their definitions in :mod:`replicad.wire.rpcs`."""
 
     def __init__(
         self, live: LiveConfig, methods: Methods, *, gate: Gate, forwarder: Forwarder, tls: NodeTls | None
@@ -56,7 +56,7 @@ class Server:
             self._server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(service, handlers),))
 
     def _grpc_handler(self, rpc: Rpc[Any, Any], handler: UnaryHandler | StreamHandler) -> Any:
-        """Return the handler with forwarding and the gate around it, in the form that gRPC takes."""
+        """Wrap a handler with the forwarder and the gate, and convert it to a gRPC method handler."""
         if rpc.shape in (Shape.SERVER_STREAM, Shape.BIDIRECTIONAL):
             streaming = cast(StreamHandler, handler)
             if rpc.is_forwarded:
@@ -71,7 +71,7 @@ class Server:
         return grpc.stream_unary_rpc_method_handler(self._gate.unary(rpc, unary))
 
     async def start(self) -> None:
-        """Return when the ports accept calls. Raises BusyError."""
+        """Bind the ports and start accepting RPCs. Raises BusyError."""
         config = self._live.config
         if self._tls is None or config.tls is None:
             await _listen(self._server.add_insecure_port, config.listen, "listen or PORT")
@@ -86,16 +86,16 @@ class Server:
         await self._server.start()
 
     async def stop(self) -> None:
-        """Close the ports, and end all calls."""
+        """Close the ports and cancel all RPCs."""
         await self._server.stop(STOP_CALLS_S)
         await self._forwarder.close()
 
 
 def _as_stream(handler: UnaryHandler) -> StreamHandler:
-    """Return the handler as a stream of one response, which is the same on the wire.
+    """Convert a unary handler to a single-response stream, which is identical on the wire.
 
-    gRPC sends a unary response after our code has ended. With a stream the call stays open until the client has taken
-    the response, and so long it counts for the caller's memory.
+    gRPC sends a unary response only after the handler has returned. A streaming handler stays active until the client
+    has received the response, so the response counts against the caller's memory quota for that time.
     """
 
     async def respond_once(call: Call) -> AsyncGenerator[bytes, None]:
@@ -105,13 +105,13 @@ def _as_stream(handler: UnaryHandler) -> StreamHandler:
 
 
 def _options(live: LiveConfig) -> list[tuple[str, Any]]:
-    """Return the channel arguments of the server: https://grpc.github.io/grpc/core/group__grpc__arg__keys.html.
+    """Return the server's channel arguments; see https://grpc.github.io/grpc/core/group__grpc__arg__keys.html.
 
-    A release of gRPC ignores arguments that it does not know.
+    gRPC ignores arguments that the installed version does not recognize.
     """
     config = live.config
     tuning = live.tuning
-    # The largest message is a master's batch: at most one whole frame of a client, and the leaves of its records.
+    # The largest message is a replicated batch, which holds at most one full client frame plus its records' leaves.
     payloads_bytes = config.limits.payload_bytes + max(tuning.frame_bytes, BATCH_BYTES)
     message_bytes = payloads_bytes + BATCH_RECORDS * RECORD_OVERHEAD_BYTES + SPARE_MESSAGE_BYTES
     return [
@@ -129,26 +129,26 @@ def _options(live: LiveConfig) -> list[tuple[str, Any]]:
         ("grpc.max_connection_idle_ms", int(config.timeouts.idle_connection_s * 1000)),
         ("grpc.so_reuseport", 0),  # a second daemon on the port must fail
         ("grpc.keepalive_time_ms", int(KEEPALIVE_S * 1000)),
-        ("grpc.keepalive_timeout_ms", int(KEEPALIVE_ANSWER_S * 1000)),
+        ("grpc.keepalive_timeout_ms", int(KEEPALIVE_TIMEOUT_S * 1000)),
         ("grpc.http2.min_ping_interval_without_data_ms", int(tuning.ping_interval_s * 1000)),
         ("grpc.http2.max_ping_strikes", tuning.ping_strikes),
     ]
 
 
 async def _listen(add_port: Callable[[str], int], address: str, key: str) -> None:
-    """Listen on every available IP address of HOST:PORT. Raises BusyError, with the config's ``key``, without any."""
+    """Listen on every available IP address of HOST:PORT. Raises BusyError, citing ``key``, if none can be bound."""
     try:
         targets = await resolve(address)
     except ConnectionError as exc:
         raise BusyError(f"cannot listen on {address}: {exc}; or set {key} to an IP address") from exc
     listening = [target for target in targets if _try_to_listen(add_port, target)]
     if not listening:
-        why = "another program uses the port, or this host does not have the address"
+        why = "the port is already in use, or the address does not belong to this host"
         raise BusyError(f"cannot listen on {address}: {why}; change {key}")
 
 
 def _try_to_listen(add_port: Callable[[str], int], target: str) -> bool:
-    """Return whether gRPC now listens there."""
+    """Try to bind ``target`` and return whether it succeeded."""
     try:
         add_port(target)
     except RuntimeError:
@@ -157,10 +157,9 @@ def _try_to_listen(add_port: Callable[[str], int], target: str) -> bool:
 
 
 def _is_relevant(record: logging.LogRecord) -> bool:
-    """Return whether a log record of gRPC should be logged.
+    """Return whether to keep a gRPC log record.
 
-    Dropped are clients that left before their response, calls that ended because the node stops, and paths that are not
-    UTF-8.
+    This filters out early client disconnects, RPCs aborted by shutdown, and paths that are not valid UTF-8.
     """
     if record.msg == "Aborting method [%s] due to server stop.":
         return False

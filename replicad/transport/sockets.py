@@ -1,10 +1,9 @@
-"""Count the connections to this node's ports, and close idle ones if a port is crowded.
+"""Count connections to this node's ports, and close idle ones when a port nears its limit.
 
-gRPC reports no connection before its first call, and cannot close a single one. So this module finds the sockets among
-the open files of the process, and shuts them down. gRPC then sees a client that has left.
+Otherwise, one caller could lock out all others by opening connections up to the limit and sending nothing.
 
-Without that, one caller could open connections up to the limit, send nothing, and lock out all others. A *principal* is
-the name of an authenticated caller.
+gRPC does not expose a connection before its first RPC and cannot close individual connections. This module therefore
+finds the sockets among the process's open files and shuts them down, which gRPC treats as a client disconnect.
 """
 
 from __future__ import annotations
@@ -24,18 +23,18 @@ from replicad.core.shares import SHARE
 from replicad.net.guard import TRUSTED, host_of
 from replicad.transport.limit_log import LimitLog
 
-CHECK_INTERVAL_S = 1.0  # a new connection has at least this time for its first call
-FILES_AT_A_TIME = 128  # about a millisecond of the event loop
+CHECK_INTERVAL_S = 1.0  # also the minimum grace period for a new connection's first RPC
+FILES_AT_A_TIME = 128  # blocks the event loop for about a millisecond
 # Close connections gradually, because cleaning up thousands at once can delay heartbeats.
 CLOSED_AT_A_TIME = 16
 CLOSE_PAUSE_S = 0.02
 
 
 class Callers(NamedTuple):
-    """What is known of the connections, by gRPC's name of their peer."""
+    """Connection details, indexed by gRPC peer name."""
 
-    busy: Collection[str]  # those with an open call
-    principals: Mapping[str, str]  # of the last authenticated call
+    busy: Collection[str]  # connections with an active RPC
+    principals: Mapping[str, str]  # the principal of each connection's last authenticated RPC
 
 
 class _Endpoint(NamedTuple):
@@ -47,39 +46,39 @@ class _Endpoint(NamedTuple):
 
 class _Socket(NamedTuple):
     descriptor: int
-    inode: int  # identifies the socket, while the number of its descriptor may be used again
-    port: int  # the local one; 0 unless it is a TCP connection
+    inode: int  # identifies the socket, since descriptor numbers can be reused
+    port: int  # the local port; 0 unless this is a TCP connection
     peer: _Endpoint
 
 
 class _Owner(NamedTuple):
-    """For whom a connection counts: its principal, or its address if nobody has authenticated on it."""
+    """The party a connection is charged to: its principal, or its address if it is unauthenticated."""
 
     principal: str = ""
     host: str = ""
 
 
 class Sockets:
-    """Keeps a quarter of each port's ``limit`` free, at the cost of the callers with the most idle connections."""
+    """Keeps a quarter of each port's ``limit`` free by evicting the callers with the most idle connections."""
 
     def __init__(self, ports: Collection[int], limit: int, callers: Callable[[], Callers], limit_log: LimitLog) -> None:
         self._ports = ports
         self._get_callers = callers
         self._limit_log = limit_log
         self.limit = limit
-        self._crowded_above = SHARE * limit
-        self.count = 0  # the connections of the port that has the most
+        self._eviction_threshold = SHARE * limit
+        self.count = 0  # the highest connection count of any port
         self._known: dict[int, _Socket] = {}  # by inode, from the last check
 
     async def run(self) -> None:
-        """Check the sockets until cancelled."""
+        """Check the sockets periodically until canceled."""
         while True:
             await asyncio.sleep(CHECK_INTERVAL_S)
-            with suppress(OSError):  # no free file descriptor to list them; net.listening reports that
+            with suppress(OSError):  # out of file descriptors, which net.listening reports
                 await self._check()
 
     async def _check(self) -> None:
-        """Update ``count``, and make room on each port that has more than three quarters of its limit."""
+        """Update ``count`` and close idle connections on any port above three quarters of its limit."""
         known_before = self._known
         self._known = await self._scan()
         by_port: dict[int, list[_Socket]] = {port: [] for port in self._ports}
@@ -89,17 +88,17 @@ class Sockets:
         self.count = max(map(len, by_port.values()))
 
         for connections in by_port.values():
-            if len(connections) > self._crowded_above:
-                # A connection that is new since the last check has had no time for its first call.
+            if len(connections) > self._eviction_threshold:
+                # Skip connections opened since the last check, which have not had time to send an RPC.
                 candidates = [connection for connection in connections if connection.inode in known_before]
                 await self._make_room(len(connections), candidates)
 
     async def _scan(self) -> dict[int, _Socket]:
-        """Return all sockets of this process, by inode."""
+        """Return this process's sockets, keyed by inode."""
         sockets = {}
-        descriptors = map(int, os.listdir("/proc/self/fd"))  # noqa: PTH208 - names alone
+        descriptors = map(int, os.listdir("/proc/self/fd"))  # noqa: PTH208 - only the names are needed
         for count, descriptor in enumerate(descriptors, start=1):
-            with suppress(OSError):  # closed by now
+            with suppress(OSError):  # closed in the meantime
                 file = os.fstat(descriptor)
                 if stat.S_ISSOCK(file.st_mode):
                     sockets[file.st_ino] = self._known.get(file.st_ino) or _describe(descriptor, file.st_ino)
@@ -108,14 +107,14 @@ class Sockets:
         return sockets
 
     async def _make_room(self, count: int, candidates: list[_Socket]) -> None:
-        """Close the idle candidates of one owner after another, until a port with ``count`` connections has room."""
+        """Close idle candidates, one owner at a time, until a port with ``count`` connections has enough headroom."""
         idle = self._idle_by_owner(candidates)
         for owner in sorted(idle, key=lambda owner: len(idle[owner]), reverse=True):
-            if count <= self._crowded_above:
+            if count <= self._eviction_threshold:
                 return
             text = (
-                f"closing {len(idle[owner])} idle connections of {owner.principal or owner.host}: a port has {count} "
-                f"of {self.limit} connections (limits.sockets); stop that caller, or block its address in a firewall"
+                f"closing {len(idle[owner])} idle connections from {owner.principal or owner.host}: a port has {count} "
+                f"of {self.limit} connections (limits.sockets); stop that client or block its address in a firewall"
             )
             self._limit_log.reached("sockets", text, principal=owner.principal, peer=owner.host)
             await self._close_gradually(idle[owner])
@@ -138,26 +137,26 @@ class Sockets:
 
     async def _close_gradually(self, connections: list[_Socket]) -> None:
         for start in range(0, len(connections), CLOSED_AT_A_TIME):
-            busy = set(map(_endpoint_of, self._get_callers().busy))  # calls may have begun during the pause
+            busy = set(map(_endpoint_of, self._get_callers().busy))  # RPCs may have started during the pause
             for connection in connections[start : start + CLOSED_AT_A_TIME]:
                 if connection.peer not in busy:
                     _shut_down(connection)
             await asyncio.sleep(CLOSE_PAUSE_S)
 
 
-@lru_cache(maxsize=2 * TRUSTED)  # each check of a crowded port converts all connections that the guard remembers
+@lru_cache(maxsize=2 * TRUSTED)  # each check of a nearly full port converts every peer that the guard tracks
 def _endpoint_of(peer: str) -> _Endpoint:
-    """Return gRPC's name of a peer in a form that can be compared: its releases write IPv6 addresses differently."""
+    """Normalize a gRPC peer name for comparison, because gRPC versions format IPv6 addresses differently."""
     _, _, port = peer.rpartition(":")
     return _Endpoint(host_of(peer), port)
 
 
 @contextmanager
 def _borrow_socket(descriptor: int) -> Iterator[socket.socket]:
-    """Use a socket that gRPC owns.
+    """Temporarily wrap a socket that gRPC owns.
 
-    A duplicate of the descriptor would be unsafe. gRPC may have closed the socket, and SQLite may have got its number.
-    Closing any duplicate of a file drops all POSIX locks that the process has on it.
+    Duplicating the descriptor would be unsafe: gRPC may have closed the socket and SQLite may have reused its number,
+    and closing any duplicate of a file descriptor releases all the process's POSIX locks on that file.
     """
     borrowed = socket.socket(fileno=descriptor)
     try:
@@ -167,17 +166,17 @@ def _borrow_socket(descriptor: int) -> Iterator[socket.socket]:
 
 
 def _describe(descriptor: int, inode: int) -> _Socket:
-    """Return the local port and the caller of a socket; port 0, which matches no port of ours, if it has no caller."""
-    with suppress(OSError), _borrow_socket(descriptor) as borrowed:  # OSError: it is not connected
+    """Return a socket's local port and peer. A socket without a peer is given port 0, which never matches."""
+    with suppress(OSError), _borrow_socket(descriptor) as borrowed:  # OSError if it is not connected
         if borrowed.family in (socket.AF_INET, socket.AF_INET6):
             peer_host, peer_port, *_ = borrowed.getpeername()
             _, local_port, *_ = borrowed.getsockname()
-            peer = f"ipv6:{join_address(peer_host, peer_port)}"  # in gRPC's form, whose prefix is ignored
+            peer = f"ipv6:{join_address(peer_host, peer_port)}"  # gRPC peer format; the prefix is ignored
             return _Socket(descriptor, inode, local_port, _endpoint_of(peer))
     return _Socket(descriptor, inode, port=0, peer=_Endpoint("", ""))
 
 
 def _shut_down(connection: _Socket) -> None:
     with suppress(OSError), _borrow_socket(connection.descriptor) as borrowed:
-        if os.fstat(connection.descriptor).st_ino == connection.inode:  # otherwise the number was reused
+        if os.fstat(connection.descriptor).st_ino == connection.inode:  # otherwise the descriptor was reused
             borrowed.shutdown(socket.SHUT_RDWR)

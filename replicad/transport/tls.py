@@ -1,10 +1,11 @@
-"""This node's TLS credentials, for its ports and its connections to other nodes, reloaded when the files change.
+"""Manage the node's TLS credentials for incoming and outgoing connections, reloading them when the files change.
 
-Also ends connections that the current CA bundle no longer trusts, and warns before the certificate expires
-(docs/understand/adr/0017, 0018). :mod:`replicad.security.certificates` checks that the files fit together.
+This module also closes connections that the current CA bundle no longer trusts and warns before the certificate expires
+(docs/understand/adr/0017, 0018).
 
-An *identity* is the checked content of three files: certificate, private key, and the *bundle* of trusted CAs. A node
-has two ports. On the *mutual* one, callers must show a certificate too; the other is for callers with a token.
+An ``Identity`` holds the contents of three files: the certificate, the private key and the CA bundle.
+:mod:`replicad.security.certificates` checks that they are consistent. A node listens on two ports: the mutual TLS port
+requires a client certificate, and the other is for token authentication.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from replicad.config.live import LiveConfig
 from replicad.config.model import Config
 from replicad.config.model import Tls as TlsConfig
 from replicad.config.units import DAY_S
-from replicad.core.health import Problem, Reason, refused_files
+from replicad.core.health import Problem, Reason, rejected_files
 from replicad.errors import CertificateDateError, ConfigError, Unauthorized
 from replicad.process.logger import Logger
 from replicad.security import certificates
@@ -31,47 +32,47 @@ from replicad.transport.access import Context, peer_pem
 from replicad.transport.addresses import by_mutual_port
 from replicad.wire.problems import certificate_expiry
 
-KNOWN_PEERS = 256  # certificates verified since the last rotation; each takes 2 KiB, with a padded chain 100 KiB
+KNOWN_PEERS = 256  # cached certificates, cleared on rotation; 2 KiB each, or 100 KiB with a padded chain
 
-# The closer the expiry of the certificate, the more often it is logged.
+# Certificate expiry is logged more frequently as it approaches.
 NOTICE_EVERY_S = 24 * 3600.0
 WARN_EVERY_S = 6 * 3600.0
 EXPIRED_EVERY_S = 3600.0
 
 
 class ExpiryNotice(NamedTuple):
-    """At which level, and how often, the expiry of the certificate is logged."""
+    """The log level and repeat interval for certificate expiry messages."""
 
     level: str
     every_s: float
 
 
 def load(config: Config, *, now_s: float) -> Identity | None:
-    """Load and check the files that the config names. Return None without TLS. Raises ConfigError with all errors."""
+    """Load and validate the TLS files, or return None if TLS is disabled. Raises ConfigError listing all errors."""
     tls = config.tls
     return certificates.load(_files(tls), name=config.node, now_s=now_s) if tls else None
 
 
 class NodeTls:
-    """The node's current TLS credentials. New files are used together or not at all.
+    """The node's current TLS credentials. New files are applied together or not at all.
 
-    A rotation applies to the next handshake of a server, and to the next connection of a client.
+    A rotation takes effect on the next incoming handshake and the next outgoing connection.
     """
 
     def __init__(
         self, live: LiveConfig, identity: Identity, *, log: Logger, clock: Callable[[], float] = time.time
     ) -> None:
-        """``identity`` is the content of the files at the start; ``clock`` returns seconds since 1970 UTC."""
+        """``identity`` holds the files loaded at startup. ``clock`` returns the Unix time in seconds."""
         self._live = live
         self._log = log
         self._clock = clock
         self.identity = identity
-        self.problem: Problem | None = None  # while the files are refused
-        self._faults: list[str] = []  # why the current files are not used
-        self._trusted_until_s: dict[bytes, float] = {}  # by certificate: until when it is trusted; 0 if it is not
+        self.problem: Problem | None = None  # set while the files on disk are rejected
+        self._faults: list[str] = []  # why the files on disk are not in use
+        self._trusted_until_s: dict[bytes, float] = {}  # trust expiry by certificate; 0 if untrusted
         self._warned_s = float("-inf")  # when the expiry was last logged
         self._reconfigured = asyncio.Event()
-        self._check_lock = asyncio.Lock()  # the result of an older check must not replace that of a newer one
+        self._check_lock = asyncio.Lock()  # keeps an older check from overwriting a newer result
         self.on_ca_removed: Callable[[], object] = lambda: None
 
     @property
@@ -81,7 +82,7 @@ class NodeTls:
     # --- credentials ------------------------------------------------------------------------------------------------
 
     def server_credentials(self, *, mutual: bool) -> grpc.ServerCredentials:
-        """Return the credentials for a port. With ``mutual`` callers need a certificate from a CA in the bundle."""
+        """Return a port's credentials. If ``mutual`` is set, clients must present a certificate from a trusted CA."""
         used = self.identity
 
         def fetch() -> Any:  # called in gRPC's threads before each handshake; None means unchanged
@@ -96,25 +97,25 @@ class NodeTls:
         )
 
     def channel_credentials(self) -> grpc.ChannelCredentials:
-        """Return the credentials for a new connection to another node's mutual port."""
+        """Return the credentials for a new connection to another node's mutual TLS port."""
         identity = self.identity
         return grpc.ssl_channel_credentials(identity.ca_pem, identity.key_pem, identity.certificate_pem)
 
     # --- callers ----------------------------------------------------------------------------------------------------
 
     def admit(self, context: Context) -> None:
-        """Check that the certificate of a call's connection is still trusted. Raises Unauthorized.
+        """Check that the connection's client certificate is still trusted. Raises Unauthorized.
 
-        TLS checks a certificate only at the handshake, and a connection can outlive it. This also notes the call's
-        port, so that a redirect to another node names the same kind of port.
+        TLS verifies certificates only during the handshake, and a connection can outlive its certificate. This method
+        also records which port the RPC arrived on, so that redirects point to the same kind of port.
         """
         pem = peer_pem(context.auth_context())
-        by_mutual_port.set(bool(pem))  # only that port asks callers for a certificate
+        by_mutual_port.set(bool(pem))  # only the mutual TLS port requests a client certificate
         if pem and not self.trusts(pem):
-            raise Unauthorized("the certificate of this connection has expired, or its CA was removed from the bundle")
+            raise Unauthorized("this connection's certificate has expired, or its CA was removed from the bundle")
 
     def trusts(self, pem: bytes) -> bool:
-        """Return whether a certificate (with its chain) is valid now and from a CA in the bundle."""
+        """Return whether a certificate chain is currently valid and issued by a CA in the bundle."""
         now_s = self._clock()
         end_s = self._trusted_until_s.get(pem)
         if end_s is None:
@@ -127,7 +128,7 @@ class NodeTls:
     # --- rotation ---------------------------------------------------------------------------------------------------
 
     async def run(self) -> None:
-        """Check the files regularly, and warn before the certificate expires, until cancelled."""
+        """Poll the files and warn about upcoming certificate expiry until canceled."""
         while True:
             await self._check_files()
             self._log_expiry()
@@ -137,16 +138,16 @@ class NodeTls:
             self._reconfigured.clear()
 
     async def reload(self) -> None:
-        """Read the files now, also if they have not changed."""
+        """Reload the files immediately, even if they have not changed."""
         self._warned_s = float("-inf")
         await self._check_files(requested=True)
-        self._reconfigured.set()  # the interval of the checks may have changed
+        self._reconfigured.set()  # the polling interval may have changed
 
     async def _check_files(self, *, requested: bool = False) -> None:
-        """Read the files, and use them if they are valid.
+        """Read the files and apply them if they are valid.
 
-        The files may be in the middle of a replacement, so an error is logged only if the next check finds it again, or
-        if ``requested``.
+        Because the files may be only partly replaced, an error is logged only if it persists until the next check or if
+        ``requested`` is set.
         """
         async with self._check_lock:
             try:
@@ -158,13 +159,13 @@ class NodeTls:
                     return
                 if requested or exc.faults == self._faults:
                     for fault in exc.faults:
-                        self._log.error("certificate_refused", f"{fault}; the node keeps its former certificate")
-                    text = "its new TLS files were refused, so the former certificate and CAs still apply"
-                    self.problem = refused_files(
+                        self._log.error("certificate_refused", f"{fault}; keeping the previous certificate")
+                    text = "the new TLS files were rejected, so the previous certificate and CAs are still in use"
+                    self.problem = rejected_files(
                         Reason.CERTIFICATE_REFUSED,
                         text,
                         node=self._live.config.node,
-                        errors=f"certificate refused: {exc.faults[0]}",
+                        errors=f"certificate rejected: {exc.faults[0]}",
                     )
                 self._faults = exc.faults
                 return
@@ -174,7 +175,7 @@ class NodeTls:
                 self._use(identity)
 
     def problems(self) -> Iterator[Problem]:
-        """Yield a problem for refused files, and one for a certificate that expires within tls.notice_days."""
+        """Yield problems for rejected files and for a certificate that expires within tls.notice_days."""
         if self.problem is not None:
             yield self.problem
         if expiry_notice(self.identity.expires_s - self._clock(), self._config) is not None:
@@ -184,7 +185,7 @@ class NodeTls:
         return certificates.load(_files(self._config), name=self._live.config.node, now_s=self._clock())
 
     def _is_unchanged(self) -> bool:
-        """Return whether the files still contain what the node uses."""
+        """Return whether the files on disk match the credentials in use."""
         files = _files(self._config)
         with suppress(OSError):
             contents = [Path(path).read_bytes() for path in (files.certificate, files.key, files.ca)]
@@ -192,9 +193,9 @@ class NodeTls:
         return False
 
     def _use(self, identity: Identity) -> None:
-        """Put new files into use. Callers' certificates must then be verified again, with the new CAs.
+        """Switch to new credentials and force client certificates to be reverified against the new CAs.
 
-        If a CA is gone, ``on_ca_removed`` lets daemon/node.py end the connections that relied on it.
+        If a CA was removed, ``on_ca_removed`` notifies daemon/node.py, which closes the connections that relied on it.
         """
         former = self.identity
         self.identity = identity
@@ -229,7 +230,7 @@ class NodeTls:
 
 
 def expiry_notice(left_s: float, config: TlsConfig) -> ExpiryNotice | None:
-    """Return how to log that a certificate expires in ``left_s``; None if it is too early for that."""
+    """Return how to log a certificate that expires in ``left_s`` seconds, or None if no notice is due yet."""
     if left_s <= 0:
         return ExpiryNotice("error", EXPIRED_EVERY_S)
     if left_s <= config.warn_days * DAY_S:
@@ -240,9 +241,9 @@ def expiry_notice(left_s: float, config: TlsConfig) -> ExpiryNotice | None:
 
 
 def node_names(context: Context) -> frozenset[str]:
-    """Return the DNS names (SAN) of the caller's certificate; none without one, or if it is only valid for clients.
+    """Return the DNS names (SANs) in the caller's certificate, or an empty set if it is absent or client-only.
 
-    They show whether a caller really is the node that its request names.
+    The names are used to verify that a caller is the node it claims to be.
     """
     return certificates.names_in(peer_pem(context.auth_context()), of_server=True)
 

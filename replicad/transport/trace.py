@@ -1,10 +1,10 @@
-"""What a call tells the audit about itself: who has asked from where, for what, and which records it got.
+"""Per-RPC audit traces: who made a request, from where, with which filter, and which records were returned.
 
-Each call has a *trace*. The gate counts the call with it, so no handler can forget that. Handlers add the question and
-the offsets. They do so before the response is sent, so a caller hides nothing by hanging up.
+The gate counts every RPC through its trace, so handlers cannot forget to. Handlers add the filter and the offsets
+before sending a response, so a caller cannot hide a read by disconnecting.
 
-A call that a worker passes on is counted by the master. Only the worker's own forwarder takes it out of the worker's
-count; nothing that a caller sends can.
+A forwarded RPC is counted by the master. Only the worker's forwarder can exclude an RPC from the worker's counts;
+nothing that the caller sends has this effect.
 """
 
 from __future__ import annotations
@@ -24,26 +24,26 @@ from replicad.wire.filters import ALL_RECORDS, Filter
 from replicad.wire.json_text import to_json
 from replicad.wire.rpcs import CLIENT_METADATA
 
-#: The key of the metadata in which a worker names the address of its caller. It counts only with a node's certificate.
+#: The metadata key in which a worker passes on the caller's address. It is trusted only with a node certificate.
 FROM_METADATA = "replicad-from"
 
-#: The largest filter, as JSON, that fits into a read record. A query of 4096 non-ASCII characters takes 24 KiB.
+#: The maximum JSON size of a filter in a read record. A query of 4096 non-ASCII characters takes 24 KiB.
 FILTER_BYTES = 25 << 10
 ID_BYTES = 256  # a longer ID is recorded as part of the filter
 
-_ADDRESS = re.compile(r"[\w.:%/\[\]-]{1,64}", re.ASCII)  # loose: it only keeps long or odd texts out of the log
+_ADDRESS = re.compile(r"[\w.:%/\[\]-]{1,64}", re.ASCII)  # permissive; only keeps long or odd strings out of the log
 
 
 class Origin(NamedTuple):
-    """Where a call comes from."""
+    """The network origin of an RPC."""
 
-    address: str  # of the caller, as a node has seen it
-    via: str = ""  # the worker that has forwarded the call
-    client: str = ""  # the address for which the caller claims to ask, as a gateway does
+    address: str  # the caller's address as seen by a node
+    via: str = ""  # the worker that forwarded the RPC
+    client: str = ""  # the address on whose behalf the caller, such as a gateway, claims to act
 
 
 class Activity(NamedTuple):
-    """What a call adds to the counts at one moment. docs/understand/formats.md describes the numbers."""
+    """An increment to the audit counters, reported by one RPC. See docs/understand/formats.md for the fields."""
 
     method: str
     origin: Origin
@@ -54,8 +54,8 @@ class Activity(NamedTuple):
     failed: int = 0
     refused: int = 0
     records: int = 0
-    offsets: Iterable[range] = ()  # can be read only once
-    only_system: bool = True  # replicad has written all these records itself
+    offsets: Iterable[range] = ()  # can be iterated only once
+    only_system: bool = True  # all of these records are system records
     searched: range = range(0)
     inspected: range = range(0)
     conflicts: int = 0
@@ -63,13 +63,13 @@ class Activity(NamedTuple):
 
 
 def filter_json(match: Filter, count_by: Sequence[str], *, with_id: bool = False) -> str:
-    """Return a filter as it is recorded. Times and short IDs are left out, because an entry collects them."""
+    """Serialize a filter for a read record, omitting times and short IDs, which entries aggregate separately."""
     parts = {
         "id": match.id if with_id or len(to_json(match.id)) > ID_BYTES else "",
         "query": match.query,
         "text": match.texts,
         "author": match.author,
-        # As values. As keys, a caller could give the record more fields than a query can read.
+        # Store headers as values. As keys, they would let a caller create more fields than a query can read.
         "headers": [f"{key}={value}" for key, value in sorted(match.headers.items())],
         "streams": match.streams.patterns,
         "count_by": count_by,
@@ -86,45 +86,45 @@ def spanning(first: range, second: range) -> range:
 
 
 class Traces:
-    """What the traces of all calls share."""
+    """State shared by all traces."""
 
     def __init__(self, live: LiveConfig) -> None:
         self._live = live
-        #: Gets each activity, and neither waits nor fails. None while reads are not recorded.
+        #: Called for each activity; must not block or raise. None while read auditing is disabled.
         self.on_activity: Callable[[Principal, Activity], None] | None = None
 
     def node_of(self, certificate: bytes) -> str:
-        """Return the node of this cluster that has the certificate; "" if none has."""
+        """Return the name of the cluster node that the certificate identifies, or "" if there is none."""
         names = names_in(certificate, of_server=True)
         return next((node.name for node in self._live.config.nodes if node.name in names), "")
 
 
 class Trace:
-    """Reports the activities of one call. The first of them counts the call itself."""
+    """Reports the activities of one RPC. The RPC itself is counted in the first report."""
 
     def __init__(self, traces: Traces, caller: Caller, context: Context, *, method: str, is_read: bool) -> None:
-        """Without ``is_read``, the call is reported only if it is refused."""
+        """Unless ``is_read`` is set, the RPC is reported only if it is denied."""
         self._traces = traces
         self._caller = caller
         self._context = context
-        self._peer = context.peer()  # gRPC need not know it once the caller has hung up
+        self._peer = context.peer()  # may be unavailable after the caller disconnects
         self._method = method
         self._is_read = is_read
         self._filter = ALL_RECORDS
         self._count_by: Sequence[str] = ()
         self._searched = range(0)  # since the last report
-        self._inspected = range(0)  # likewise
+        self._inspected = range(0)  # since the last report
         self._origin: Origin | None = None
         self._is_counted = False
         self.is_forwarded = False
 
     # --- for handlers ---------------------------------------------------------------------------------------------
 
-    def asked(self, match: Filter, *, count_by: Sequence[str] = ()) -> None:
-        """Note the question. Do so first, so that a refused or failed call has it too.
+    def set_filter(self, match: Filter, *, count_by: Sequence[str] = ()) -> None:
+        """Record the request's filter. Call this first, so that denied and failed RPCs also include it.
 
         Raises:
-            BadRequest: Reads are recorded, and the filter is too large to record in full.
+            BadRequest: Read auditing is enabled and the filter is too large to record in full.
         """
         self._filter = match
         self._count_by = count_by
@@ -138,15 +138,15 @@ class Trace:
             )
 
     def searches(self, offsets: range) -> None:
-        """Note the offsets that the question is about, before the search.
+        """Record the offset range that is about to be searched.
 
-        A caller can test guesses of these records without getting one: by an empty answer, the end of a page, a note,
-        an error, or the time that it waits.
+        A caller can test guesses about these records without receiving any of them, by observing an empty result, a
+        page boundary, a hint, an error or the response time.
         """
         self._searched = spanning(self._searched, offsets)
 
     def inspects(self, offsets: range) -> None:
-        """Note the offsets from which the explanation can reveal field names and value types."""
+        """Record the offsets from which the explanation can reveal field names and value types."""
         self._inspected = spanning(self._inspected, offsets)
 
     def compared(self, comparisons: Sequence[Comparison]) -> None:
@@ -164,18 +164,20 @@ class Trace:
             self._report(activity)
 
     def returned(self, records: int, offsets: Iterable[range], *, only_system: bool) -> None:
-        """Report the records that the next response has, or is about.
+        """Report the records that the next response contains or refers to.
 
         Args:
-            records: Their number.
-            offsets: Ascending ranges that cover them, in any order. A generator costs nothing while the audit is off.
-            only_system: Whether all are replicad's own. Such a read must cause no record: that would be read in turn.
+            records: The number of records.
+            offsets: Ascending ranges that cover the records, in any order. Pass a generator to avoid the cost when
+                auditing is disabled.
+            only_system: Whether all are system records. Reading only those must not produce a read record, which would
+                then be read in turn.
         """
         if records and self._is_wanted:
             self._report(self._activity()._replace(records=records, offsets=offsets, only_system=only_system))
 
-    def refused_messages(self, ids: Sequence[str]) -> None:
-        """Report messages that get 403 while their call goes on."""
+    def denied_messages(self, ids: Sequence[str]) -> None:
+        """Report messages that are denied with 403 without failing the whole RPC."""
         if self._is_wanted:
             self._report(self._activity()._replace(refused=len(ids), ids=ids))
 
@@ -185,16 +187,16 @@ class Trace:
         pass
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
-        self.ended(error if isinstance(error, Exception) else None)  # a cancellation is no Exception
+        self.ended(error if isinstance(error, Exception) else None)  # cancellation does not derive from Exception
 
     def count(self) -> None:
-        """Count a read if it is new, and report what it has searched since the last report."""
+        """Count a read if it has not been counted yet, and report the offsets searched since the last report."""
         has_news = not self._is_counted or self._searched or self._inspected
         if self._is_read and has_news and self._is_wanted:
             self._report(self._activity())
 
     def ended(self, error: Exception | None) -> None:
-        """Report the end of the call. ``error`` is None also if the caller has hung up."""
+        """Report that the RPC has finished. ``error`` is None on success or if the caller disconnected."""
         if not self._is_wanted:
             return
         if error is None:
@@ -205,7 +207,7 @@ class Trace:
             self._report(self._activity()._replace(failed=1))
 
     def metadata(self) -> tuple[tuple[str, str], ...]:
-        """Return the metadata that tells the master where a forwarded call comes from."""
+        """Return the metadata that identifies a forwarded RPC's origin to the master."""
         origin = self._find_origin()
         if origin.client:
             return (FROM_METADATA, origin.address), (CLIENT_METADATA, origin.client)
@@ -216,7 +218,7 @@ class Trace:
         return self._traces.on_activity is not None and not self.is_forwarded
 
     def _activity(self) -> Activity:
-        """Return an activity of this call, without any result."""
+        """Return an activity for this RPC with no results filled in."""
         if self._origin is None:
             self._origin = self._find_origin()
         ids = [self._filter.id] if self._filter.id else []
@@ -242,7 +244,7 @@ class Trace:
     def _find_origin(self) -> Origin:
         metadata = dict(self._context.invocation_metadata() or ())
         address = ip_of(self._peer)
-        # Without TLS, a node looks like any other caller. But then all of them are on this host.
+        # Without TLS, nodes are indistinguishable from other callers, but all callers are then local anyway.
         via = self._traces.node_of(self._caller.certificate)
         if via:
             address = metadata.get(FROM_METADATA, address)

@@ -189,7 +189,7 @@ class Filter(_message.Message):
     def __init__(self, id: _Optional[str] = ..., author: _Optional[str] = ..., headers: _Optional[_Mapping[str, str]] = ..., since: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., include_system: _Optional[bool] = ..., text: _Optional[_Iterable[str]] = ..., query: _Optional[str] = ..., clock: _Optional[_Union[Clock, str]] = ..., streams: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class Explanation(_message.Message):
-    __slots__ = ("query", "clock", "fields", "unknown_fields", "has_undated", "has_words", "event_time_fields", "notes", "uses_event_time", "has_exact_values", "has_arrival_range", "streams")
+    __slots__ = ("query", "clock", "fields", "unknown_fields", "has_undated", "has_words", "event_time_fields", "notes", "uses_event_time", "has_exact_values", "has_arrival_range", "streams", "hints")
     QUERY_FIELD_NUMBER: _ClassVar[int]
     CLOCK_FIELD_NUMBER: _ClassVar[int]
     FIELDS_FIELD_NUMBER: _ClassVar[int]
@@ -202,6 +202,7 @@ class Explanation(_message.Message):
     HAS_EXACT_VALUES_FIELD_NUMBER: _ClassVar[int]
     HAS_ARRIVAL_RANGE_FIELD_NUMBER: _ClassVar[int]
     STREAMS_FIELD_NUMBER: _ClassVar[int]
+    HINTS_FIELD_NUMBER: _ClassVar[int]
     query: str
     clock: Clock
     fields: _containers.RepeatedScalarFieldContainer[str]
@@ -214,7 +215,25 @@ class Explanation(_message.Message):
     has_exact_values: bool
     has_arrival_range: bool
     streams: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, query: _Optional[str] = ..., clock: _Optional[_Union[Clock, str]] = ..., fields: _Optional[_Iterable[str]] = ..., unknown_fields: _Optional[_Iterable[_Union[UnknownField, _Mapping]]] = ..., has_undated: _Optional[bool] = ..., has_words: _Optional[bool] = ..., event_time_fields: _Optional[_Iterable[str]] = ..., notes: _Optional[_Iterable[str]] = ..., uses_event_time: _Optional[bool] = ..., has_exact_values: _Optional[bool] = ..., has_arrival_range: _Optional[bool] = ..., streams: _Optional[_Iterable[str]] = ...) -> None: ...
+    hints: _containers.RepeatedCompositeFieldContainer[Hint]
+    def __init__(self, query: _Optional[str] = ..., clock: _Optional[_Union[Clock, str]] = ..., fields: _Optional[_Iterable[str]] = ..., unknown_fields: _Optional[_Iterable[_Union[UnknownField, _Mapping]]] = ..., has_undated: _Optional[bool] = ..., has_words: _Optional[bool] = ..., event_time_fields: _Optional[_Iterable[str]] = ..., notes: _Optional[_Iterable[str]] = ..., uses_event_time: _Optional[bool] = ..., has_exact_values: _Optional[bool] = ..., has_arrival_range: _Optional[bool] = ..., streams: _Optional[_Iterable[str]] = ..., hints: _Optional[_Iterable[_Union[Hint, _Mapping]]] = ...) -> None: ...
+
+class Hint(_message.Message):
+    __slots__ = ("code", "text", "values")
+    class ValuesEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
+    CODE_FIELD_NUMBER: _ClassVar[int]
+    TEXT_FIELD_NUMBER: _ClassVar[int]
+    VALUES_FIELD_NUMBER: _ClassVar[int]
+    code: str
+    text: str
+    values: _containers.ScalarMap[str, str]
+    def __init__(self, code: _Optional[str] = ..., text: _Optional[str] = ..., values: _Optional[_Mapping[str, str]] = ...) -> None: ...
 
 class UnknownField(_message.Message):
     __slots__ = ("name", "similar", "searched_records", "is_object")

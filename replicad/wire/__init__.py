@@ -1,4 +1,4 @@
-"""Protobuf encoding and decoding. The generated code is in ``v1``; see proto/ for its sources.
+"""Protobuf encoding and decoding. The code in ``v1`` is generated from proto/.
 
-Decoders check all that comes from outside and return our own types.
+Decoders validate all external input and return replicad's own types.
 """

@@ -1,8 +1,6 @@
-"""Consumers as clients get them, and the requests that change them.
+"""The client-side consumer type, and helpers for building consumer requests.
 
-A consumer is a reader's name with its position, which the cluster keeps in the log, as position records. To commit is
-to move that position. A place is a position as a user gives it: "start", "end", an offset or a time. Retention, which
-drops old records, can wait for consumers such as the archiver.
+A ``Place`` is a position as specified by the user: "start", "end", an offset or a time.
 """
 
 from __future__ import annotations
@@ -24,28 +22,30 @@ Place = str | int | datetime
 
 
 class Consumer(NamedTuple):
-    """A name with a position in the log.
+    """A named reader and its position in the log.
 
     Attributes:
-        name: Its unique name.
+        name: The consumer's unique name.
         position: The offset of the next record to process.
-        lag: The number of committed records from the first one that waits. Position records do not wait.
-        lag_ms: The age of the first record that waits; 0 without one.
-        warn_after_ms: With a larger ``lag_ms``, the status of the cluster is a warning.
-        owner: The principal that may commit; "" if only admins may.
-        note: The note of the last commit.
+        lag: The number of committed records from the first pending record on. Position records are never pending.
+        lag_ms: The age of the first pending record, or 0 if there is none.
+        warn_after_ms: The cluster status reports a warning if ``lag_ms`` exceeds this threshold.
+        owner: The principal allowed to commit, or "" if only admins may.
+        note: The note attached to the last commit.
         version: The value to pass to the next commit.
         action: The last change: "add", "commit", "reset", "change" or "remove".
-        origin: The name that the log had in checkpoints when the position was set.
+        origin: The log's origin at the time the position was set.
         commit_size: The number of committed records in the log.
-        released: The archiver has found the kept records below this offset intact. None without an archiver.
-        release_age_ms: How long ago the archiver has stated that.
-        fault: A break in the archive that the archiver cannot mend, as text.
-        plain: It is no archive: retention follows its position.
-        given_up: An admin lets retention drop the records below this offset without this consumer.
-        begin: The oldest offset that all nodes keep.
-        expired: The records below this offset have expired, and wait for no other consumer's position.
-        limited: A token with streams has committed, so retention does not follow the position until an admin resets it.
+        released: The deletion approval: the archiver found the retained records below this offset intact in the
+            archive. None if no archiver has used this consumer.
+        release_age_ms: The age of the deletion approval.
+        fault: A description of an archive fault that the archiver cannot repair.
+        plain: Whether the consumer is declared not to be an archiver, so that retention follows its position.
+        given_up: The offset below which an admin has allowed deletion without waiting for this consumer.
+        begin: The oldest offset that all nodes retain.
+        expired: The offset below which records have expired and are not held back by another consumer's position.
+        limited: Whether a stream-limited token has committed. If so, retention does not follow the position until an
+            admin resets it.
     """
 
     name: str
@@ -70,12 +70,12 @@ class Consumer(NamedTuple):
 
     @property
     def is_late(self) -> bool:
-        """Whether a record has waited for longer than ``warn_after_ms``."""
+        """Whether a record has been pending for longer than ``warn_after_ms``."""
         return self.lag_ms > self.warn_after_ms
 
 
 def consumer_of(message: pb.Consumer) -> Consumer:
-    """Return the consumer of a response."""
+    """Convert a protobuf message to a Consumer."""
     fields: dict[str, Any] = {name: getattr(message, name) for name in Consumer._fields}
     if not message.HasField("released"):
         fields["released"] = None
@@ -83,16 +83,17 @@ def consumer_of(message: pb.Consumer) -> Consumer:
 
 
 def checked_name(name: str) -> str:
-    """Return the name of a consumer if it is valid. Raises BadRequest."""
+    """Validate and return a consumer name. Raises BadRequest."""
     if not (isinstance(name, str) and NAME.fullmatch(name)):
         raise BadRequest(
-            f"{str(name)[:70]!r} is not the name of a consumer; use 1 to 64 of a-z 0-9 . _ -, a letter or digit first"
+            f"invalid consumer name {str(name)[:70]!r}; use 1 to 64 characters from a-z 0-9 . _ -, starting with a"
+            " letter or digit"
         )
     return name
 
 
 def place_of(place: Place) -> pb.Place:
-    """Return "start", "end", an offset or a time for a request. Digits alone are an offset. Raises BadRequest."""
+    """Encode "start", "end", an offset or a time. A string of digits is an offset. Raises BadRequest."""
     if place == "start":
         return pb.Place(start=True)
     if place == "end":
@@ -102,16 +103,16 @@ def place_of(place: Place) -> pb.Place:
     if isinstance(place, datetime):
         return pb.Place(time=Filter.of(since=place).encode().since)
     if type(place) is not int or not 0 <= place <= MAX_INT64:
-        raise BadRequest(f"{place!r} is not a position; give start, end, an offset or a datetime")
+        raise BadRequest(f"{place!r} is not a position; specify start, end, an offset or a datetime")
     return pb.Place(offset=place)
 
 
 def _offset_or_time(text: str) -> int | datetime:
-    """Return the position that a text from the command line or a URL stands for. Raises BadRequest."""
+    """Parse a position from a command-line argument or URL. Raises BadRequest."""
     if re.fullmatch("[0-9]{1,19}", text):  # the largest offset has 19 digits
         return int(text)
     try:
         return parse_filter_time(text, now=datetime.now(UTC))
     except ValueError as exc:
-        remedy = "write start, end, an offset, or a time such as 2027-01-31 or 7d"
+        remedy = "specify start, end, an offset, or a time such as 2027-01-31 or 7d"
         raise BadRequest(f"{text[:32]!r} is not a position; {remedy}") from exc

@@ -1,7 +1,7 @@
 """Encode and decode service errors, as an ErrorDetail message or in the ``grpc-status-details-bin`` trailer.
 
-A failed call has a gRPC status for any client, and a trailer from which our client raises the very same error. Both say
-whether a posted message was "applied", which means that it is in the log.
+A failed RPC carries a gRPC status that any client understands, and a trailer from which our client reconstructs the
+original exception. Both indicate whether a post was applied, that is, appended to the log.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ from replicad.v1 import log_pb2 as pb
 from replicad.wire.v1 import raw_pb2
 
 STATUS_TRAILER = "grpc-status-details-bin"
-#: The longest error message. Trailers contain it three times, encoded in up to three times its length, and gRPC drops
-#: trailers of more than 8 KiB.
+#: The maximum size of an error message. The trailers contain three copies, encoding can triple the length, and gRPC
+#: drops trailers larger than 8 KiB.
 TEXT_BYTES = 1000
 
 _DETAIL_TYPE_URL = f"type.googleapis.com/{pb.ErrorDetail.DESCRIPTOR.full_name}"
@@ -36,7 +36,7 @@ _APPLIED_BY_NUMBER = {number: applied for applied, number in _APPLIED_NUMBERS.it
 
 
 class CallFailure(NamedTuple):
-    """The end of a failed call: its gRPC status, and the value of its STATUS_TRAILER."""
+    """The gRPC status and STATUS_TRAILER value of a failed RPC."""
 
     code: StatusCode
     text: str
@@ -44,8 +44,8 @@ class CallFailure(NamedTuple):
 
 
 def error_to_detail(error: ServiceError) -> pb.ErrorDetail:
-    """Encode an error so that the receiver can raise the same one."""
-    retry_after_ms = math.ceil((error.retry_after_s or 0) * 1000)  # rounded up: an early retry is refused again
+    """Encode an error so that the receiver can reconstruct it."""
+    retry_after_ms = math.ceil((error.retry_after_s or 0) * 1000)  # round up, or the retry would be rejected too
     return pb.ErrorDetail(
         code=error.code,
         name=error.name,
@@ -61,9 +61,10 @@ def error_to_detail(error: ServiceError) -> pb.ErrorDetail:
 
 
 def error_from_detail(detail: pb.ErrorDetail) -> ServiceError:
-    """Return the error that the detail describes.
+    """Reconstruct an error from its ErrorDetail.
 
-    A name that this release does not know becomes an InternalError that quotes it. ``applied`` is always the sender's.
+    An unrecognized error name becomes an InternalError whose message includes that name. The sender's ``applied`` value
+    is always preserved.
     """
     kind = SERVICE_ERRORS.get(detail.name)
     message = detail.message
@@ -94,7 +95,7 @@ def error_from_trailer(trailer: bytes) -> ServiceError | None:
 
 
 def error_of_call(failed: AioRpcError) -> ServiceError | None:
-    """Return the error that a node has ended the call with, or None if the status is gRPC's own."""
+    """Return the error sent by the node, or None if gRPC itself generated the status."""
     for key, value in failed.trailing_metadata() or ():
         if key == STATUS_TRAILER and isinstance(value, bytes):
             return error_from_trailer(value)
@@ -102,15 +103,15 @@ def error_of_call(failed: AioRpcError) -> ServiceError | None:
 
 
 def failure(error: ServiceError) -> CallFailure:
-    """Return how a call of an internal service ends with this error."""
+    """Encode an error for an internal RPC."""
     return _failure(StatusCode[error.grpc_status], error_to_detail(error))
 
 
 def post_failure(error: ServiceError) -> CallFailure:
-    """Return how the public Post or PostStream ends with this error: its status alone says whether it was applied.
+    """Encode an error for the public Post or PostStream, so that the status alone shows whether the post was applied.
 
-    gRPC libraries generate UNAVAILABLE and RESOURCE_EXHAUSTED themselves, also after a request has arrived
-    (https://grpc.io/docs/guides/status-codes/). So these never mean "not applied" here.
+    gRPC libraries can generate UNAVAILABLE and RESOURCE_EXHAUSTED even after a request has been delivered
+    (https://grpc.io/docs/guides/status-codes/), so those codes are never used to mean "not applied".
     """
     code = StatusCode[error.grpc_status]
     if error.applied is Applied.UNKNOWN:
@@ -121,21 +122,21 @@ def post_failure(error: ServiceError) -> CallFailure:
 
 
 def interrupted_posts_failure(error: ServiceError) -> CallFailure:
-    """Return how a public PostStream ends that the node interrupts: its unanswered requests may be applied."""
-    return post_failure(OutcomeUnknown(f"the node ended the stream: {error.message}"))
+    """Encode the error for a public PostStream that the node interrupts. Pending requests may have been applied."""
+    return post_failure(OutcomeUnknown(f"the node closed the stream: {error.message}"))
 
 
 def query_failure(error: ServiceError) -> CallFailure:
-    """Return how any other public method ends with this error."""
+    """Encode an error for a public RPC other than a post."""
     detail = error_to_detail(error)
     detail.applied = pb.APPLIED_UNSPECIFIED
-    # OutcomeUnknown comes from a worker that has lost the master's answer. The caller can simply ask again.
+    # OutcomeUnknown means that a forwarding worker lost the master's response. The caller can simply retry.
     code = StatusCode.UNAVAILABLE if isinstance(error, OutcomeUnknown) else StatusCode[error.grpc_status]
     return _failure(code, detail)
 
 
 def _failure(code: StatusCode, detail: pb.ErrorDetail) -> CallFailure:
-    """Wrap the detail in a google.rpc.Status, gRPC's standard form for the details of an error."""
+    """Wrap the detail in a google.rpc.Status, the standard container for gRPC error details."""
     packed = Any()
     packed.Pack(detail)
     number, _name = code.value
@@ -144,9 +145,9 @@ def _failure(code: StatusCode, detail: pb.ErrorDetail) -> CallFailure:
 
 
 def _shorten(text: str) -> str:
-    """Return at most TEXT_BYTES of the text. Escape what UTF-8 cannot encode (lone surrogates, as in file names)."""
+    """Truncate the text to TEXT_BYTES and escape lone surrogates, which can occur in file names."""
     encoded = text.encode("utf-8", "backslashreplace")
     if len(encoded) > TEXT_BYTES:
         ellipsis = b" ..."
         encoded = encoded[: TEXT_BYTES - len(ellipsis)] + ellipsis
-    return encoded.decode(errors="ignore")  # the cut may be inside a character
+    return encoded.decode(errors="ignore")  # truncation may have split a character

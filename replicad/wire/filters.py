@@ -1,6 +1,7 @@
-"""The filter of a read. Nodes, the gateway, the library and the command line all use this one.
+"""The read filter shared by nodes, the gateway, the client library and the CLI.
 
-Only a node applies it: :mod:`replicad.query.filters` makes a tree of conditions of it.
+Only nodes evaluate filters, after :mod:`replicad.query.filters` has compiled them into a condition tree. Code that
+builds a filter from external input must also validate its ``texts`` with :func:`replicad.query.words.check_texts`.
 """
 
 from __future__ import annotations
@@ -17,13 +18,7 @@ from replicad.errors import BadRequest
 from replicad.log.limits import MAX_INT64
 from replicad.log.record import MAX_HEADERS
 from replicad.log.streams import ALL_STREAMS, Streams, id_in_stream
-from replicad.log.words import is_unspaced, words_in
 from replicad.v1 import log_pb2 as pb
-
-# Each word of a filter costs a look-up in the index, and time for each record.
-MAX_TEXTS = 16
-MAX_TEXT_CHARS = 1024  # of each text
-MAX_TEXT_WORDS = 32  # of each text
 
 CLOCK_NUMBERS = {"arrival": pb.CLOCK_ARRIVAL, "event": pb.CLOCK_EVENT}
 CLOCKS = {pb.CLOCK_UNSPECIFIED: "arrival"} | {number: name for name, number in CLOCK_NUMBERS.items()}
@@ -33,10 +28,10 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 @dataclass(frozen=True, slots=True)
 class Filter:
-    """The conditions that a record must all meet. The defaults match every record. Times are ms since 1970.
+    """Conditions that a record must satisfy. The defaults match every record. Times are Unix milliseconds.
 
-    An event from a source, such as a log shipper, is stored with the id ``KEY~...``. ``id`` also matches the records
-    with that key, but a node leaves them out if it has the exact id. System records are those that replicad writes.
+    Events from sources such as log shippers are stored with IDs of the form ``KEY~...``. ``id`` also matches records
+    with that key, unless the node finds a record with the exact ID. System records are written by replicad itself.
     """
 
     id: str = ""
@@ -65,20 +60,20 @@ class Filter:
         clock: str = "arrival",
         include_system: bool = True,
     ) -> Self:
-        """Return the filter for a caller's arguments. A single stream is put before ``id``. Raises BadRequest."""
+        """Build a filter from user arguments. With a single stream, ``id`` is prefixed with it. Raises BadRequest."""
         for name, value in (("query", query), ("id", id), ("author", author)):
             if value == "":  # probably an unset variable; it would match all records
-                raise BadRequest(f"the filter {name} is empty; give a value, or omit it")
+                raise BadRequest(f"the {name} filter is empty; specify a value or omit the filter")
         if clock not in CLOCKS.values():
-            raise BadRequest(f"clock is {clock!r}; give arrival or event")
+            raise BadRequest(f"clock must be arrival or event, not {clock!r}")
         if not isinstance(include_system, bool):
-            raise BadRequest(f"include_system is {include_system!r}; give True or False")
+            raise BadRequest(f"include_system must be True or False, not {include_system!r}")
         now = datetime.now(UTC)
         since = _time_of("since", since, now=now)
         until = _time_of("until", until, now=now)
-        if since and until and since > until:  # as with "since 1h, until 2h"; it would match no record
+        if since and until and since > until:  # for example "since 1h, until 2h", which can never match
             raise BadRequest(f"since ({since.isoformat()}) is later than until ({until.isoformat()}); swap them")
-        # The way through a message lets protobuf check the types, and applies the same rules as a node.
+        # Round-trip through protobuf to check the types and apply the same validation as a node.
         texts = [text] if isinstance(text, str) else text
         try:
             message = pb.Filter(
@@ -95,22 +90,21 @@ class Filter:
             )
         except (TypeError, ValueError, AttributeError) as exc:
             raise BadRequest(
-                "a filter is invalid; query, stream, id, author and text must be text, headers a dict of texts"
+                "invalid filter: query, stream, id, author and text must be strings, and headers a dict of strings"
             ) from exc
-        if stream is not None and not message.streams:  # it would match the records of all streams
-            raise BadRequest("the filter stream is empty; give a value, or omit it")
+        if stream is not None and not message.streams:  # an empty list would match all streams
+            raise BadRequest("the stream filter is empty; specify a value or omit the filter")
         if message.id:
             message.id = id_in_stream(message.id, stream=_streams_of(message).only_name)
         return cls.decode(message)
 
     @classmethod
     def decode(cls, message: pb.Filter) -> Self:
-        """Return the filter of a request. Raises BadRequest."""
+        """Decode and validate a request's filter. Raises BadRequest."""
         if len(message.headers) > MAX_HEADERS:
-            raise BadRequest(f"filter.headers: a record has at most {MAX_HEADERS} headers; pass fewer")
+            raise BadRequest(f"filter.headers: too many headers; a record can have at most {MAX_HEADERS}")
         if message.clock not in CLOCKS:
-            raise BadRequest(f"filter.clock: {message.clock} is unknown; use a value of the enum Clock")
-        _check_texts(message.text)
+            raise BadRequest(f"filter.clock: unknown value {message.clock}; use a value from the Clock enum")
         return cls(
             id=message.id,
             author=message.author,
@@ -125,7 +119,7 @@ class Filter:
         )
 
     def encode(self) -> pb.Filter:
-        """Return the filter for a request."""
+        """Encode the filter for a request."""
         message = pb.Filter(
             id=self.id, author=self.author, headers=self.headers, text=self.texts, include_system=self.include_system
         )
@@ -140,7 +134,7 @@ class Filter:
 
     @property
     def has_times(self) -> bool:
-        """Whether the filter has a ``since`` or an ``until``."""
+        """Whether ``since`` or ``until`` is set."""
         return (self.since_ms, self.until_ms) != (0, MAX_INT64)
 
 
@@ -151,43 +145,28 @@ def _streams_of(message: pb.Filter) -> Streams:
     try:
         return Streams.of(message.streams)
     except ValueError as exc:
-        raise BadRequest(f"the filter stream: {exc}") from exc
-
-
-def _check_texts(texts: Sequence[str]) -> None:
-    """Raise BadRequest if the texts exceed a limit, or if one has no word to search for."""
-    if len(texts) > MAX_TEXTS:
-        raise BadRequest(f"the filter has {len(texts)} texts; give at most {MAX_TEXTS}")
-    for text in texts:
-        words = words_in(text[:MAX_TEXT_CHARS])
-        spaced_words = [word for word in words if not is_unspaced(word)]
-        if len(text) > MAX_TEXT_CHARS or len(spaced_words) > MAX_TEXT_WORDS:
-            raise BadRequest(
-                f"text {text[:32]!r} is too long; give at most {MAX_TEXT_WORDS} words and {MAX_TEXT_CHARS} characters"
-            )
-        if not words:
-            raise BadRequest(f"text {text[:32]!r} has no word; give letters or digits")
+        raise BadRequest(f"invalid stream filter: {exc}") from exc
 
 
 def timestamp_of(time_ms: int) -> Timestamp:
-    """Return ms since 1970 as a protobuf time."""
+    """Convert Unix milliseconds to a protobuf Timestamp."""
     return Timestamp(seconds=time_ms // 1000, nanos=time_ms % 1000 * 1_000_000)
 
 
 def _time_of(name: str, time: datetime | str | None, *, now: datetime) -> datetime | None:
-    """Return the argument ``name`` as a time with a zone. A text such as "1h" counts back from ``now``."""
+    """Convert the ``name`` argument to an aware datetime. A duration such as "1h" counts back from ``now``."""
     if isinstance(time, str):
         try:
             return parse_filter_time(time, now=now)
         except ValueError as exc:
-            raise BadRequest(f"{name} is {time!r}; {exc}") from exc
+            raise BadRequest(f"invalid {name} value {time!r}: {exc}") from exc
     if time is not None and (not isinstance(time, datetime) or time.utcoffset() is None):
-        raise BadRequest(f"{name} is {time!r}; give a datetime with a time zone, such as datetime.now(UTC)")
+        raise BadRequest(f"{name} must be a datetime with a time zone, such as datetime.now(UTC), not {time!r}")
     return time
 
 
 def _timestamp(time: datetime | None) -> Timestamp | None:
-    """Return the time for a request. None leaves the field unset."""
+    """Convert a datetime to a protobuf Timestamp. None leaves the field unset."""
     if time is None:
         return None
     seconds, rest = divmod(time - _EPOCH, timedelta(seconds=1))
@@ -195,9 +174,9 @@ def _timestamp(time: datetime | None) -> Timestamp | None:
 
 
 def ms_rounded_up(time: Timestamp) -> int:
-    """Return the ms since 1970, from 0 to MAX_INT64.
+    """Convert to Unix milliseconds, clamped to the range 0 to MAX_INT64.
 
-    The time of a record is a whole ms. So a bound that is rounded up keeps ``since <= time < until`` exact.
+    Record timestamps are whole milliseconds, so rounding a bound up keeps ``since <= time < until`` exact.
     """
     time_ms = time.seconds * 1000 + (time.nanos + 999_999) // 1_000_000
     return min(max(0, time_ms), MAX_INT64)

@@ -1,15 +1,11 @@
-"""Encode and decode the frames between nodes: replication.proto <-> :mod:`replicad.core.messages`.
+"""Convert replication frames between replication.proto and :mod:`replicad.core.messages`.
 
-A frame class and its protobuf message have the same field names. Decoders check that a frame is well formed: that it is
-of a known kind, that numbers are in range, and that hashes have the right length. Whether its content is right
-(signature, epoch, offsets, root) is for the core to check. All decoders raise PeerError("malformed").
+Each frame class uses the same field names as its protobuf message. Decoders check only that a frame is well formed (a
+known kind, numbers in range, hashes of the right length) and otherwise raise PeerError("malformed"). Signatures,
+epochs, offsets and roots are validated by the core.
 
-Most frames are copied field by field, by the tables at the top and at the end of this module. Only frames with batches
-and the most frequent ones have code of their own.
-
-A frame here is one message between the master, which accepts posts, and a worker, which copies its log. A batch is a
-run of records that are signed together, and a root is the Merkle hash of a log. A base replaces dropped records: its
-"retain" record says where the log begins, and its "edge" has the hashes from which the tree continues.
+Most frames are copied field by field, driven by the tables at the top and bottom of this module. Only the most frequent
+frames and those that carry batches have dedicated code.
 """
 
 from __future__ import annotations
@@ -47,9 +43,9 @@ from replicad.log.splice import bytes_field, integer_field
 from replicad.log.tree import HASH_BYTES
 from replicad.wire.v1 import replication_pb2 as pb
 
-MAX_NAMES = 64  # in a list of a Ping: more than a cluster has nodes
+MAX_NAMES = 64  # per list in a Ping; exceeds the maximum cluster size
 
-#: The field of the ``kind`` oneof for each frame.
+#: Maps each field of the ``kind`` oneof to its frame class.
 _MASTER_KINDS: dict[str, type[MasterFrame]] = {
     "prepare": Prepare,
     "root_query": RootQuery,
@@ -96,7 +92,7 @@ def decode_master_frame(data: bytes) -> MasterFrame:
 
 def encode_worker_frame(frame: WorkerFrame) -> bytes:
     """Encode a frame from a worker as a WorkerFrame message."""
-    if isinstance(frame, Ack):  # the most frequent one; this is faster than arguments of the constructor
+    if isinstance(frame, Ack):  # the most frequent frame; assignment is faster than constructor arguments
         message = pb.WorkerFrame()
         ack = message.ack
         ack.size = frame.size
@@ -132,9 +128,9 @@ def _kind_and_values(frame: MasterFrame | WorkerFrame) -> dict[str, Any]:
 
 
 def _batch_message(batch: Batch, body: bytes) -> pb.Batch:
-    """Return the batch as a message with this body, which is empty if the caller appends the real one itself."""
+    """Build a Batch message. Pass an empty ``body`` in order to append the real one separately."""
     message = pb.Batch(body=body)
-    # Faster than arguments of the constructor.
+    # Assignment is faster than constructor arguments.
     message.epoch = batch.epoch
     message.first_offset = batch.first_offset
     message.count = batch.count
@@ -146,10 +142,10 @@ def _batch_message(batch: Batch, body: bytes) -> pb.Batch:
 
 
 def _encode_append(frame: AppendBatch) -> bytes:
-    """Encode the one frame that is both large and frequent.
+    """Encode an Append, the only frame that is both large and frequent.
 
-    Protobuf would copy the body for each level of MasterFrame > Append > Batch. So the fields are put together by hand,
-    from the inside out, and the body is copied once.
+    Protobuf would copy the body at each level of MasterFrame > Append > Batch. Assembling the fields by hand, from the
+    inside out, copies it only once.
     """
     head = _batch_message(frame.batch, b"")
     batch = [head.SerializeToString(), *bytes_field(pb.Batch.BODY_FIELD_NUMBER, (frame.batch.body,))]
@@ -159,10 +155,10 @@ def _encode_append(frame: AppendBatch) -> bytes:
 
 
 def _decode_kind(message: pb.MasterFrame | pb.WorkerFrame, kinds: dict[str, Any]) -> object:
-    """Return the frame that is set in the message's ``kind``, with each field checked as _CHECKS says."""
+    """Decode the frame in the message's ``kind`` oneof, validating each field according to _CHECKS."""
     kind = message.WhichOneof("kind")
     if kind is None:
-        raise malformed("the frame is of a kind that this release does not know")
+        raise malformed("unknown frame kind")
     content = getattr(message, kind)
     frame_class = kinds[kind]
     values = []
@@ -173,9 +169,9 @@ def _decode_kind(message: pb.MasterFrame | pb.WorkerFrame, kinds: dict[str, Any]
 
 
 def _batch_from(message: pb.Batch) -> Batch:
-    """Return the batch of a message, with its numbers checked. Its body and signature are not checked here."""
+    """Decode a batch and range-check its numbers. The body and signature are not verified here."""
     if not message.count:
-        raise malformed("a batch has no records")
+        raise malformed("the batch contains no records")
     _require_int64(message.first_offset + message.count)  # the end of the batch must be in range, too
     return Batch(
         epoch=_require_int64(message.epoch),
@@ -194,35 +190,35 @@ def _batches_from(messages: Iterable[pb.Batch]) -> tuple[Batch, ...]:
 
 
 def _base_from(message: pb.Base) -> Base:
-    """Return the base: what a log keeps in place of the records that retention has dropped."""
+    """Decode and validate a log base."""
     try:
         base = Base(parse_retention_record(message.retain), tuple(message.edge))
-        base.tree()  # raises ValueError if the hashes do not fit
+        base.tree()  # raises ValueError if the hashes do not fit the tree
     except ValueError as exc:
-        raise malformed(f"the base is invalid: {exc}") from exc
+        raise malformed(f"invalid log base: {exc}") from exc
     return base
 
 
 def _require_int64(value: int) -> int:
-    """Return the value if it fits a signed 64-bit integer, as in the database. Protobuf's fields are unsigned."""
+    """Check that an unsigned protobuf value fits in the database's signed 64-bit integers, and return it."""
     if value > MAX_INT64:
-        raise malformed(f"{value} is larger than any size, offset, epoch or time can be")
+        raise malformed(f"{value} is out of range for a size, offset, epoch or time")
     return value
 
 
 def _require_few_names(values: Sequence[str]) -> tuple[str, ...]:
     if len(values) > MAX_NAMES:
-        raise malformed(f"a list has {len(values)} names, more than {MAX_NAMES}")
+        raise malformed(f"a list of {len(values)} names exceeds the limit of {MAX_NAMES}")
     return tuple(values)
 
 
 def _require_hash(value: bytes) -> bytes:
     if len(value) != HASH_BYTES:
-        raise malformed(f"a root has {len(value)} bytes, expected {HASH_BYTES}")
+        raise malformed(f"the root hash is {len(value)} bytes, expected {HASH_BYTES}")
     return value
 
 
-#: The check of a field, by its name. It returns the value, and raises PeerError if the value is invalid.
+#: Validators by field name. Each returns the value or raises PeerError.
 _CHECKS: dict[str, Callable[[Any], Any]] = {
     **dict.fromkeys(("epoch", "last_epoch", "promised_epoch", "log_id", "stamp", "receiver_stamp"), _require_int64),
     **dict.fromkeys(("size", "commit_size", "from_offset", "max_bytes", "begin"), _require_int64),
@@ -232,5 +228,5 @@ _CHECKS: dict[str, Callable[[Any], Any]] = {
     "batch": _batch_from,
     "base": _base_from,
 }
-#: For each class of frame, the names of its fields in their order, each with its check or None.
+#: The fields of each frame class in order, as (name, validator or None) pairs.
 _FIELDS = {kind: [(field.name, _CHECKS.get(field.name)) for field in fields(kind)] for kind in _KIND_OF}

@@ -1,4 +1,4 @@
-"""Records as JSON, for ``replicad-cli`` and the gateway."""
+"""Format records as JSON for ``replicad-cli`` and the gateway."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from datetime import UTC, datetime, timedelta
 from functools import lru_cache
 from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:  # it imports protobuf, which takes long; offline commands do not need it
+if TYPE_CHECKING:  # protobuf is slow to import, and offline commands do not need it
     from replicad.wire.records import Record
 
-#: Encodes results and errors. ASCII only, which every locale and terminal can show.
+#: The encoder for results and errors. Its output is pure ASCII, so it displays in any locale and terminal.
 to_json = json.JSONEncoder(separators=(",", ":")).encode
 
-PART_BYTES = 12 << 10  # of a payload that are encoded at a time; a multiple of 3, for base64
+PART_BYTES = 12 << 10  # payload bytes encoded at a time; must be a multiple of 3 for base64
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _FLAG = {True: "true", False: "false"}
@@ -24,7 +24,7 @@ _FLAG = {True: "true", False: "false"}
 
 def record_json(record: Record) -> str:
     """Return a record as a JSON object."""
-    # Formatted by hand: for a million records this takes half the time of encoding a dict each.
+    # Formatting by hand is twice as fast as encoding a dict, measured over a million records.
     text = record.text
     text_field = "" if text is None else f',"text":{to_json(text)}'
     headers = to_json(dict(record.headers)) if record.headers else "{}"
@@ -38,9 +38,10 @@ def record_json(record: Record) -> str:
 
 
 def record_parts(record: Record) -> Iterator[str]:
-    """Yield :func:`record_json` in small parts. As a whole it can have over seven times the size of the payload.
+    """Yield the output of :func:`record_json` in small chunks.
 
-    The gateway sends the parts one by one, so that it need not keep the whole text in memory.
+    The JSON can be more than seven times the size of the payload, so the gateway streams it instead of holding it all
+    in memory.
     """
     payload = record.payload
     if len(payload) <= PART_BYTES:
@@ -53,15 +54,15 @@ def record_parts(record: Record) -> Iterator[str]:
         yield b2a_base64(payload[start : start + PART_BYTES], newline=False).decode()
     if record.text is not None:
         yield '","text":"'
-        # A part can end inside a character, which iterdecode() carries over to the next one.
+        # iterdecode() handles characters that are split across chunks.
         for text in codecs.iterdecode((payload[start : start + PART_BYTES] for start in starts), "utf-8"):
-            yield to_json(text)[1:-1]  # without its quotes
+            yield to_json(text)[1:-1]  # strip the quotes
     yield '"}'
 
 
-@lru_cache(maxsize=16)  # the records of a batch have one time
+@lru_cache(maxsize=16)  # all records in a batch share a timestamp
 def time_text(time_ms: int) -> str:
-    """Return ms since 1970 as ISO 8601 in UTC, with ms."""
+    """Format Unix milliseconds as an ISO 8601 UTC timestamp with millisecond precision."""
     try:
         moment = _EPOCH + timedelta(milliseconds=time_ms)
     except OverflowError:  # after the year 9999: the clock was wrong, but the record can still be shown

@@ -1,6 +1,6 @@
-"""The periods of a count over time.
+"""Time periods for grouping counts.
 
-Periods are numbered consecutively, and all times are in ms since 1970 UTC.
+Periods are numbered consecutively, and all times are Unix milliseconds.
 """
 
 from __future__ import annotations
@@ -16,20 +16,20 @@ YEAR_MS = 1000 * YEAR_S
 
 _EPOCH = date(1970, 1, 1)
 _MONDAY_MS = -3 * DAY_MS
-# The calendar repeats after 400 years. That extends it beyond 9999, where datetime ends but a wrong clock does not.
+# The calendar repeats every 400 years, which lets us handle times from a faulty clock beyond datetime's year 9999.
 _CYCLE_YEARS = 400
 _CYCLE_DAYS = 146_097
 
 
 @dataclass(frozen=True, slots=True)
 class Periods:
-    """Periods with a positive nominal width: calendar years for multiples of YEAR_MS, and ISO weeks for WEEK_MS."""
+    """Periods of a positive nominal width: calendar years for multiples of YEAR_MS, ISO weeks for WEEK_MS."""
 
     every_ms: int
 
     @property
     def bucket_ms(self) -> int:
-        """The width that clients request. They add up days, because 0.5 nodes know neither weeks nor years."""
+        """The bucket width to request. Clients build weeks and years from days because 0.5 nodes support neither."""
         return DAY_MS if self._years or self._origin_ms else self.every_ms
 
     @property
@@ -48,7 +48,7 @@ class Periods:
         return (cycles * _CYCLE_YEARS + (_EPOCH + timedelta(days)).year) // self._years
 
     def start_ms(self, number: int) -> int:
-        """Return when a period starts; 0 if that is before 1970, because times are unsigned on the wire."""
+        """Return the start of a period, clamped to 0 because times are unsigned on the wire."""
         if not self._years:
             return max(0, self._origin_ms + number * self.every_ms)
         cycles, years = divmod(number * self._years - _EPOCH.year, _CYCLE_YEARS)
@@ -56,10 +56,10 @@ class Periods:
 
 
 def period_start_ms(time_ms: int, *, every_ms: int) -> int:
-    """Return the start of the period that contains this time; 0 without ``every_ms``."""
+    """Return the start of the period that contains this time, or 0 if ``every_ms`` is 0."""
     if not every_ms:
         return 0
-    if every_ms % DAY_MS or every_ms == DAY_MS:  # a shortcut, because this runs for each record
+    if every_ms % DAY_MS or every_ms == DAY_MS:  # fast path, since this runs per record
         return time_ms - time_ms % every_ms
     periods = Periods(every_ms)
     return periods.start_ms(periods.number_at(time_ms))

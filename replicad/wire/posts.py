@@ -1,9 +1,7 @@
-"""Encode and decode posts: a client's frames of messages, and their results.
+"""Encode and decode post frames and their results.
 
-The decoders check every message. They check whole lists at once, because a Python step for each message would be slow,
-and single messages only to name the invalid one.
-
-A frame is the messages of one request. It must fit into a batch, the unit in which the master signs and stores records.
+The decoders validate every message. For speed they check entire lists at a time, and examine individual messages only
+to report which one is invalid. A frame must fit in a single batch.
 """
 
 from __future__ import annotations
@@ -28,45 +26,45 @@ from replicad.v1 import log_pb2 as public
 from replicad.wire.errors import error_from_detail, error_to_detail
 from replicad.wire.v1 import log_pb2 as pb
 
-#: The most headers of all messages in a frame. Checking that many blocks the master for about 60 ms.
+#: The maximum total number of headers in a frame. Validating this many blocks the master for about 60 ms.
 FRAME_HEADERS = 8 * BATCH_RECORDS
-#: The fields of a larger frame are counted before it is parsed. The library's frames of many messages are smaller,
-#: so the counting does not slow them.
+#: Larger frames have their fields counted before parsing. The client library keeps its multi-message frames below this
+#: size, so they avoid that cost.
 SMALL_FRAME_BYTES = 1100 << 10
 
-_SEQUENCE_TAG = b"\x08"  # how protobuf begins field 1, ``sequence``
+_SEQUENCE_TAG = b"\x08"  # the protobuf tag of field 1, ``sequence``
 
 F = TypeVar("F", pb.PostFrame, public.PostStreamRequest)
-#: Gets the number of messages in a frame before they are decoded, and raises ServiceError to refuse it.
+#: Called with a frame's message count before the messages are decoded. Raises ServiceError to reject the frame.
 Admit = Callable[[int], object]
 
 
 def admit_all(count: int) -> None:
-    """Refuse no frame."""
+    """Accept every frame."""
 
 
 @dataclass(frozen=True, slots=True)
 class PostFrame:
     """Messages that a client posts together, all with one write concern."""
 
-    sequence: int  # the client's number for the frame; its result has the same
+    sequence: int  # chosen by the client and echoed in the result
     messages: Messages
-    write_concern: str  # as the client wrote it; "" for the config's default
-    timeout_ms: int  # 0 for the config's default
-    expected_size: int | None = None  # post only if the log has exactly this many records
+    write_concern: str  # as sent by the client; "" selects the configured default
+    timeout_ms: int  # 0 selects the configured default
+    expected_size: int | None = None  # post only if the log size equals this value
 
 
 class FrameError(ReplicadError):
-    """The frame is refused as a whole, and none of its messages is posted.
+    """The entire frame was rejected, and none of its messages was posted.
 
-    The server sends ``error`` as the frame's result, and the stream goes on.
+    The server sends ``error`` as the frame's result and keeps the gRPC stream open.
     """
 
     def __init__(self, sequence: int, error: ServiceError, messages: int = 1) -> None:
         super().__init__(f"frame {sequence}: {error}")
         self.sequence = sequence
         self.error = error
-        self.messages = max(1, messages)  # their number, for the metrics
+        self.messages = max(1, messages)  # the message count, for metrics
 
 
 def encode_post_frame(
@@ -78,7 +76,7 @@ def encode_post_frame(
     write_concern: str,
     timeout_ms: int,
 ) -> bytes:
-    """Encode a PostFrame message; ``headers`` is empty or has an entry of encode_headers() for each id."""
+    """Encode a PostFrame message. ``headers`` is either empty or holds one encode_headers() result per ID."""
     return pb.PostFrame(
         sequence=sequence,
         ids=ids,
@@ -90,24 +88,25 @@ def encode_post_frame(
 
 
 def decode_post_frame(data: bytes, *, payload_bytes: int, frame_bytes: int, admit: Admit = admit_all) -> PostFrame:
-    """Decode and check a client's frame.
+    """Decode and validate a client's frame.
 
     Args:
-        data: A PostFrame message.
-        payload_bytes: The limit of one payload.
-        frame_bytes: By how much all payloads and headers together may exceed ``payload_bytes``.
-        admit: Called with the number of messages, before the work of checking them.
+        data: An encoded PostFrame message.
+        payload_bytes: The maximum size of one payload.
+        frame_bytes: The amount by which the total size of payloads and headers may exceed ``payload_bytes``.
+        admit: Called with the message count before the messages are validated.
 
     Raises:
         BadRequest: The data is not a PostFrame message.
-        FrameError: The frame is refused, by ``admit`` or with a BadRequest or TooLarge that names the invalid message.
+        FrameError: The frame was rejected, either by ``admit`` or with a BadRequest or TooLarge that identifies the
+            invalid message.
     """
-    frame = parse_frame(pb.PostFrame, data, fields=3 * BATCH_RECORDS)  # id, payload and headers of each message
+    frame = parse_frame(pb.PostFrame, data, fields=3 * BATCH_RECORDS)  # ID, payload and headers per message
     try:
         count = max(len(frame.ids), len(frame.payloads), len(frame.headers))
         check_count(count)
         admit(count)
-        # A slice turns protobuf's container into a list.
+        # Slicing converts a protobuf container to a list.
         ids = frame.ids[:]
         payloads = frame.payloads[:]
         headers = frame.headers[:]
@@ -122,25 +121,26 @@ def decode_post_frame(data: bytes, *, payload_bytes: int, frame_bytes: int, admi
 
 
 def parse_frame(kind: type[F], data: bytes, *, fields: int) -> F:
-    """Parse a frame whose messages may have ``fields`` fields. Raises BadRequest, or FrameError if they have more.
+    """Parse a frame whose messages contain at most ``fields`` protobuf fields in total.
 
-    The limit is needed because a frame of millions of tiny fields would cost much time and memory to parse.
+    The limit bounds the time and memory spent on a frame with millions of tiny fields. Raises FrameError if it is
+    exceeded, and BadRequest if the frame is malformed.
     """
     try:
         return parse_request(kind, data, fields=fields + len(kind.DESCRIPTOR.fields), small_bytes=SMALL_FRAME_BYTES)
     except TooLarge as error:
-        # The result needs the sequence of a frame that was not parsed. It is at the very start, because protobuf
-        # libraries write the fields in the order of their numbers.
+        # The result must carry the sequence number even though the frame was not parsed. That field comes first,
+        # because protobuf libraries serialize in field number order.
         sequence = 0
         if data.startswith(_SEQUENCE_TAG):
             sequence, _ = varint_at(data, len(_SEQUENCE_TAG))
-        raise FrameError(sequence % (1 << 64), error) from error  # cut to 64 bits, as protobuf would
+        raise FrameError(sequence % (1 << 64), error) from error  # truncate to 64 bits, as protobuf would
 
 
 def checked_messages(
     messages: Sequence[public.PostRequest | public.Message], *, payload_bytes: int, frame_bytes: int
 ) -> Messages:
-    """Check messages whose headers are maps, with the limits of decode_post_frame(). Raises BadRequest or TooLarge."""
+    """Validate public API messages against the limits of decode_post_frame(). Raises BadRequest or TooLarge."""
     _check_header_count(sum([len(message.headers) for message in messages]))
     ids = []
     payloads = []
@@ -159,20 +159,20 @@ def checked_messages(
 
 
 def check_count(count: int) -> None:
-    """Raise TooLarge if a frame has more messages than a batch."""
+    """Raise TooLarge if a frame contains more messages than fit in a batch."""
     if count > BATCH_RECORDS:
-        raise TooLarge(f"the frame has {count} messages; send at most {BATCH_RECORDS} in a frame")
+        raise TooLarge(f"the frame contains {count} messages; send at most {BATCH_RECORDS} per frame")
 
 
 def _check_header_count(count: int) -> None:
     if count > FRAME_HEADERS:
-        raise TooLarge(f"the frame has more than {FRAME_HEADERS} headers; send fewer messages in a frame")
+        raise TooLarge(f"the frame contains more than {FRAME_HEADERS} headers; send fewer messages per frame")
 
 
 def encode_post_results(results: Iterable[FrameResult]) -> bytes:
     """Encode a PostFrameResults message."""
     message = pb.PostFrameResults()
-    for result in results:  # add() takes half the time of constructors, which copy each part
+    for result in results:  # add() is twice as fast as constructors, which copy each submessage
         encoded = message.results.add(sequence=result.sequence, nodes=result.nodes)
         for run in result.runs:
             encoded.runs.add(
@@ -191,52 +191,51 @@ def encode_post_results(results: Iterable[FrameResult]) -> bytes:
 def decode_post_results(data: bytes) -> list[FrameResult]:
     """Decode a PostFrameResults message. Raises PeerError("malformed").
 
-    The caller must check that each result fits the frame that it sent.
+    The caller must check that each result is consistent with the frame it sent.
     """
     return [_decode_result(result) for result in parse_peer(pb.PostFrameResults, data).results]
 
 
 def _decode_result(message: pb.PostFrameResult) -> FrameResult:
-    """Decode the result of one frame. A run stands for consecutive messages that have consecutive offsets."""
     runs = tuple(Run(run.first_index, run.count, run.first_offset, run.duplicate) for run in message.runs)
     errors = tuple((failed.index, _error_of(failed)) for failed in message.errors)
     error = _error_of(message) if message.HasField("error") else None
     if error is not None and (runs or errors):
-        raise malformed(f"the result of frame {message.sequence} has an error for the whole frame and other results")
+        raise malformed(f"the result of frame {message.sequence} contains both a frame error and per-message results")
     return FrameResult(message.sequence, runs, errors, error, message.nodes)
 
 
 def _error_of(message: pb.PostFrameResult | pb.PostMessageError) -> ServiceError:
     if not message.HasField("error"):
-        raise malformed("the error of a message is empty")
+        raise malformed("missing error details for a failed message")
     return error_from_detail(message.error)
 
 
 def _check_messages(
     ids: Sequence[str], payloads: Sequence[bytes], headers: Sequence[bytes], *, payload_bytes: int, frame_bytes: int
 ) -> int:
-    """Check the messages, and return the size of all payloads and headers. Raises BadRequest or TooLarge."""
+    """Validate the messages and return the total size of payloads and headers. Raises BadRequest or TooLarge."""
     count = len(ids)
     if not count:
-        raise BadRequest("the frame has no message; send at least one")
+        raise BadRequest("the frame contains no messages; send at least one")
     if len(payloads) != count or len(headers) not in (0, count):
         raise BadRequest(
-            f"the frame has {count} ids, {len(payloads)} payloads and {len(headers)} headers; "
-            "send one payload for each id, and no headers or one for each id"
+            f"the frame contains {count} IDs, {len(payloads)} payloads and {len(headers)} headers; "
+            "send one payload per ID, and either no headers or one entry per ID"
         )
     _check_ids(ids)
     sizes = list(map(len, payloads))
     if max(sizes) > payload_bytes:
         index = next(i for i, size in enumerate(sizes) if size > payload_bytes)
         raise TooLarge(
-            f"{_message_prefix(index, count)}the payload has {sizes[index]} bytes, the limit is {payload_bytes}; "
+            f"{_message_prefix(index, count)}the payload is {sizes[index]} bytes, but the limit is {payload_bytes}; "
             "split it, or raise limits.payload on every node"
         )
     size_bytes = sum(sizes) + sum(map(len, headers))
     if size_bytes > payload_bytes + frame_bytes:
         raise TooLarge(
-            f"the frame has {size_bytes} bytes of payloads and headers, "
-            f"the limit is {payload_bytes + frame_bytes}; send fewer messages in a frame"
+            f"the frame contains {size_bytes} bytes of payloads and headers, "
+            f"but the limit is {payload_bytes + frame_bytes}; send fewer messages per frame"
         )
     if headers:
         _check_headers(headers)
@@ -244,7 +243,7 @@ def _check_messages(
 
 
 def _check_ids(ids: Sequence[str]) -> None:
-    """Raise BadRequest for the first invalid id."""
+    """Raise BadRequest for the first invalid ID."""
     if are_valid_ids(ids):
         return
     for index, message_id in enumerate(ids):
@@ -254,7 +253,7 @@ def _check_ids(ids: Sequence[str]) -> None:
 
 
 def _check_headers(headers: Sequence[bytes]) -> None:
-    """Check the encoded headers of all messages, and their total number. Equal ones are checked only once."""
+    """Validate the encoded headers and their total count. Identical header sets are validated only once."""
     count = 0
     for encoded, times in Counter(headers).items():
         try:
@@ -266,5 +265,5 @@ def _check_headers(headers: Sequence[bytes]) -> None:
 
 
 def _message_prefix(index: int, count: int) -> str:
-    """Return the prefix that names the invalid message of a frame; "" for a single post, which has no index."""
+    """Return an error prefix that identifies the message within its frame, or "" if it is the only message."""
     return f"message {index}: " if count > 1 else ""

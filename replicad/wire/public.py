@@ -1,8 +1,6 @@
-"""Encode and decode the messages of the public API (proto/replicad/v1/log.proto).
+"""Encode and decode public API messages (proto/replicad/v1/log.proto).
 
-A frame is the messages of one request to post. A page is one response with records. The "begin" of the log is the
-oldest offset that a node keeps, and its "origin" is its name in signed checkpoints. ``payload_bytes`` limits one
-payload, and a whole frame may be larger by ``frame_bytes``.
+``payload_bytes`` is the size limit for one payload. An entire frame may exceed that limit by ``frame_bytes``.
 """
 
 from __future__ import annotations
@@ -32,8 +30,8 @@ from replicad.wire.posts import (
 from replicad.wire.records import Record
 from replicad.wire.v1 import log_pb2 as internal
 
-PAGE_BYTES = (4 << 20) - 48  # of records in a response: gRPC's default limit, less the other fields
-PAGE_RECORDS = 1000  # unless the request has a limit
+PAGE_BYTES = (4 << 20) - 48  # space for records in a response: gRPC's default limit minus the other fields
+PAGE_RECORDS = 1000  # the default if the request does not specify a limit
 
 Page = pb.ListResponse | pb.TailResponse
 
@@ -43,17 +41,18 @@ _ROLES = {"master": pb.ROLE_MASTER, "worker": pb.ROLE_WORKER}
 
 
 def decode_post(data: bytes, *, payload_bytes: int, frame_bytes: int) -> PostFrame:
-    """Decode and check a PostRequest, as a frame of one message. Raises BadRequest or TooLarge."""
+    """Decode and validate a PostRequest as a single-message frame. Raises BadRequest or TooLarge."""
     request = parse_request(pb.PostRequest, data)
     messages = checked_messages([request], payload_bytes=payload_bytes, frame_bytes=frame_bytes)
     expected_size = request.expected_size if request.HasField("expected_size") else None
-    # The sequence number is 0: only a stream needs one, to match results with requests.
+    # Use sequence number 0, since only streaming RPCs need to match results to requests.
     return PostFrame(0, messages, request.write_concern, request.timeout_ms, expected_size)
 
 
 def decode_post_stream(data: bytes, *, payload_bytes: int, frame_bytes: int, admit: Admit = admit_all) -> PostFrame:
-    """Decode and check a PostStreamRequest. Raises as decode_post_frame() does."""
-    # A message has three fields (itself, id and payload), and so has a header (itself, key and value).
+    """Decode and validate a PostStreamRequest. Raises the same errors as decode_post_frame()."""
+    # Each message counts as three protobuf fields (itself, ID and payload), as does each header (itself, key and
+    # value).
     request = parse_frame(pb.PostStreamRequest, data, fields=3 * (BATCH_RECORDS + FRAME_HEADERS))
     try:
         check_count(len(request.messages))
@@ -69,7 +68,7 @@ def encode_post_stream(result: FrameResult) -> bytes:
     response = pb.PostStreamResponse(sequence=result.sequence)
     if result.error is not None:
         response.error.CopyFrom(error_to_detail(result.error))
-    # The public API has a result for each message. A run stands for consecutive messages with consecutive offsets.
+    # The public API returns one result per message, so expand the runs.
     count = len(result.errors) + sum(run.count for run in result.runs)
     results = [response.results.add() for _ in range(count)]
     for index, error in result.errors:
@@ -84,7 +83,7 @@ def encode_post_stream(result: FrameResult) -> bytes:
 
 
 def public_request(encoded_frame: bytes) -> bytes:
-    """Return a PostFrame as a PostStreamRequest."""
+    """Convert an encoded PostFrame to an encoded PostStreamRequest."""
     frame = internal.PostFrame.FromString(encoded_frame)
     request = pb.PostStreamRequest(
         sequence=frame.sequence, write_concern=frame.write_concern, timeout_ms=frame.timeout_ms
@@ -116,17 +115,17 @@ def public_results(data: bytes) -> list[FrameResult]:
 
 @dataclass(frozen=True, slots=True)
 class ReadRequest:
-    """The request of List, Tail, Count or Fields."""
+    """A decoded List, Tail, Count or Fields request."""
 
-    from_offset: int | None  # None: the begin of the log
+    from_offset: int | None  # None means the start offset
     level: str
     limit: int
-    min_size: int  # first wait until the node has this many records
+    min_size: int  # wait until the node's log reaches this size
     filter: Filter
     before_offset: int = MAX_INT64
     newest_first: bool = False
     scan: bool = False  # read all records instead of using the search index
-    by: tuple[str, ...] = ()  # of a count
+    by: tuple[str, ...] = ()  # the fields by which a count is grouped
     every_ms: int = 0
 
 
@@ -160,9 +159,9 @@ def decode_fields(data: bytes) -> ReadRequest:
 
 
 def _read_request(request: pb.ListRequest | pb.TailRequest | pb.CountRequest | pb.FieldsRequest) -> ReadRequest:
-    """Return the range, the level and the filter of a request. Raises BadRequest."""
+    """Decode the range, level and filter common to all read requests. Raises BadRequest."""
     if request.level not in _LEVELS:
-        raise BadRequest(f"level: {request.level} is unknown; use a value of the enum Level")
+        raise BadRequest(f"level: unknown value {request.level}; use a value from the Level enum")
     from_offset = request.from_offset if request.HasField("from_offset") else None
     read = ReadRequest(from_offset, _LEVELS[request.level], MAX_INT64, min_size=0, filter=Filter.decode(request.filter))
     if isinstance(request, pb.TailRequest):
@@ -186,7 +185,7 @@ def set_record(message: pb.Record, record: Record) -> None:
 
 
 def record_of(record: pb.Record) -> Record:
-    """Return a record of a page as the library's type."""
+    """Convert a protobuf record to the client library's Record."""
     headers = MappingProxyType(dict(sorted(record.headers.items())))
     time_ms = record.time.seconds * 1000 + record.time.nanos // 1_000_000
 

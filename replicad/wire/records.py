@@ -1,10 +1,7 @@
-"""Records as readers get them, and the responses that carry them.
+"""The Record type returned to readers, and the encoding of responses that carry records.
 
-A response contains blocks (:mod:`replicad.log.block`). Decoding record by record in Python would dominate the cost of a
-read, so a block is decoded into columns, such as all offsets and all IDs, which ``zip`` turns into records.
-
-A batch is a run of records that are signed and stored together. The commit size is the number of records that a
-majority of the nodes has stored. A response is stale if its node is not in sync with a master.
+A response contains blocks (:mod:`replicad.log.block`). Decoding one record at a time in Python would dominate the cost
+of a read, so each block is decoded into columns (all offsets, all IDs and so on) that are then zipped into records.
 """
 
 from __future__ import annotations
@@ -38,19 +35,19 @@ _NO_HEADERS: Mapping[str, str] = MappingProxyType({})
 
 
 class Record(NamedTuple):
-    """A record as it is in the log or, if the client has the key for an encrypted one, as it was posted.
+    """A record read from the log. Encrypted records are decrypted if the client has the key.
 
     Attributes:
-        offset: The position of the record in the log, from 0.
-        epoch: The term of the master that wrote it.
-        time_ms: When the master accepted it, in ms since 1970 UTC, by the master's clock.
-        id: The unique id of the message.
-        author: The name of the principal that posted it.
-        headers: Its keys and values, read-only.
-        payload: The message. If it is ``encrypted`` and not ``decrypted``, this is the ciphertext.
-        committed: False only at the level "local": the record may still be lost.
-        encrypted: It is encrypted in the log.
-        decrypted: The client has decrypted it, so payload and headers are as they were posted.
+        offset: The record's zero-based position in the log.
+        epoch: The epoch of the master that wrote the record.
+        time_ms: When the master accepted the record, in Unix milliseconds according to the master's clock.
+        id: The unique message ID.
+        author: The name of the principal that posted the message.
+        headers: The message headers, as a read-only mapping.
+        payload: The message content, or the ciphertext if the record is ``encrypted`` and not ``decrypted``.
+        committed: False if the record may still be lost. Only reads at the "local" level return such records.
+        encrypted: Whether the record is stored encrypted.
+        decrypted: Whether the client decrypted the record, restoring the original payload and headers.
 
     Example:
         >>> posted = await client.post({"total": 42}, headers={"kind": "order"})
@@ -71,12 +68,12 @@ class Record(NamedTuple):
     decrypted: bool = False
 
     def __reduce__(self) -> tuple[Any, ...]:
-        """Make records picklable, which read-only headers are not."""
+        """Support pickling by converting the read-only headers to a dict."""
         return _restored, tuple(self._replace(headers=dict(self.headers)))
 
     @property
     def text(self) -> str | None:
-        """The payload as text; None if it is not UTF-8, or still encrypted."""
+        """The payload as text, or None if it is not valid UTF-8 or is still encrypted."""
         if self.encrypted and not self.decrypted:
             return None
         try:
@@ -91,7 +88,7 @@ class Record(NamedTuple):
             ValueError: The payload is not JSON, or is still encrypted.
         """
         if self.encrypted and not self.decrypted:
-            raise ValueError(f"the record at offset {self.offset} is encrypted; give the client its key")
+            raise ValueError(f"the record at offset {self.offset} is encrypted; configure the client with its key")
         try:
             return json.loads(self.payload)
         except (ValueError, RecursionError) as exc:
@@ -99,12 +96,12 @@ class Record(NamedTuple):
 
     @property
     def stream(self) -> str:
-        """The part of the id before its first colon, if that is the name of a stream; else ""."""
+        """The part of the ID before the first colon if it is a valid stream name, otherwise ""."""
         return stream_of(self.id)
 
     @property
     def is_system(self) -> bool:
-        """Whether replicad wrote the record (the first one of an epoch, or an audit record), not a client."""
+        """Whether replicad itself wrote the record, as it does for audit records and the first record of an epoch."""
         return self.id.startswith(RESERVED_ID_PREFIX)
 
 
@@ -114,7 +111,7 @@ def _restored(*values: Any) -> Record:
     return record._replace(headers=MappingProxyType(record.headers))
 
 
-#: Record(*values) without its __new__, which is written in Python and would be most of the cost.
+#: Like Record(*values), but bypasses the Python-level __new__, which would dominate the cost.
 _make_record = cast("partial[Record]", partial(tuple.__new__, Record))
 
 
@@ -141,13 +138,13 @@ def decode_list_response(data: bytes) -> tuple[int, list[list[Record]]]:
     commit_size = response.commit_size
     try:
         lists = [block_records(block, commit_size) for block in _joined_blocks(response.blocks)]
-    except (ValueError, struct.error) as exc:  # of an invalid block or header
+    except (ValueError, struct.error) as exc:  # an invalid block or header
         raise malformed(f"a record is invalid: {exc}") from exc
     return commit_size, lists
 
 
 def _joined_blocks(messages: Iterable[log_pb2.Block]) -> list[Block]:
-    """Decode blocks, and join the consecutive ones, because each list of records costs a reader time."""
+    """Decode blocks and merge consecutive ones, because readers incur overhead for each list of records."""
     runs: list[list[Block]] = []
     for message in messages:
         block = EncodedBlock(message.first_offset, message.count, salts=b"", content=message.content).decode()
@@ -159,9 +156,9 @@ def _joined_blocks(messages: Iterable[log_pb2.Block]) -> list[Block]:
 
 
 def block_records(block: Block, commit_size: int) -> list[Record]:
-    """Return the records of a block as a reader gets them. Raises ValueError if one is invalid."""
+    """Convert a block to a list of records. Raises ValueError if a record is invalid."""
     if not b"".join(block.ids).isascii():
-        raise ValueError("an id is not ASCII")
+        raise ValueError("an ID is not ASCII")
     epochs: list[int] = []
     times: list[int] = []
     authors: list[str] = []
@@ -178,7 +175,7 @@ def body_records(body: bytes, commit_size: int) -> list[Record]:
     """Decode the body of a batch. Raises PeerError if it is malformed."""
     records = decode_records(body)
     try:
-        # zip(*rows) gives a column for each field of a leaf. Readers need neither version, payload length nor digests.
+        # Transpose the leaves into columns. Readers do not need the version, payload length or digests.
         _, epochs, offsets, times, _, _, _, ids, authors = zip(*map(parse_leaf, records.leaves), strict=True)
         columns = (offsets, epochs, times, ids, authors)
         return _zip_records(columns, headers=records.headers, payloads=records.payloads, commit_size=commit_size)
@@ -187,7 +184,7 @@ def body_records(body: bytes, commit_size: int) -> list[Record]:
 
 
 def committed_record(stored: StoredRecord) -> Record:
-    """Return a committed record of this node's store as a reader gets it."""
+    """Convert a committed record from the local store to a Record."""
     leaf = parse_leaf(stored.leaf)
     headers = MappingProxyType(decode_headers(stored.headers))
     return Record(
@@ -206,7 +203,7 @@ def committed_record(stored: StoredRecord) -> Record:
 def _zip_records(
     columns: _Columns, *, headers: Sequence[bytes], payloads: Sequence[bytes], commit_size: int
 ) -> list[Record]:
-    """Make one or more consecutive records of their columns. Raises ValueError if headers are invalid."""
+    """Assemble one or more consecutive records from columns. Raises ValueError if any headers are invalid."""
     offsets, *_ = columns
     if offsets[0] < commit_size <= offsets[-1]:
         committed: Iterable[bool] = [offset < commit_size for offset in offsets]
@@ -218,7 +215,7 @@ def _zip_records(
     return list(map(_make_record, rows))
 
 
-#: offsets, epochs, times, ids, authors
+#: offsets, epochs, times, IDs, authors
 _Columns = tuple[Sequence[int], Iterable[int], Iterable[int], Iterable[str], Iterable[str]]
 
 

@@ -1,9 +1,7 @@
-"""The table of all gRPC methods: the path, the messages, who may call each, and whether a worker forwards it.
+"""The table of all gRPC methods, with their paths, message types, required roles and forwarding behavior.
 
-The node's server, its access checks and its forwarding read this table, and so do all clients. A test compares it with
-the files in proto/, which describe what each method does.
-
-The master is the node that accepts posts; the other nodes are workers, which copy its log.
+The table drives the node's server, access checks and forwarding, as well as all clients. A test checks it against the
+files in proto/, which document each method.
 """
 
 from __future__ import annotations
@@ -28,7 +26,7 @@ _INTERNAL = "/replicad.wire.v1.Log"
 _CONTROL = "/replicad.wire.v1.Control"
 _REPLICATION = "/replicad.wire.v1.Replication"
 
-#: The key of the metadata in which a gateway names the address of its client. Any caller can send it: it is a claim.
+#: The metadata key in which a gateway reports its client's address. Any caller can set it, so it is untrusted.
 CLIENT_METADATA = "replicad-for"
 
 _ANYONE = ()
@@ -36,15 +34,15 @@ _NODES = (Role.NODE,)
 _WRITERS = (Role.WRITER,)
 _READERS = (Role.READER,)
 _ADMINS = (Role.ADMIN,)
-_OBSERVERS = (Role.READER, Role.ADMIN, Role.MONITOR)  # for the state of the cluster, without any record
+_OBSERVERS = (Role.READER, Role.ADMIN, Role.MONITOR)  # may see cluster state, which includes no records
 _CLIENTS = (Role.READER, Role.WRITER, Role.ADMIN, Role.MONITOR)
 
 
 class Shape(Enum):
-    """How many requests and responses a call has."""
+    """Whether an RPC's requests and responses are unary or streamed."""
 
     UNARY = auto()
-    #: Unary for a client. The response has records, so the node counts it for the caller's memory until it is sent.
+    #: Unary from the client's point of view. The response counts toward the caller's memory quota until it is sent.
     UNARY_WITH_RECORDS = auto()
     SERVER_STREAM = auto()
     BIDIRECTIONAL = auto()
@@ -56,11 +54,11 @@ class Rpc(Generic[RequestT, ResponseT]):
 
     Attributes:
         path: ``/PACKAGE.SERVICE/METHOD``.
-        request: The class of its requests.
-        response: The class of its responses.
-        roles: A caller needs one of them. Without any, the method needs no token.
-        shape: Which sides of a call are streams.
-        is_forwarded: If the answer needs the master, a worker passes the call on instead of answering NotMaster.
+        request: The request message class.
+        response: The response message class.
+        roles: The caller must have one of these roles. If empty, no token is required.
+        shape: Which directions are streamed.
+        is_forwarded: Whether a worker forwards requests that require the master instead of failing with NotMaster.
     """
 
     path: str
@@ -73,33 +71,33 @@ class Rpc(Generic[RequestT, ResponseT]):
 
     @property
     def name(self) -> str:
-        """Its name in read records, which is the same for a public method and its internal counterpart."""
+        """The name used in read audit records. A public method and its internal counterpart share the same name."""
         method = self.path.rpartition("/")[2]
         return f"Replication.{method}" if self.is_for_nodes else method
 
     @property
     def is_read(self) -> bool:
-        """Whether the audit counts each call. That is the default, so that no new method is forgotten."""
+        """Whether requests are audited as reads. This is the default, so new methods cannot be overlooked."""
         return not (self.is_post or self.needs_no_token or self.is_for_nodes or self in _WITHOUT_RECORDS)
 
     @property
     def is_public(self) -> bool:
-        """Whether it belongs to the API that programs in any language can rely on."""
+        """Whether the method is part of the stable, language-independent API."""
         return self.path.startswith(f"{_PUBLIC}/")
 
     @property
     def needs_no_token(self) -> bool:
-        """Whether anyone may call it, as for health checks."""
+        """Whether the method allows unauthenticated callers, as health checks do."""
         return self.roles == _ANYONE
 
     @property
     def is_for_nodes(self) -> bool:
-        """Whether only the nodes of the cluster may call it."""
+        """Whether the method is restricted to cluster nodes."""
         return self.roles == _NODES
 
     @property
     def is_post(self) -> bool:
-        """Whether its requests carry messages for the log."""
+        """Whether the method appends client messages to the log."""
         return self.roles == _WRITERS
 
 
@@ -131,7 +129,7 @@ FIELDS = Rpc(
 )
 OUTCOME = Rpc(f"{_PUBLIC}/Outcome", public.OutcomeRequest, public.OutcomeResponse, _READERS, is_forwarded=True)
 STATUS = Rpc(f"{_PUBLIC}/Status", public.StatusRequest, public.StatusResponse, _OBSERVERS)
-# A writer gets receipts only for its own records.
+# A writer can request receipts only for its own records.
 RECEIPT = Rpc(
     f"{_PUBLIC}/Receipt",
     public.ReceiptRequest,
@@ -156,7 +154,7 @@ RESET_CONSUMER = Rpc(
 REMOVE_CONSUMER = Rpc(
     f"{_PUBLIC}/RemoveConsumer", public.RemoveConsumerRequest, public.RemoveConsumerResponse, _ADMINS, is_forwarded=True
 )
-# A reader may commit only as the consumer's owner.
+# A reader can commit only for consumers that it owns.
 COMMIT_CONSUMER = Rpc(
     f"{_PUBLIC}/CommitConsumer",
     public.CommitConsumerRequest,
@@ -165,7 +163,7 @@ COMMIT_CONSUMER = Rpc(
     is_forwarded=True,
 )
 
-# --- for replicad's own clients, which find the master themselves, and decode records as they are stored --------------
+# --- for replicad's own clients, which locate the master themselves and decode the storage format ---------------------
 
 POST_FRAMES = Rpc(
     f"{_INTERNAL}/PostStream", internal.PostFrame, internal.PostFrameResults, _WRITERS, Shape.BIDIRECTIONAL
@@ -205,8 +203,8 @@ REFLECTION = Rpc(
     "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", Message, Message, _ANYONE, Shape.BIDIRECTIONAL
 )
 
-#: The methods that a principal with streams may call; the gate refuses it all others. Their handlers keep to its
-#: streams, or say nothing about records. Before you add one, see what docs/operate/streams.md promises.
+#: The only methods that a stream-limited principal may call. Their handlers either enforce the stream limits or reveal
+#: nothing about records. Before adding a method, review the guarantees in docs/operate/streams.md.
 FOR_LIMITED: frozenset[Rpc[Any, Any]] = frozenset(
     {
         POST,
@@ -228,7 +226,7 @@ FOR_LIMITED: frozenset[Rpc[Any, Any]] = frozenset(
     }
 )
 
-#: The methods for clients whose answers tell nothing about the content of a record.
+#: Client methods whose responses reveal nothing about record contents.
 _WITHOUT_RECORDS: frozenset[Rpc[Any, Any]] = frozenset(
     {
         STATUS,

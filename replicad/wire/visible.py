@@ -1,21 +1,21 @@
-"""Decide which characters a person can see. Unless the others are escaped, one name can pass for another."""
+"""Detect and escape invisible characters, which could otherwise be used to spoof a name."""
 
 from __future__ import annotations
 
 import re
 
-#: Python calls these printable, but fonts draw nothing for them: the letters and marks with Unicode's property
-#: Default_Ignorable_Code_Point (https://www.unicode.org/reports/tr44/), and the blank of Braille.
+#: Characters that Python considers printable but that render as nothing: letters and marks with the Unicode property
+#: Default_Ignorable_Code_Point (https://www.unicode.org/reports/tr44/), and the Braille blank.
 _BLANK = re.compile("[\u034f\u115f\u1160\u17b4\u17b5\u180b-\u180f\u2800\u3164\ufe00-\ufe0f\uffa0\U000e0100-\U000e01ef]")
 
 
 def is_visible(text: str) -> bool:
-    """Return whether each character is visible, or a plain space."""
+    """Return whether the text contains only visible characters and plain spaces."""
     return text.isprintable() and (text.isascii() or not _BLANK.search(text))
 
 
 def printable(text: str) -> str:
-    """Return the text with Python's escapes for what is invisible or could control a terminal."""
+    """Replace invisible and terminal control characters with Python escape sequences."""
     if is_visible(text):
         return text
-    return "".join(char if is_visible(char) else ascii(char)[1:-1] for char in text)  # [1:-1]: no quotes
+    return "".join(char if is_visible(char) else ascii(char)[1:-1] for char in text)  # [1:-1] strips the quotes

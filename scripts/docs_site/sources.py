@@ -4,6 +4,7 @@ All paths are relative to the top of the repository, and the site has the same d
 
 The navigation comes from links. Each heading of docs/README.md is a group with the pages that are linked below it.
 A README.md among these pages gets the remaining pages that it links to in and below its own directory.
+Decision records are historical, so they are built and can be linked to, but are omitted from the navigation.
 """
 
 from __future__ import annotations
@@ -19,6 +20,8 @@ Pages = dict[Path, str]  # the Markdown of each page
 
 HOME = Path("README.md")
 INDEX = Path("docs/README.md")
+DECISIONS = Path("docs/understand/adr")
+_ORPHAN = "---\norphan: true\n---\n"  # tells Sphinx that the page is deliberately not in a toctree
 _PATTERNS = ("*.md", "docs/**/*.md", "benchmarks/*.md", "ansible/*.md", "ansible/*/*.md", "ansible/roles/*/*.md")
 _PICTURES = (".png", ".svg")
 _LANGUAGES = {".json": "json", ".proto": "protobuf", ".py": "python", ".sh": "sh", ".yaml": "yaml", ".yml": "yaml"}
@@ -45,10 +48,12 @@ def written_pages(root: Path) -> Pages:
 
 def write(pages: Pages, *, root: Path, out: Path) -> list[str]:
     """Write the pages to ``out``, with the files below ``root`` that they link to. Return the problems."""
-    navigation = Navigation(pages)
+    navigation = Navigation({page: markdown for page, markdown in pages.items() if page.parent != DECISIONS})
     problems = [f"{page} is not in the navigation; link to it in {INDEX}" for page in sorted(navigation.unlisted)]
     for page, markdown in pages.items():
-        _save(out / _site_path(page), _with_site_links(page, markdown) + navigation.toctrees.get(page, ""))
+        front_matter = _ORPHAN if page.parent == DECISIONS else ""
+        toctrees = navigation.toctrees.get(page, "")
+        _save(out / _site_path(page), front_matter + _with_site_links(page, markdown) + toctrees)
         for file in {link.file for link in _links(page, markdown)} - pages.keys():
             if (root / file).is_file():
                 _add_file(file, root=root, out=out)
@@ -143,7 +148,7 @@ def _add_file(file: Path, *, root: Path, out: Path) -> None:
         return
     language = _LANGUAGES.get(file.suffix, "text")
     blocks = [
-        "---\norphan: true\n---",
+        _ORPHAN,
         f"# `{file}`",
         f"{{download}}`Download {file.name} </{file}>`",
         f"```{{literalinclude}} /{file}\n:language: {language}\n```\n",

@@ -36,9 +36,9 @@ async def _last(nemesis: Nemesis, *reasons: str) -> str:
 async def _step_down_policy(nemesis: Nemesis) -> AsyncIterator[str]:
     """Yield the master. By the end of the block, another one must commit posts."""
     loop, name = asyncio.get_running_loop(), nemesis.master
-    await asyncio.sleep(nemesis.gave_way_at.get(name, -GIVE_WAY_S) + GIVE_WAY_S - loop.time())
+    await asyncio.sleep(nemesis.stepped_down_at.get(name, -GIVE_WAY_S) + GIVE_WAY_S - loop.time())
     yield name
-    nemesis.gave_way_at[name] = loop.time()
+    nemesis.stepped_down_at[name] = loop.time()
     async with nemesis.cluster.client(*nemesis.workers(), timeout_s=LASTING_S / 3) as client:
         if not await nemesis.workload.post(client, "majority") or (await client.status()).master == name:
             raise Violation(f"{name} has not given way after {LASTING_S:g} s: {nemesis.judge.verdict.summary}")

@@ -37,7 +37,7 @@ class Nemesis:
     ) -> None:
         self.cluster, self.workload, self.client, self.rng = cluster, workload, client, random.Random(seed)
         self.judge = judge
-        self.gave_way_at: dict[str, float] = {}  # at the latest, by node
+        self.stepped_down_at: dict[str, float] = {}  # at the latest, by node
         self.master, self.epoch = "", 0  # when the cluster last recovered
 
     # --- whom and how long ------------------------------------------------------------------------------------------

@@ -49,7 +49,7 @@ def test_doctor_finds_a_one_way_firewall_a_full_disk_and_an_unknown_name(tmp_pat
         allow = f"* allow TCP port {MUTUAL_PORT} from "
         inbound = "failed * peers * node-2: no connection to node-1"
         expect(cluster, "node-1", "ok * disk *", "ok * names *", inbound, "* check the firewalls, * doctor on node-2")
-        outbound = f"failed * one-way connection: node-1 reaches this node, but * at *:{MUTUAL_PORT}: no answer"
+        outbound = f"failed * one-way connection: node-1 can reach this node, but * at *:{MUTUAL_PORT}: no response"
         expect(cluster, "node-2", outbound, f"{allow}this host to node-1 *", timeout_s=3)
 
         cluster.kill_all()

@@ -84,7 +84,7 @@ def test_the_tutorial_leads_from_a_clone_and_bare_hosts_to_a_proved_entry(lab: L
 
     print(said)
     assert re.search(r"^\d+\t.*\tjournal-node-2\t.*anna refunded order 4711", said, re.MULTILINE)
-    assert "\npayload: proved\n" in said
+    assert "\npayload: verified\n" in said
     assert "anna refunded order 4711" in (clone / "entry.json").read_text()
     assert re.search(r"^\d+\t.*\tjournal-node-3\t.*bo cancelled order 4712", said, re.MULTILINE)
     [url] = re.findall(r"`(https://\S+)`", with_addresses(lab, (ROOT / TUTORIAL).read_text()))

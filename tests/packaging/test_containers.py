@@ -123,7 +123,7 @@ def test_the_archiver_runs_from_its_image(cluster: Cluster) -> None:
     run = "docker run --rm --network host --env REPLICAD_ADDRESS --env AUTH_TOKEN"
     run += ' --volume "$PWD/for-archive:/in" --volume "$PWD/archive:/archive"'
     cluster.sh(f". for-archive/env; {run} replicad-archive run --once --ca /in/ca.crt /archive")
-    assert "proved up to offset" in cluster.sh(f"{run} replicad-archive verify /archive --policy /in/policy")
+    assert "verified up to offset" in cluster.sh(f"{run} replicad-archive verify /archive --policy /in/policy")
 
 
 def test_clients_on_the_host_follow_the_master(cluster: Cluster) -> None:

@@ -269,7 +269,7 @@ def test_an_unreadable_tokens_file_is_refused_until_its_group_is_set(three: Thre
     reload(host)
     eventually_true(lambda: journal(host, "reload_refused"), within_s=RELOADED_S, what="why it is not taken")
     assert "chgrp replicad /etc/replicad/tokens.yaml" in journal(host, "reload_refused")[-1]
-    assert "reload refused" in host.output("systemctl status replicad")
+    assert "reload rejected" in host.output("systemctl status replicad")
     assert code(three, token, name) == ExitCode.DENIED
     three.client.post("by the tokens from before", w="all")
 
@@ -386,7 +386,7 @@ def test_the_checkpoint_timer_is_set_up_as_documented_and_fails_loudly_on_a_rewr
     set_up = readme_block("replicad-checkpoint.timer", page="docs/use/receipts.md")
     three.client.run(f"set -e; export REPLICAD_ADDRESS={','.join(HOST_ADDRESSES.values())}\n{set_up}")
     eventually_true(
-        lambda: "nothing was compared" in desk.output(f"journalctl -u {unit}"), what="the timer's first run"
+        lambda: "nothing to compare yet" in desk.output(f"journalctl -u {unit}"), what="the timer's first run"
     )
     three.client.post("after the first checkpoint", w="all")
     desk.ssh(f"systemctl start {unit}; systemctl start {unit}")

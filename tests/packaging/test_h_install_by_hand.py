@@ -58,7 +58,7 @@ def installed(site: Site) -> Site:
     site.desk.ssh(CREATE)
     wrong = site.desk.ssh("ssh node-2.example.org replicad-cli bundle install - <example/node-1.bundle", check=False)
     assert wrong.returncode == ExitCode.CONFIG
-    assert "is for the host node-1.example.org" in wrong.stderr
+    assert "is for host node-1.example.org" in wrong.stderr
     site.desk.ssh(f"set -e\n{INSTALL}{POST}")
     return site
 

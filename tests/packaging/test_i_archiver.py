@@ -50,7 +50,7 @@ def test_s3_over_tls_trusts_the_system_store(lab: ReleaseLab, used: Host) -> Non
     host.ssh("cp ca.crt /usr/local/share/ca-certificates && update-ca-certificates")
     host.ssh(readme_command("systemctl enable --now replicad-archive", page="docs/use/archive.md"))
     host.ssh("systemctl start replicad-archive-verify && journalctl --sync")
-    assert "proved" in host.output("journalctl --identifier replicad-archive")
+    assert "verified up to offset" in host.output("journalctl --identifier replicad-archive")
     assert host.output(f"find /srv/data/{BUCKET} -name '*.parquet'")
 
     # MinIO also speaks HTTP/2, which is enough for a gRPC handshake with the default roots.

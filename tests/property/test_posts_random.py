@@ -53,7 +53,7 @@ class RandomUse:
         elif draw < 0.8:
             stage.out(stage.posts.stored(self.sync()))
         elif draw < 0.84:
-            stage.out(stage.posts.refuse_queued(FULL, tip=stage.log.size))
+            stage.out(stage.posts.reject_queued(FULL, tip=stage.log.size))
         elif draw < 0.87:
             self.now += rng.random()
             stage.out(stage.posts.expired(self.now, self.nodes))

@@ -8,9 +8,9 @@ from itertools import combinations, cycle
 from hypothesis import given
 from hypothesis import strategies as st
 
-from replicad.log.escapes import readings_of
-from replicad.log.words import fold, is_plain, word_line, words_in, words_of
+from replicad.query.escapes import readings_of
 from replicad.query.text import pattern_test
+from replicad.query.words import fold, is_plain, word_line, words_in, words_of
 from tests.support.texts import checked_accepts
 
 ASCII_PARTS = ["Anna", "7", "41", "011", "cmd", "=", "6C73202F", "&", "lt;", "%", "%41", "#", *' ./:-"_@']

@@ -90,7 +90,7 @@ def test_a_heartbeat_does_not_undo_a_switchover() -> None:
     script.says("n1#1", Heartbeat(0, 0))
     reply = PreVoteReply("n1", 1, "n1", 0, 0, granted=False)
     reply = replace(reply, asked_ms=script.machine.settings.uptime_ms(script.now))
-    assert script.feed(FrameArrived("n1", reply)) == ["hang up n1#1: campaigns", "become master above e1"]
+    assert script.feed(FrameArrived("n1", reply)) == ["hang up n1#1: campaigning", "become master above e1"]
 
 
 def test_a_master_whose_disk_hangs_is_replaced() -> None:
@@ -206,4 +206,4 @@ def test_a_stopping_node_refuses_a_switchover_at_once() -> None:
     cluster["n1"].feed(Switchover(1, "n2", cluster.now + 2))
     cluster["n2"].feed(Unfit("it is stopping"))
     assert cluster.after(3 * STEP_S) == {"n1": 1}
-    assert any(line.startswith("switchover #1 failed: n2 refuses") for line in cluster["n1"].lines)
+    assert any(line.startswith("switchover #1 failed: rejected by n2") for line in cluster["n1"].lines)

@@ -20,7 +20,9 @@ def test_an_empty_node_does_not_advise_init_while_a_voter_may_have_a_log() -> No
     cluster = TimedCluster()
     cluster.kill("n1")
     cluster.after(11)
-    assert cluster["n2"].machine.detail.endswith("no reachable node has a log: start n1, with this node under `nodes`")
+    assert cluster["n2"].machine.detail.endswith(
+        "no reachable node has a log: start n1 with this node listed under `nodes`"
+    )
 
 
 def test_a_new_cluster_waits_for_all_voters_also_after_a_failed_promotion() -> None:
@@ -28,7 +30,7 @@ def test_a_new_cluster_waits_for_all_voters_also_after_a_failed_promotion() -> N
     cluster.kill("n3")
     cluster["n1"].feed(Promote(accept_data_loss=True))
     assert cluster.after(11) == {}
-    assert "a new cluster needs all voters in the config; no answer from n3" in cluster["n1"].machine.detail
+    assert "a new cluster requires all configured voters; no response from n3" in cluster["n1"].machine.detail
     cluster.start("n3")
     assert cluster.after(1) == {"n1": 1}
 
@@ -66,7 +68,7 @@ def test_a_node_initialized_by_mistake_joins_the_existing_log() -> None:
     cluster = running(automatic_failover=False)
     cluster.start("n1", disk=new_disk(LOG_ID + 1))
     assert cluster.after(3) == {}
-    assert "does not begin a new log" in cluster["n1"].machine.detail
+    assert "cannot create a new log" in cluster["n1"].machine.detail
     cluster["n2"].feed(Promote())
     assert cluster.after(2) == {"n2": 2}
     assert cluster.stores["n1"].load().membership == Membership(LOG_ID)
@@ -144,7 +146,7 @@ def test_a_node_that_only_a_minority_does_not_know_keeps_running() -> None:
     cluster.voters = 2
     cluster.start("n2")
     cluster.run(5)
-    assert "n2 refuses" in cluster["n3"].machine.detail
+    assert "rejected by n2" in cluster["n3"].machine.detail
     assert cluster["n3"].turn is None
 
 

@@ -187,7 +187,7 @@ def a_promise_is_forgotten_by_a_restart() -> list[Replacement]:
 
 @breakage(within_seeds=200, seed=6)
 def a_lower_epoch_than_the_promised_one_is_followed() -> list[Replacement]:
-    return [(election_rules, "epoch_refusal", lambda *_, **__: "")]
+    return [(election_rules, "epoch_rejection", lambda *_, **__: "")]
 
 
 @breakage(within_seeds=200, seed=6)
@@ -520,7 +520,7 @@ def a_master_that_says_that_it_leads_is_ignored() -> list[Replacement]:
 
 @breakage(within_seeds=200, fault_mix="large-batches")
 def a_master_hears_only_acknowledgements() -> list[Replacement]:
-    return [(Progress, "asked", lambda self, now: None)]
+    return [(Progress, "pre_vote_arrived", lambda self, now: None)]
 
 
 @breakage(within_seeds=200, seed=16, fault_mix="paused-master")
@@ -540,7 +540,7 @@ def a_master_whose_disk_hangs_keeps_its_role() -> list[Replacement]:
 
 @breakage(within_seeds=200, fault_mix="firewall")
 def a_voter_that_cannot_receive_the_log_counts_as_heard() -> list[Replacement]:
-    return [edited(Progress, "asked", "self.unfit", "True")]
+    return [edited(Progress, "pre_vote_arrived", "self.unfit", "True")]
 
 
 @breakage(within_seeds=200, seed=2, fault_mix="two-sites", nodes=5)
@@ -625,12 +625,12 @@ def a_master_that_is_not_open_makes_voters_whole() -> list[Replacement]:
 
 @breakage(within_seeds=200, fault_mix="restored-node")
 def the_log_id_is_ignored() -> list[Replacement]:
-    return [edited(election_rules, "caller_refusal", "if caller_has_log", "if False")]
+    return [edited(election_rules, "caller_rejection", "if caller_has_log", "if False")]
 
 
 @breakage(within_seeds=200, fault_mix="clone")
 def a_second_instance_is_accepted() -> list[Replacement]:
-    return [(Instances, "_refuse", lambda self, conflict, node, now: [])]
+    return [(Instances, "_reject", lambda self, conflict, node, now: [])]
 
 
 @breakage(within_seeds=200, seed=2, fault_mix="clone")
@@ -718,7 +718,7 @@ def a_master_gives_way_to_a_node_with_the_same_fault() -> list[Replacement]:
 
 @breakage(within_seeds=5, fault_mix="fault-returns-to-the-same-master")
 def a_master_gives_way_again_at_once() -> list[Replacement]:
-    return [edited(StepDownPolicy, "decide", "self.gave_way_at + settings.give_way_s", "0.0")]
+    return [edited(StepDownPolicy, "decide", "self.stepped_down_at + settings.step_down_interval_s", "0.0")]
 
 
 @breakage(within_seeds=5, fault_mix="manual-master-only-reports")

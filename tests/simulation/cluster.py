@@ -85,7 +85,7 @@ class Cluster:
             unstored_batches=profile.unstored_batches,
             retry_store_s=0.05,
             check_s=CHECK_S,
-            give_way_s=GIVE_WAY_S,
+            step_down_interval_s=GIVE_WAY_S,
         )
 
     def loaded(self, node: Node) -> StoreState:

@@ -124,7 +124,7 @@ class Checker:
         self.epoch_voters: dict[int, VoterList] = {}  # of the epochs that opened
         self.answered_offsets: dict[str, tuple[int, int]] = {}  # id: offset and epoch it was answered with
         self.told_first: set[tuple[int, int]] = set()  # (offset, epoch) answered with duplicate=false
-        self.gave_way_at: dict[tuple[str, int], float] = {}  # by node and life
+        self.stepped_down_at: dict[tuple[str, int], float] = {}  # by node and life
         self.moved = False  # whether a second node was ever made master
         self.may_open: set[str] = set()  # nodes that were promoted and have not been the master since
 
@@ -378,9 +378,9 @@ class Checker:
         settings, now = node.running.settings, self.world.now
         if not settings.elects:
             self.fail(8, f"{node.name} gives way, and failover is manual")
-        if now < self.gave_way_at.get((node.name, node.life), float("-inf")) + settings.give_way_s:
-            self.fail(26, f"{node.name} gives way again after {now - self.gave_way_at[node.name, node.life]:.2f} s")
-        self.gave_way_at[node.name, node.life] = now
+        if now < self.stepped_down_at.get((node.name, node.life), float("-inf")) + settings.step_down_interval_s:
+            self.fail(26, f"{node.name} gives way again after {now - self.stepped_down_at[node.name, node.life]:.2f} s")
+        self.stepped_down_at[node.name, node.life] = now
 
     def stops(self, node: Node, stop: Stop) -> None:
         """Only copies and removed nodes are stopped."""

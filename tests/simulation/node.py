@@ -203,7 +203,7 @@ class Node:
         self._role_change = effect
         if self.is_master:
             for stream in self.outbound.values():
-                stream.dropped_by(self, "takes another role")
+                stream.dropped_by(self, "is changing roles")
             self.outbound.clear()
         self._on_disk.write(TurnWrite(effect))
 
@@ -341,7 +341,7 @@ class Node:
             return
         if self._held is not None:
             if isinstance(event, Submit):
-                self._answer(Respond(event.ticket, FrameResult(error=Unavailable("changing its role"))))
+                self._answer(Respond(event.ticket, FrameResult(error=Unavailable("changing roles"))))
             elif isinstance(event, Confirm):
                 self._read_index.pop(event.ticket)(False)
             elif waits_for_next_machine(event, machine):

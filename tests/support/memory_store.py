@@ -29,7 +29,7 @@ from replicad.storage.store import (
     check_truncate,
     records_from_blocks,
 )
-from replicad.storage.tiles import dropped_hashes, partial_tiles, restore_tree, stored_hashes
+from replicad.storage.tiles import deleted_hashes, partial_tiles, restore_tree, stored_hashes
 
 T = TypeVar("T")
 
@@ -193,7 +193,7 @@ class MemoryStore:
         check_truncate(size, log_size=self._size, commit_size=self._commit_size)
         at = bisect_left(self._starts, size)
         begins = self._starts[at : at + 1] == [size]
-        invariant(begins or size == self._size, f"truncate to {size}: no batch begins there")
+        invariant(begins or size == self._size, f"cannot truncate to {size}: no batch starts there")
         for batch in self._batches[at:]:
             for leaf in self._decode(batch.body).leaves:
                 self._ids.pop(parse_leaf(leaf).id, None)
@@ -216,7 +216,7 @@ class MemoryStore:
         return restore_tree(self._size, tile=self.tile, leaf_hashes=self._leaf_hashes)
 
     def _leaf_hashes(self, start: int, stop: int) -> list[bytes]:
-        hashes = dropped_hashes(self._base, start, stop)
+        hashes = deleted_hashes(self._base, start, stop)
         if (start := start + len(hashes)) >= stop:
             return hashes
         for batch in self._batches[self._index_of(start) : bisect_left(self._starts, stop)]:

@@ -39,7 +39,7 @@ def check_canonical_form(condition: Condition) -> None:
     try:
         again = parse_query(canonical)
     except BadRequest as error:
-        if "it has more than" in error.message:
+        if ": more than " in error.message:
             return
         raise AssertionError(f"{canonical!r}: {error}") from error
     assert _with_open_periods(again) == _with_open_periods(condition), canonical

@@ -165,7 +165,7 @@ class SearchedLog:
     async def visible_size(self, level: str) -> int:
         return len(self.records)
 
-    def damaged(self, fault: CorruptionError) -> Unavailable:
+    def report_corruption(self, fault: CorruptionError) -> Unavailable:
         self.damage.append(fault)
         return Unavailable(str(fault))
 

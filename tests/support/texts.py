@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import re
 
-from replicad.log.words import is_plain, words_of
 from replicad.query.text import Payload, TextTest
+from replicad.query.words import is_plain, words_of
 
 _TOKEN = re.compile(r"(?:[a-z0-9]|[^\x00-\x7f§])+")  # of FTS5's tokenizer "ascii"; the index's own terms have "§"
 

@@ -20,7 +20,7 @@ def worker_runtime(
     store: MemoryStore,
     *,
     fatal: Callable[[BaseException], None],
-    damaged: Callable[[CorruptionError], None] = lambda _: None,
+    on_corruption: Callable[[CorruptionError], None] = lambda _: None,
     retry_s: float = RETRY_S,
 ) -> Runtime:
     """Return the runtime of worker node n2."""
@@ -36,7 +36,7 @@ def worker_runtime(
         quarantine=lambda size, reason: None,
         probe_disk=lambda: "",
         fork=ForkMark(None),
-        damaged=damaged,
+        on_corruption=on_corruption,
         next_machine=next_machine,
         role_changed=lambda: None,
         rolled_back=lambda: None,

@@ -1,10 +1,10 @@
-"""The checks of ``replicad-cli doctor``. :mod:`.diagnose` runs them in three steps:
+"""The ``replicad-cli doctor`` checks, which :mod:`.diagnose` runs in three stages:
 
-1. :mod:`.files` reads the files of the *local node*, which is the node whose config the command was given.
-2. :mod:`.host` looks at this host, and :mod:`.probe` connects to all nodes and asks for their status.
-3. :mod:`.local_node`, :mod:`.outbound` and :mod:`.cluster` evaluate the answers, without any I/O.
+1. :mod:`.files` reads the files of the local node, that is, the node whose config was passed to the command.
+2. :mod:`.host` inspects this host, and :mod:`.probe` requests the status of every node.
+3. :mod:`.local_node`, :mod:`.outbound` and :mod:`.cluster` evaluate the responses without further I/O.
 
-Running nodes compare their links, clocks and settings themselves (:mod:`replicad.core.monitor`), and doctor only shows
-the problems that they report. Its own checks are for what no node can know: the state of this host and of its files,
-and whether new connections from here succeed.
+Running nodes already monitor their links, clocks and settings (:mod:`replicad.core.monitor`), so doctor simply relays
+the problems they report. It adds checks for what the nodes cannot observe: the state of this host and its files, and
+whether it can open new connections.
 """

@@ -1,7 +1,4 @@
-"""Run all checks, each within a time limit.
-
-A *finding* is one line of the report. The *site* holds what has been read of the node's files on this host.
-"""
+"""Run all doctor checks, each with a timeout."""
 
 from __future__ import annotations
 
@@ -27,9 +24,9 @@ T = TypeVar("T")
 
 
 async def diagnose(config_file: Path, *, timeout_s: float) -> list[Finding]:
-    """Return the findings for the node of a config file, causes before their effects.
+    """Check the node configured in ``config_file`` and return the findings, with causes listed before symptoms.
 
-    ``timeout_s`` limits each wait for the disk or the network, not the whole run.
+    ``timeout_s`` applies to each disk or network operation, not to the whole run.
     """
     site = Site(config_file)
     files = await _check_files(site, timeout_s)
@@ -41,18 +38,18 @@ async def diagnose(config_file: Path, *, timeout_s: float) -> list[Finding]:
     return [*files, *service, *network, host.check_time_sync()]
 
 
-def check_answers(site: Site, answers: ProbeResults) -> list[Finding]:
-    """Return the findings that follow from the answers of the nodes. Does no I/O."""
+def check_probe_results(site: Site, results: ProbeResults) -> list[Finding]:
+    """Derive findings from the probe results. Performs no I/O."""
     return [
-        *check_local_node(site, answers),
-        *check_outbound(site, answers),
-        *check_peers(answers),
-        *check_cluster(answers),
+        *check_local_node(site, results),
+        *check_outbound(site, results),
+        *check_peers(results),
+        *check_cluster(results),
     ]
 
 
 async def _check_files(site: Site, timeout_s: float) -> list[Finding]:
-    """Check the node's files, which fills in ``site``. If a read hangs, return the findings so far and a failure."""
+    """Check the node's files and populate ``site``. If a read hangs, return the findings so far plus a failure."""
     findings: list[Finding] = []
 
     def collect() -> None:
@@ -62,50 +59,50 @@ async def _check_files(site: Site, timeout_s: float) -> list[Finding]:
     try:
         await _in_thread(collect, timeout_s)
     except TimeoutError:
-        text = f"reading the node's files takes more than {timeout_s:g} s; the remaining files are not checked"
-        remedy = "look for disk errors: journalctl -k; if the disk is only busy, raise --timeout"
+        text = f"reading the node's files took more than {timeout_s:g} s; the remaining files were not checked"
+        remedy = "look for disk errors: journalctl -k; if the disk is just busy, increase --timeout"
         return [*findings, failed("disk", text, remedy)]
     return findings
 
 
 async def _check_service(site: Site, file_findings: list[Finding], timeout_s: float) -> list[Finding]:
-    """Check the files again with the rights of the systemd unit, if there is one."""
+    """Recheck the files with the privileges of the systemd unit, if there is one."""
     if not site.unit:
         return []
     if any(finding.result is Result.FAILED for finding in file_findings):
-        return [skipped("service", "correct the failures above first")]
+        return [skipped("service", "fix the failures above first")]
     if os.geteuid() != 0:
-        return [skipped("service", f"only root can check the unit {site.unit}", "run this command as root")]
+        return [skipped("service", f"only root can check the {site.unit} unit", "run this command as root")]
     return await host.check_service(site, timeout_s=timeout_s)
 
 
 async def _check_network(site: Site, config: Config, timeout_s: float) -> list[Finding]:
-    """Check the host names and the local ports; then ask all nodes at once, and evaluate their answers."""
+    """Check host names and local ports, then probe all nodes concurrently and evaluate the results."""
     targets, name_findings = await host.check_names(config)
     try:
-        # This can hang, because it tries the lock in the data directory.
+        # This can hang because it tests the data directory lock.
         runs, port_findings = await _in_thread(lambda: host.check_ports(config, targets), timeout_s)
     except TimeoutError:
         runs = None
-        port_findings = [skipped("listen", "the data directory does not answer")]
+        port_findings = [skipped("listen", "timed out accessing the data directory")]
     prober = Prober(site, config, targets, timeout_s=timeout_s)
     probes = await asyncio.gather(*(prober.probe(node) for node in config.nodes))
-    return [*name_findings, *port_findings, *check_answers(site, ProbeResults(config, probes, runs=runs))]
+    return [*name_findings, *port_findings, *check_probe_results(site, ProbeResults(config, probes, runs=runs))]
 
 
 async def _in_thread(work: Callable[[], T], timeout_s: float) -> T:
-    """Return the result of ``work``, or raise TimeoutError.
+    """Run ``work`` in a thread and return its result, or raise TimeoutError.
 
-    Unlike :func:`asyncio.to_thread`, this uses a daemon thread, so the program can end while ``work`` still hangs.
+    Unlike :func:`asyncio.to_thread`, this uses a daemon thread, so the program can exit even if ``work`` hangs.
     """
     result: Future[T] = Future()
 
     def run() -> None:
         try:
             result.set_result(work())
-        except Exception as exc:  # the caller gets it
+        except Exception as exc:  # re-raised in the caller
             result.set_exception(exc)
 
-    result.set_running_or_notify_cancel()  # so a timeout cannot cancel it, and a late result is no error
+    result.set_running_or_notify_cancel()  # prevents cancellation, so setting a result after a timeout is harmless
     Thread(target=run, name="doctor", daemon=True).start()
     return await asyncio.wait_for(asyncio.wrap_future(result), timeout_s)

@@ -1,4 +1,4 @@
-"""Check the node's files with the functions that the daemon uses at its start. All calls block."""
+"""Check the node's files using the daemon's own startup code. All functions here block."""
 
 from __future__ import annotations
 
@@ -28,8 +28,8 @@ from replicad.storage.errors import check_inodes
 from replicad.storage.last_backup import last_backup_s
 from replicad.transport import tls
 
-SYSTEMD = Path("/run/systemd/system")  # exists if systemd runs: sd_booted(3)
-DISK_WARNING_RATIO = 0.8  # as docs/operate/disk-space.md advises for monitoring
+SYSTEMD = Path("/run/systemd/system")  # exists if systemd is running; see sd_booted(3)
+DISK_WARNING_RATIO = 0.8  # the alert threshold recommended in docs/operate/disk-space.md
 
 _MIB = 1024**2
 _GIB = 1024**3
@@ -38,14 +38,14 @@ _AS_ROOT = "run this command as root"
 
 @dataclass(slots=True)
 class Site:
-    """The node on this host: its config file, and what :func:`check_files` has read so far."""
+    """The local node's config file and the information that :func:`check_files` has collected so far."""
 
     config_file: Path
     unit: str = ""  # the systemd unit that runs the node, without ".service"
-    is_dev: bool = False  # the node belongs to `replicad dev`
-    config: Config | None = None  # None if the file has errors
-    ca_pem: bytes = b""  # empty without a usable `tls.ca`
-    identity: Identity | None = None  # the node's certificate and its key, if this user can use them
+    is_dev: bool = False  # the node is managed by `replicad dev`
+    config: Config | None = None  # None if the file is invalid
+    ca_pem: bytes = b""  # empty if `tls.ca` is unset or unusable
+    identity: Identity | None = None  # the node's certificate and key, if usable by the current user
 
     def start_command(self, node: str) -> str:
         """Return the command that starts the node."""
@@ -57,16 +57,16 @@ class Site:
 
     @property
     def read_log(self) -> str:
-        """The advice to read the node's log."""
+        """A remedy that tells the user where to find the node's diagnostic log."""
         if self.is_dev:
             return f"read its log: tail {shlex.quote(str(self.config_file.with_name('log')))}"
-        return f"read its log: journalctl -u {self.unit} -n 50" if self.unit else "read its log, on standard error"
+        return f"read its log: journalctl -u {self.unit} -n 50" if self.unit else "read its log on standard error"
 
 
 def check_files(site: Site, *, credential_stores: Sequence[str] = CREDENTIAL_STORES) -> Iterator[Finding]:
-    """Check the config and the files that it names, and put their content into ``site``.
+    """Check the config and the files it references, storing their contents in ``site``.
 
-    ``credential_stores`` are the directories in which systemd looks for the keys that it passes to a unit.
+    ``credential_stores`` lists the directories that systemd searches for unit credentials.
     """
     path = site.config_file
     if not site.unit and exists(SYSTEMD):
@@ -74,7 +74,7 @@ def check_files(site: Site, *, credential_stores: Sequence[str] = CREDENTIAL_STO
     with suppress(OSError):
         site.is_dev = has_dev_cluster(path.parent.parent)
     if _is_denied(path):
-        yield failed("config", f"user {our_user()} may not read {path}", _AS_ROOT)
+        yield failed("config", f"user {our_user()} cannot read {path}", _AS_ROOT)
         return
     try:
         config = load_as_unit(path, site.unit, credential_stores=credential_stores)
@@ -85,19 +85,19 @@ def check_files(site: Site, *, credential_stores: Sequence[str] = CREDENTIAL_STO
     yield ok("config", f"{path}: node {config.node} of cluster {config.cluster}")
     data_dir = Path(config.data_dir)
     has_daemon_rights = _has_daemon_rights(data_dir)
-    # Under systemd the keys belong to root, and the daemon gets copies.
+    # Under systemd, the keys are owned by root and the daemon receives copies.
     can_read_keys = os.geteuid() == 0 or (has_daemon_rights and not site.unit)
     yield _skip_if_denied("key", config.key_file, must_read=can_read_keys) or _key(config)
     if config.tls is not None:
         yield from _certificate(site, config, config.tls, can_read_keys=can_read_keys)
-    # Python imports a codec at its first use. Do that now: the directory's owner may have no right to read the module.
+    # Python imports codecs lazily. Load this one now, because the directory's owner may be unable to read the module.
     codecs.lookup("ascii")
-    with lock.as_owner_of(data_dir):  # root gets the daemon's permissions, and SQLite's files keep their owner
+    with lock.as_owner_of(data_dir):  # test with the daemon's permissions and preserve SQLite file ownership
         yield from _daemon_files(config, has_daemon_rights=has_daemon_rights)
 
 
 def _daemon_files(config: Config, *, has_daemon_rights: bool) -> Iterator[Finding]:
-    """Check what the daemon opens as its own user, also under systemd: the tokens file and the data directory."""
+    """Check the tokens file and data directory, which the daemon opens as its own user even under systemd."""
     if config.tokens_file:
         if denied := _skip_if_denied("tokens", config.tokens_file, must_read=has_daemon_rights):
             yield denied
@@ -110,7 +110,7 @@ def _daemon_files(config: Config, *, has_daemon_rights: bool) -> Iterator[Findin
     yield data_finding
     yield _disk(config)
     if data_finding.result is not Result.OK:
-        yield skipped("log", "needs the data directory")
+        yield skipped("log", "requires access to the data directory")
         return
     yield from _log(config)
     if config.retention:
@@ -118,7 +118,7 @@ def _daemon_files(config: Config, *, has_daemon_rights: bool) -> Iterator[Findin
 
 
 def _has_daemon_rights(data_dir: Path) -> bool:
-    """Return whether this process is root or has the daemon's user, as far as the data directory shows it."""
+    """Return whether this process runs as root or as the daemon user, judging by the data directory's owner."""
     try:
         return os.geteuid() in (0, data_dir.stat().st_uid)
     except OSError as exc:
@@ -126,7 +126,7 @@ def _has_daemon_rights(data_dir: Path) -> bool:
 
 
 def _is_denied(path: str | Path) -> bool:
-    """Return whether this user lacks the permission to read a file. Other errors are left to the check of that file."""
+    """Return whether read access to a file is denied. Other errors are left for the file's own check to report."""
     try:
         os.close(os.open(path, os.O_RDONLY | os.O_NONBLOCK))
     except OSError as exc:
@@ -135,15 +135,15 @@ def _is_denied(path: str | Path) -> bool:
 
 
 def _skip_if_denied(check: str, path: str, *, must_read: bool) -> Finding | None:
-    """Return that a check is skipped if only the daemon can get at the file; None if the check can be made.
+    """Return a SKIPPED finding if only the daemon can access the file, or None if the check can proceed.
 
-    ``must_read`` means that this process has the rights with which the file is read at a start. Then a denial is a
-    real fault, which the check must report.
+    ``must_read`` indicates that this process has the privileges used to read the file at startup. In that case, a
+    permission error is a real fault that the check must report.
     """
-    if path == os.devnull:  # stands for a key that the config file does not name
+    if path == os.devnull:  # placeholder for a key that is not specified in the config
         return skipped(check, "the key is not in the config; systemd must pass it as a credential")
     if not must_read and _is_denied(path):
-        return skipped(check, f"user {our_user()} may not read {path}", _AS_ROOT)
+        return skipped(check, f"user {our_user()} cannot read {path}", _AS_ROOT)
     return None
 
 
@@ -157,7 +157,7 @@ def _key(config: Config) -> Finding:
 
 
 def _certificate(site: Site, config: Config, section: Tls, *, can_read_keys: bool) -> Iterator[Finding]:
-    """Check the files for TLS. Keep the CA in ``site`` even if the others fail: with it, a token can still be used."""
+    """Check the TLS files. The CA is kept in ``site`` even if the rest fail, because it suffices for token logins."""
     now_s = time.time()
     with suppress(ConfigError):  # reported below
         site.ca_pem, _, _ = certificates.load_client(section.ca, "", "", now_s=now_s)
@@ -166,7 +166,7 @@ def _certificate(site: Site, config: Config, section: Tls, *, can_read_keys: boo
     except ConfigError as exc:
         files = {"tls.certificate": section.certificate, "tls.key": section.key_file, "tls.ca": section.ca}
         for fault in exc.faults:
-            config_key, _, _ = fault.partition(":")  # each fault begins with the key that it is about
+            config_key, _, _ = fault.partition(":")  # each message starts with the config key
             file = files[config_key]
             yield _skip_if_denied("certificate", file, must_read=can_read_keys) or from_error("certificate", fault)
         return
@@ -174,13 +174,13 @@ def _certificate(site: Site, config: Config, section: Tls, *, can_read_keys: boo
     if identity is not None:
         until = f"{os.path.normpath(section.certificate)} is valid until {certificates.day(identity.expires_s)}"
         if tls.expiry_notice(identity.expires_s - now_s, section):
-            yield warning("certificate", f"{until}, which is soon", "renew it: replicad-cli pki renew")
+            yield warning("certificate", f"{until} and expires soon", "renew it: replicad-cli pki renew")
         else:
             yield ok("certificate", until)
 
 
 def _tokens(config: Config) -> list[Finding]:
-    """Check the tokens file, and warn of principals whose tokens have all expired."""
+    """Check the tokens file and warn about principals whose tokens have all expired."""
     try:
         principals = tokens_file.with_principals(config).principals
     except ConfigError as exc:
@@ -190,11 +190,11 @@ def _tokens(config: Config) -> list[Finding]:
     if expired := sorted({principal.name for principal in principals} - valid):
         remedy = "create a new token: replicad-cli tokens create NAME, or remove the entry: tokens revoke NAME"
         return [warning("tokens", f"{config.tokens_file}: expired: {', '.join(expired)}", remedy)]
-    return [ok("tokens", f"{config.tokens_file} has {count_text(len(valid), 'principal')}")]
+    return [ok("tokens", f"{config.tokens_file} defines {count_text(len(valid), 'principal')}")]
 
 
 def _data(config: Config) -> Finding:
-    """Check that the node would accept its data directory, and can write to the files in it."""
+    """Check that the data directory is valid and its files are writable."""
     data_dir = Path(config.data_dir)
     try:
         lock.check_directory(data_dir)
@@ -202,16 +202,16 @@ def _data(config: Config) -> Finding:
     except DataDirectoryError as exc:
         return from_error("data", str(exc))
     if not exists(data_dir):
-        return ok("data", f"{data_dir} does not exist yet; the node creates it")
+        return ok("data", f"{data_dir} does not exist yet; the node will create it")
     for path in (*log_files(data_dir), data_dir / lock.LOCK_NAME):
         if exists(path) and not os.access(path, os.R_OK | os.W_OK, effective_ids=True):
             remedy = f"chown -R {our_user()}: {data_dir} && chmod -R u+rw {data_dir}"
-            return failed("data", f"user {our_user()} may not write to {path}", remedy)
-    return ok("data", f"{data_dir} is writable for user {our_user()}")
+            return failed("data", f"user {our_user()} cannot write to {path}", remedy)
+    return ok("data", f"{data_dir} is writable by user {our_user()}")
 
 
 def _disk(config: Config) -> Finding:
-    """Check the free space and the free inodes of the file system that has the data directory."""
+    """Check free space and inodes on the data directory's file system."""
     data_dir = Path(config.data_dir)
     reserve = config.limits.disk_reserve
     try:
@@ -221,21 +221,19 @@ def _disk(config: Config) -> Finding:
         return from_error("disk", str(exc))
     except OSError as exc:
         return skipped("disk", f"{data_dir}: {exc.strerror}")
-    reusable = reusable_bytes(data_dir)  # free space within the log's file, which the file system counts as used
+    reusable = reusable_bytes(data_dir)  # free space inside the log file, which the file system counts as used
     used = (usage.f_blocks - usage.f_bfree) * usage.f_frsize - reusable
     free = usage.f_bavail * usage.f_frsize + reusable
-    share = used / max(1, used + free)  # as df(1): without the blocks that only root may use
+    share = used / max(1, used + free)  # like df(1), excludes blocks reserved for root
     text = f"{_size_text(free)} free, {share:.0%} used"
     remedy = f"enlarge the file system, or delete other files from it: df -h {data_dir}"
-    if free < max(1, reserve):  # a full disk fails also without a reserve
-        why = f"the node stores no records with less than limits.disk_reserve ({_size_text(reserve)})"
+    if free < max(1, reserve):  # a full disk is a failure even if the reserve is 0
+        why = f"the node stops storing records when free space is below limits.disk_reserve ({_size_text(reserve)})"
         return failed("disk", f"{text}: {why}", remedy)
     if usage.f_files:  # 0 if the file system has no fixed number of inodes
         inode_share = 1 - usage.f_favail / usage.f_files
         if inode_share >= DISK_WARNING_RATIO:
-            return warning(
-                "disk", f"{text}; {inode_share:.0%} of the inodes used", f"delete other files: df -i {data_dir}"
-            )
+            return warning("disk", f"{text}; {inode_share:.0%} of inodes used", f"delete other files: df -i {data_dir}")
     return warning("disk", text, remedy) if share >= DISK_WARNING_RATIO else ok("disk", text)
 
 
@@ -246,7 +244,7 @@ def _size_text(size_bytes: int) -> str:
 
 
 def _log(config: Config) -> list[Finding]:
-    """Check whose log it is, and that the config has its keys. The records are left to the scrub and to `verify`."""
+    """Check the log's ownership and signing keys. Checking the records is left to the scrub and `verify`."""
     path, *_ = log_files(Path(config.data_dir))
     if not exists(path):
         return [ok("log", "the node has no log yet")]
@@ -255,22 +253,22 @@ def _log(config: Config) -> list[Finding]:
     except (DataDirectoryError, DiskFullError) as exc:
         return [from_error("log", str(exc))]
     except CorruptionError as exc:
-        return [failed("log", str(exc), "stop the node, and repair its log: replicad-cli rebuild")]
+        return [failed("log", str(exc), "stop the node and repair its log: replicad-cli rebuild")]
     except StorageError as exc:
-        return [failed("log", str(exc), "check the free space, and look for disk errors: journalctl -k")]
+        return [failed("log", str(exc), "check free space and look for disk errors: journalctl -k")]
     missing = [failed("log", key.fault, key.remedy) for key in missing_keys(config)]
-    text = f"{path.name} belongs to this node, and the config has the keys that signed it"
+    text = f"{path.name} belongs to this node, and the config lists the keys that signed it"
     return missing or [ok("log", text)]
 
 
 def _retention(config: Config, keep_s: float) -> Finding:
-    """Say what retention would drop, and warn if backups are made, but too rarely for ``keep_s``."""
-    text = preview_text(config) or "nothing to drop"
+    """Report what retention would delete, and warn if backups are in use but too infrequent for ``keep_s``."""
+    text = preview_text(config) or "nothing to delete"
     backup_s = last_backup_s(Path(config.data_dir))
     if backup_s is None:
         return ok("retention", text)
     age_s = time.time() - backup_s
     if age_s > keep_s / 2:
-        why = f"the last backup is {period_text(age_s)} old, so records can be dropped before a backup has them"
-        return warning("retention", f"{text}; {why}", "replicad-cli backup, and run it more often")
+        why = f"the last backup is {period_text(age_s)} old, so records may be deleted before they are backed up"
+        return warning("retention", f"{text}; {why}", "run replicad-cli backup now and schedule it more often")
     return ok("retention", text)

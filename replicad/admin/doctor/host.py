@@ -1,7 +1,6 @@
-"""Check this host: name resolution, the node's ports, the synchronization of the clock, the systemd unit.
+"""Host checks: name resolution, listening ports, clock synchronization and the systemd unit.
 
-*Targets* has, for each address in the config, its IP addresses or the error of resolving it. A *key* is the name of a
-setting in the config. A running node holds the *lock* of its data directory.
+``Targets`` maps each configured address to its IP addresses or to a resolution error.
 """
 
 from __future__ import annotations
@@ -26,41 +25,41 @@ from replicad.net.listening import bind_error
 from replicad.storage.lock import DirectoryLock
 from replicad.transport.listeners import Targets, host_and_port, listen_addresses, loopback_ports, resolve_each
 
-SERVICE_TIMEOUT_S = 30.0  # the minimum: two programs start, one after the other
+SERVICE_TIMEOUT_S = 30.0  # minimum timeout; the check starts two programs in sequence
 SLOW_NAMES_S = 4.0  # the resolver waits 5 s for a dead nameserver
-UNSYNCHRONIZED_US = 16_000_000  # the kernel's maximum error without synchronization; timedatectl(1) uses it too
+UNSYNCHRONIZED_US = 16_000_000  # the kernel's maxerror for an unsynchronized clock, as used by timedatectl(1)
 
-_BOUND = 0  # in place of an errno: the bind has succeeded
+_BOUND = 0  # pseudo-errno for a successful bind
 _TIMEX = struct.Struct("@Illl")  # the first fields of struct timex: modes, offset, freq, maxerror
-_TIMEX_BYTES = 256  # more than the whole struct
+_TIMEX_BYTES = 256  # larger than the full struct
 
 
 async def check_names(config: Config) -> tuple[Targets, list[Finding]]:
-    """Resolve all addresses in the config. Return them, and a failure for each host name that does not resolve."""
+    """Resolve all configured addresses. Return the results and a failure for each unresolvable host name."""
     addresses = list(listen_addresses(config).values())
     for node in config.nodes:
         addresses.append(node.address)
         if node.mutual_address:
             addresses.append(node.mutual_address)
-    began = time.monotonic()
+    started = time.monotonic()
     targets = await resolve_each(addresses)
-    took_s = time.monotonic() - began
+    took_s = time.monotonic() - started
 
     errors = [str(result) for result in targets.values() if isinstance(result, ConnectionError)]
     if errors:
-        distinct_errors = dict.fromkeys(errors)  # the two addresses of a node usually have the same host name
+        distinct_errors = dict.fromkeys(errors)  # a node's two addresses usually share a host name
         return targets, [from_error("names", error) for error in distinct_errors]
     if took_s >= SLOW_NAMES_S:
-        remedy = "check that the first nameserver in /etc/resolv.conf answers"
-        return targets, [warning("names", f"the addresses in the config take {took_s:.0f} s to resolve", remedy)]
+        remedy = "check that the first nameserver in /etc/resolv.conf is responding"
+        return targets, [warning("names", f"the addresses in the config took {took_s:.0f} s to resolve", remedy)]
     return targets, [ok("names", "all addresses in the config resolve")]
 
 
 def check_ports(config: Config, targets: Targets) -> tuple[bool | None, list[Finding]]:
-    """Return whether the node runs, None if this user cannot know it, and a finding for each of its ports."""
+    """Return whether the node is running (None if this user cannot tell) and a finding for each port."""
     addresses = listen_addresses(config)
     errors = {key: _bind_errors(targets[address]) for key, address in addresses.items()}
-    # The lock is tried only if a port is taken. Otherwise it could refuse a daemon that is just starting.
+    # Test the lock only if a port is in use. Otherwise we could lock out a daemon that is just starting.
     is_any_port_taken = any(errno.EADDRINUSE in port_errors for port_errors in errors.values())
     runs = _is_locked(Path(config.data_dir)) if is_any_port_taken else False
     findings = {key: _port(key, address, errors[key], runs=runs) for key, address in addresses.items()}
@@ -71,14 +70,14 @@ def check_ports(config: Config, targets: Targets) -> tuple[bool | None, list[Fin
 
 
 def _bind_errors(targets: list[str] | ConnectionError) -> set[int]:
-    """Try to bind each IP address of a name. Return each errno or ``_BOUND``; nothing if the name did not resolve."""
+    """Try to bind each IP address and return the errnos (or ``_BOUND``). Empty if the name did not resolve."""
     if isinstance(targets, ConnectionError):
         return set()
     return {bind_error(*host_and_port(target)) for target in targets}
 
 
 def _is_locked(data_dir: Path) -> bool | None:
-    """Return whether a process holds the lock of the data directory; None if the lock cannot be tried."""
+    """Return whether the data directory is locked, or None if the lock cannot be tested."""
     try:
         with closing(DirectoryLock(data_dir, shared=True)):
             return False
@@ -89,37 +88,37 @@ def _is_locked(data_dir: Path) -> bool | None:
 
 
 def _port(key: str, address: str, errors: set[int], *, runs: bool | None) -> Finding:
-    """Return the finding for the address under a config key, from the result of :func:`_bind_errors`."""
+    """Convert the result of :func:`_bind_errors` into a finding for the address configured as ``key``."""
     what = f"{address} ({key})"
     _, port = host_and_port(address)
     if not errors or errno.EACCES in errors:
-        why = "only root may use the port" if errors else "the name does not resolve"
+        why = "only root can bind this port" if errors else "the name does not resolve"
         return skipped("listen", f"{what}: {why}")
     if errno.EADDRINUSE in errors:
         if runs is False:
             remedy = f"find it: ss -atnp 'sport = :{port}'; stop it, or change `{key}`"
-            return failed("listen", f"another program uses {what}", remedy)
-        return ok("listen", f"{what} is in use{' while the node runs' if runs else ''}")
+            return failed("listen", f"another program is using {what}", remedy)
+        return ok("listen", f"{what} is in use{' and the node is running' if runs else ''}")
     if _BOUND not in errors:
         return failed("listen", f"this host does not have the address {what}", f"set `{key}` to 0.0.0.0:{port}")
     if runs:
-        return failed("listen", f"the node runs, but does not listen on {what}", f"restart it to apply `{key}`")
+        return failed("listen", f"the node is running but not listening on {what}", f"restart it to apply `{key}`")
     return ok("listen", f"{what} is free")
 
 
 def check_time_sync() -> Finding:
-    """Ask the kernel whether a time service keeps the clock synchronized: adjtimex(2), which here only reads."""
+    """Check whether the clock is synchronized, using a read-only adjtimex(2) call."""
     timex = ctypes.create_string_buffer(_TIMEX_BYTES)
     if ctypes.CDLL(None).adjtimex(timex) < 0:
-        return skipped("time-sync", "this process may not read the state of the clock", "timedatectl")
+        return skipped("time-sync", "this process is not permitted to read the clock status", "timedatectl")
     _modes, _offset, _frequency, max_error_us = _TIMEX.unpack_from(timex)
     return time_sync_finding(max_error_us=max_error_us)
 
 
 def time_sync_finding(*, max_error_us: int) -> Finding:
-    """Return the finding for the maximum error that the kernel reports."""
+    """Convert the kernel's maximum clock error into a finding."""
     if max_error_us >= UNSYNCHRONIZED_US:
-        return warning("time-sync", "no time service synchronizes this host's clock", SYNCHRONIZE)
+        return warning("time-sync", "this host's clock is not synchronized by a time service", SYNCHRONIZE)
     return ok("time-sync", "this host's clock is synchronized")
 
 
@@ -127,7 +126,7 @@ async def check_service(site: Site, *, timeout_s: float) -> list[Finding]:
     """Run ``replicad --check-config``, which reads the files with the unit's user, credentials and sandbox."""
     arguments = ("--check-config", "--config", str(site.config_file))
     command = f"replicad {' '.join(arguments)}"
-    # Both options keep the current directory out of sys.path. The child is as isolated as this process.
+    # Both options keep the current directory out of sys.path. Match this process's isolation mode.
     isolation = "-I" if sys.flags.isolated else "-P"
     child = await asyncio.create_subprocess_exec(
         sys.executable,
@@ -142,16 +141,16 @@ async def check_service(site: Site, *, timeout_s: float) -> list[Finding]:
     try:
         _, errors = await asyncio.wait_for(child.communicate(), max(SERVICE_TIMEOUT_S, timeout_s))
     except TimeoutError:
-        return [skipped("service", f"the check with the rights of {site.unit} hangs", command)]
+        return [skipped("service", f"the check with the privileges of {site.unit} timed out", command)]
     finally:
         with suppress(ProcessLookupError):
             child.kill()
     if child.returncode == 0:
-        return [ok("service", f"the unit {site.unit} can use the config and its files")]
+        return [ok("service", f"the {site.unit} unit can use the config and its files")]
     return list(_service_errors(errors.decode(errors="replace"), command))
 
 
 def _service_errors(text: str, command: str) -> Iterator[Finding]:
-    """Yield a failure for each line of error output. If a line has no remedy, advise to run the command by hand."""
-    for line in text.splitlines() or ["the check with the rights of the unit failed"]:
+    """Yield a failure for each line of error output. The default remedy is to run the command manually."""
+    for line in text.splitlines() or ["the check with the unit's privileges failed"]:
         yield from_error("service", line) if "; " in line else failed("service", line, command)

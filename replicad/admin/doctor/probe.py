@@ -1,9 +1,10 @@
-"""Connect to a node's ports and ask for its status, with the credentials of this host's node.
+"""Connect to a node's ports and request its status, using the local node's credentials.
 
-With TLS a node has two ports: other nodes show their certificate at its *mutual address*, and clients show a token at
-its ``address``. Without TLS, one port serves both.
+With TLS, peers present a certificate at the node's ``mutual_address``, and clients present a token at its ``address``.
+Without TLS, one port serves both.
 
-A node delays logins after many have failed. A probe stays far below that: it tries each kind of credential once.
+Nodes throttle logins after repeated failures. A probe tries each kind of credential only once, so it stays well below
+the threshold.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from replicad.client.status import status_of
 from replicad.config.model import Config, NodeEntry
 from replicad.core.voters_text import not_listed
 from replicad.errors import Forbidden, PeerError, RateLimited, ServiceError, Unauthorized, Unavailable
-from replicad.net.dial import Dial, resolve_patiently, try_connect
+from replicad.net.dial import Dial, resolve_with_timeout, try_connect
 from replicad.security.certificates import Identity
 from replicad.transport.listeners import Targets
 from replicad.transport.peers.calls import token_metadata
@@ -33,21 +34,21 @@ from replicad.wire import rpcs
 
 @dataclass(slots=True)
 class Probe:
-    """What this host has found out about a node.
+    """The result of probing one node from this host.
 
-    1. An address is in at most one of ``unresolved``, ``closed`` and ``rejected``.
-    2. Without ``status`` and ``error``, there was no connection or no credential to ask with.
+    1. An address appears in at most one of ``unresolved``, ``closed`` and ``rejected``.
+    2. If both ``status`` and ``error`` are None, no connection or credential was available for the request.
     """
 
     node: NodeEntry
     unresolved: list[str] = field(default_factory=list)  # addresses whose host name does not resolve
-    closed: dict[str, str] = field(default_factory=dict)  # by address: why there is no TCP connection
-    rejected: dict[str, str] = field(default_factory=dict)  # by address: why TLS or gRPC then failed; "": no answer
+    closed: dict[str, str] = field(default_factory=dict)  # TCP connection errors, by address
+    rejected: dict[str, str] = field(default_factory=dict)  # TLS or gRPC errors, by address; "" for a timeout
     status: Status | None = None
     error: ServiceError | None = None
-    refuses_certificate: bool = False  # the node does not accept this host's certificate as a node certificate
+    rejects_certificate: bool = False  # the node does not accept this host's certificate as a node certificate
     ahead_s: float = 0.0  # how far the node's clock is ahead of this host's
-    margin_s: float = 0.0  # the largest error of ``ahead_s``: half the round trip
+    margin_s: float = 0.0  # maximum error in ``ahead_s``: half the round-trip time
 
     @property
     def node_address(self) -> str:
@@ -56,37 +57,37 @@ class Probe:
 
     @property
     def addresses(self) -> list[str]:
-        """All addresses of the node, the one for other nodes first."""
+        """The node's addresses, with the peer address first."""
         if self.node_address == self.node.address:
             return [self.node_address]
         return [self.node_address, self.node.address]
 
     @property
     def failed_addresses(self) -> list[str]:
-        """The addresses to which a connection has failed, at whichever step."""
+        """The addresses for which any stage of connecting failed."""
         return [*self.unresolved, *self.closed, *self.rejected]
 
 
 def _node_dial(node: NodeEntry, identity: Identity) -> Dial:
-    """Return a connection attempt to the mutual address that shows this host's node certificate."""
+    """Return a Dial for the node's mutual TLS address that presents this host's node certificate."""
     credentials = grpc.ssl_channel_credentials(identity.ca_pem, identity.key_pem, identity.certificate_pem)
     return Dial(node.mutual_address, name=node.name, credentials=credentials, shows_certificate=True)
 
 
-async def ask_as_node(address: str, *, config: Config, identity: Identity, timeout_s: float) -> Status:
-    """Return the status of the node at a mutual address, asked with this host's certificate. Raises ServiceError."""
+async def fetch_status_as_node(address: str, *, config: Config, identity: Identity, timeout_s: float) -> Status:
+    """Fetch the status from a mutual TLS address using this host's certificate. Raises ServiceError."""
     nodes_by_address = {node.mutual_address: node for node in config.nodes}
     node = nodes_by_address.get(address)
     if node is None:
-        raise Unavailable(f"{address} is not in the config of this host")
+        raise Unavailable(f"{address} is not in this host's config")
     dial = _node_dial(node, identity)
     try:
-        await resolve_patiently(node.mutual_address)
+        await resolve_with_timeout(node.mutual_address)
         async with asyncio.timeout(timeout_s), await dial.connect() as channel:
             call: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(rpcs.PEER_STATUS.path)
             return status_of(await call(b""))
     except (ConnectionError, TimeoutError) as exc:
-        raise Unavailable(str(exc) or dial.obstacle or f"{node.mutual_address}: no answer") from exc
+        raise Unavailable(str(exc) or dial.obstacle or f"{node.mutual_address}: no response") from exc
     except aio.AioRpcError as exc:
         error = service_error(exc, node.mutual_address)
         if isinstance(error, Unauthorized):
@@ -95,7 +96,7 @@ async def ask_as_node(address: str, *, config: Config, identity: Identity, timeo
 
 
 class Prober:
-    """Probes nodes. Each connection attempt and each call takes at most ``timeout_s``."""
+    """Probes nodes, applying ``timeout_s`` to each connection attempt and RPC."""
 
     def __init__(self, site: Site, config: Config, targets: Targets, *, timeout_s: float) -> None:
         self._site = site
@@ -104,7 +105,7 @@ class Prober:
         self._timeout_s = timeout_s
 
     async def probe(self, node: NodeEntry) -> Probe:
-        """Connect to all ports of the node, and ask for its status."""
+        """Connect to each of the node's ports and request its status."""
         probe = Probe(node)
         has_tls = self._config.tls is not None
         may_accept_anyone = not has_tls and not self._config.tokens_file
@@ -112,21 +113,22 @@ class Prober:
         async with AsyncExitStack() as stack:
             channels = await asyncio.gather(*(self._connect(probe, address, stack) for address in probe.addresses))
             node_channel = channels[0]
-            client_channel = channels[-1]  # the same one if the node has one port
+            client_channel = channels[-1]  # same as node_channel if the node has a single port
             if node_channel is not None and has_tls:
-                await self._ask(probe, node_channel, rpcs.PEER_STATUS.path, with_token=False)
-                probe.refuses_certificate = isinstance(probe.error, Unauthorized)
-            # Ask as a client if it was not possible to ask as a node, or if the credential is not that of a node.
-            may_fall_back = probe.error is None or probe.refuses_certificate or isinstance(probe.error, Forbidden)
+                await self._fetch_status(probe, node_channel, rpcs.PEER_STATUS.path, with_token=False)
+                probe.rejects_certificate = isinstance(probe.error, Unauthorized)
+            # Fall back to the client API if the peer RPC was not attempted or our credential is not valid for a node.
+            may_fall_back = probe.error is None or probe.rejects_certificate or isinstance(probe.error, Forbidden)
             if probe.status is None and client_channel is not None and can_log_in and may_fall_back:
-                await self._ask(probe, client_channel, rpcs.FULL_STATUS.path, with_token=True)
-            # Without TLS, a token can have the role node. This comes last: most have not, and refusals are recorded.
+                await self._fetch_status(probe, client_channel, rpcs.FULL_STATUS.path, with_token=True)
+            # Without TLS, the token may have the `node` role. Try this last, because most tokens do not, and denials
+            # are recorded.
             if node_channel is not None and not has_tls and isinstance(probe.error, Forbidden | RateLimited):
-                await self._ask(probe, node_channel, rpcs.PEER_STATUS.path, with_token=True)
+                await self._fetch_status(probe, node_channel, rpcs.PEER_STATUS.path, with_token=True)
         return probe
 
     async def _connect(self, probe: Probe, address: str, stack: AsyncExitStack) -> aio.Channel | None:
-        """Return a channel that ``stack`` closes; None if files for TLS are missing, or after noting a failure."""
+        """Open a channel owned by ``stack``. Return None on failure (saved in ``probe``) or missing TLS files."""
         targets = self._targets[address]
         if isinstance(targets, ConnectionError):
             probe.unresolved.append(address)
@@ -134,7 +136,7 @@ class Prober:
         try:
             await try_connect(targets, self._timeout_s)
         except OSError as exc:
-            probe.closed[address] = os.strerror(exc.errno).lower() if exc.errno else "no answer"
+            probe.closed[address] = os.strerror(exc.errno).lower() if exc.errno else "no response"
             return None
         if (dial := self._dial(probe.node, address)) is None:
             return None
@@ -146,7 +148,7 @@ class Prober:
             return None
 
     def _dial(self, node: NodeEntry, address: str) -> Dial | None:
-        """Return how to connect: as a node to a mutual address, else as a client. None without the files for that."""
+        """Return a Dial with the node or client credentials that ``address`` needs, or None if they are missing."""
         identity = self._site.identity
         ca_pem = self._site.ca_pem
         if self._config.tls is None:
@@ -155,8 +157,8 @@ class Prober:
             return Dial(address, credentials=grpc.ssl_channel_credentials(ca_pem)) if ca_pem else None
         return _node_dial(node, identity) if identity else None
 
-    async def _ask(self, probe: Probe, channel: aio.Channel, method: str, *, with_token: bool) -> None:
-        """Call a method that returns the status, and put the result or the error into ``probe``."""
+    async def _fetch_status(self, probe: Probe, channel: aio.Channel, method: str, *, with_token: bool) -> None:
+        """Call a status RPC and store the result or error in ``probe``."""
         call: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(method)
         metadata = token_metadata(self._config) if with_token else ()
         sent_s = time.time()
@@ -168,6 +170,6 @@ class Prober:
             probe.error = Unavailable(f"{probe.node.name}: {exc}")
         else:
             probe.error = None
-            # Assume that the node has read its clock in the middle of the round trip.
+            # Assume that the node read its clock halfway through the round trip.
             probe.margin_s = (time.time() - sent_s) / 2
             probe.ahead_s = probe.status.time_ms / 1000 - (sent_s + probe.margin_s)

@@ -1,14 +1,13 @@
-"""Derive the verdict on a cluster from the rows of a survey.
+"""Derive the cluster verdict from the status rows.
 
-Whether posts can commit is the master's decision, which it reports as its *obstacle*. Each node also reports the
-*problems* that it finds by itself. The checks here rank these, and add what no single node knows.
+The master determines whether posts can commit and, if not, reports the reason in ``obstacle``. Each node also reports
+the problems that it detects locally. These checks rank those reports and add conditions that no single node can see.
 
-A check gets the master's status and all rows, and returns a verdict, or None if it finds nothing. To add one, list it
-in ``_CHECKS``. A new problem of a node needs no change here.
+Each check takes the master's status and all rows, and returns a verdict or None. Register new checks in ``_CHECKS``.
+Adding a new kind of node problem requires no change here.
 
-A *row* is what is known about one node after all nodes were asked for their status. A *chore* is a problem that can
-last for days while replication works, such as a certificate that expires soon; any other is a *fault*. A master is
-*open* once it can accept posts. It rates a worker DEGRADED if that answers, but does not store new records in time.
+Faults rank above warnings, such as an expiring certificate, which can persist for days without affecting replication.
+The master rates a worker DEGRADED if it responds but is too slow to store new records.
 """
 
 from __future__ import annotations
@@ -21,45 +20,45 @@ from replicad.admin.status.rows import Condition, Row, newest_master, open_maste
 from replicad.admin.status.verdict import Verdict
 from replicad.client.types import Status
 from replicad.core.effects import Obstacle
-from replicad.core.health import Reason, is_chore, rank_of
+from replicad.core.health import Reason, is_warning, rank_of
 from replicad.log.voters import commit_quorum
 
-_NO_POSTS = "The cluster accepts no posts"
+_NO_POSTS = "The cluster is not accepting posts"
 _STILL_ACCEPTS = "the cluster still accepts posts"
-_SEE_NOTES = "follow the notes of the nodes"
-#: A snapshot can also bring back an old config, key or certificate.
-_OBSTACLES_TO_CATCHING_UP = [reason for reason in Reason if reason != Reason.ROLLED_BACK and not is_chore(reason)]
+_SEE_NOTES = "see the note for each node"
+#: Reverting to a snapshot can also restore an outdated config, key or certificate.
+_OBSTACLES_TO_CATCHING_UP = [reason for reason in Reason if reason != Reason.ROLLED_BACK and not is_warning(reason)]
 
 
 def verdict_of(rows: Sequence[Row]) -> Verdict:
-    """Return the verdict on the cluster: its most serious problem."""
+    """Return the cluster verdict, which reflects the most serious problem."""
     master = newest_master(statuses_of(rows))
     if master is None:
         return _no_master(rows)
     for check in _CHECKS:
         if verdict := check(master, rows):
             return verdict
-    others = "the only node" if len(rows) == 1 else f"all {len(rows)} nodes are healthy"
-    return Verdict(Condition.OK, "", f"All is well: {master.node} is the master, and {others}", "")
+    others = " and the only node" if len(rows) == 1 else f", and all {len(rows)} nodes are healthy"
+    return Verdict(Condition.OK, "", f"All is well: {master.node} is the master{others}", "")
 
 
 def _no_master(rows: Sequence[Row]) -> Verdict:
-    """Return the verdict if no node that answers is the master."""
+    """Return the verdict for a cluster with no reachable master."""
     statuses = statuses_of(rows)
     heard_masters = [status.master for status in statuses if status.master]
-    # The node with the most records knows best what is missing; in a new cluster, any node does.
+    # The node with the longest log has the most useful diagnosis. In a new cluster, any node will do.
     fullest = max(statuses, key=lambda status: status.size)
-    if heard_masters:  # other hosts may reach it
-        summary = f"The cluster may accept no posts: the master {heard_masters[0]} does not answer"
+    if heard_masters:  # the master may be reachable from other hosts
+        summary = f"The cluster may not be accepting posts: the master {heard_masters[0]} is not responding"
     else:
-        summary = f"{_NO_POSTS}: no node is the master; {fullest.node}: {fullest.detail}"
+        summary = f"{_NO_POSTS}: there is no master; {fullest.node}: {fullest.detail}"
     is_new = not _unreachable(rows) and not any(status.size or status.epoch for status in statuses)
     remedy = _remedy_without_master(rows, fullest, is_master_heard=bool(heard_masters))
     return Verdict(Condition.CRITICAL, "new_cluster" if is_new else "no_master", summary, remedy)
 
 
 def _remedy_without_master(rows: Sequence[Row], fullest: Status, *, is_master_heard: bool) -> str:
-    """Return how to get a master. ``fullest`` is the node with the most records."""
+    """Return the remedy for a cluster without a master. ``fullest`` is the node with the longest log."""
     for problem in fullest.problems:
         if problem.reason == Reason.NOT_LISTED:
             return problem.remedy
@@ -80,9 +79,9 @@ def _remedy_without_master(rows: Sequence[Row], fullest: Status, *, is_master_he
 
 
 def _remedy_for_fork(rows: Sequence[Row]) -> str:
-    """Return what to do if posts have stopped and the log has forked, which no wait or promotion ends; else ""."""
+    """Return the remedy if the log has forked, which neither waiting nor promotion resolves; otherwise ""."""
     if len({status.root for status in statuses_of(rows) if status.size}) < 2:
-        return ""  # the chosen node still reports the fork after the others were reset
+        return ""  # the node whose log was kept still reports the fork after the others are reset
     fault = _worst_problem(rows, with_warnings=False)
     if fault is None or fault.reason != Reason.FORK:
         return ""
@@ -91,7 +90,7 @@ def _remedy_for_fork(rows: Sequence[Row]) -> str:
 
 
 def _remedy_for_new_disks(rows: Sequence[Row]) -> str:
-    """Return what to do if all nodes answer, but too few voters have the log to elect a master; else ""."""
+    """Return the remedy if all nodes respond but too many are recovering to elect a master; otherwise ""."""
     voters = [row for row in rows if row.voter]
     partial = [row.name for row in voters if row.partial]
     if any(row.status is None for row in rows) or not any(status.size for status in statuses_of(rows)):
@@ -103,7 +102,7 @@ def _remedy_for_new_disks(rows: Sequence[Row]) -> str:
 
 
 def _remedy_after_rollback(rows: Sequence[Row]) -> str:
-    """Return what to do if posts have stopped because voters were rolled back; "" if not, or if they will resume."""
+    """Return the remedy if a rollback of voters has stopped posts, or "" if no intervention is needed."""
     voters = [row for row in rows if row.voter]
     if not any(row.has_problem(Reason.ROLLED_BACK) for row in voters):
         return ""
@@ -113,49 +112,52 @@ def _remedy_after_rollback(rows: Sequence[Row]) -> str:
         if master or any(status.master or status.failover == "automatic" for status in whole):
             return ""
         return f"replicad-cli promote {max(whole, key=_progress).node}"
-    if any(row.status is None for row in rows):  # it may have the records that the others have lost
+    if any(row.status is None for row in rows):  # an unreachable node may hold the records that the others lost
         are_all_known = all(row.entry for row in rows)
-        return _remedy(rows) if are_all_known else f"{_remedy(rows)}; leave out the address of a node that was removed"
-    if len(voters) == 2 and open_master(rows):  # it needs no majority to give the only other voter its vote back
+        return _remedy(rows) if are_all_known else f"{_remedy(rows)}; omit the addresses of removed nodes"
+    if len(voters) == 2 and open_master(rows):  # the master can recover the only other voter without a majority
         return ""
     # While there is a master, no other node can be promoted.
     return _promotion_without_majority(master or _fullest_voter(voters), rows)
 
 
 def _promotion_without_majority(candidate: Status, rows: Sequence[Row]) -> str:
-    """Return the command that promotes this voter, or a node without a vote that has more records."""
+    """Return the command to promote ``candidate``, or to promote a non-voter that has more records."""
     fullest = max(statuses_of(row for row in rows if not row.voter), key=_progress, default=None)
-    if fullest and fullest.commit_size > candidate.size:  # a promotion would not wait for its records
+    if fullest and fullest.commit_size > candidate.size:  # promoting the candidate would ignore these records
         return (
-            f"{fullest.node} has the most records: give it a vote as in docs/operate/failover.md, and run: "
+            f"{fullest.node} has the most records: make it a voter (see docs/operate/failover.md), then run: "
             f"replicad-cli promote {fullest.node} --accept-data-loss"
         )
     return f"replicad-cli promote {candidate.node} --accept-data-loss"
 
 
 def _fullest_voter(voters: Sequence[Row]) -> Status:
-    """Return the voter with the most records; of those with the same log, one that has its vote."""
+    """Return the voter with the most records, preferring a recovered one if several have the same log."""
     fullest = max(statuses_of(voters), key=_progress)
     whole = statuses_of(row for row in voters if not row.partial)
     return next((status for status in whole if (status.size, status.root) == (fullest.size, fullest.root)), fullest)
 
 
 def _progress(status: Status) -> tuple[int, int]:
-    """Return a key by which a node with more records sorts later. Uncommitted ones may be outdated."""
+    """Return a sort key for log progress. Commit size comes first because uncommitted records may be stale."""
     return status.commit_size, status.size
 
 
 def _two_masters(master: Status, rows: Sequence[Row]) -> Verdict | None:
-    """Report a second open master."""
+    """Report a second active master."""
     if master.state != "open":
         return None
     for rival in statuses_of(row for row in rows if row.is_open and row.status is not master):
-        if rival.obstacle:  # it was replaced, and has not heard of that
-            remedy = f"stop {rival.node}, or repair its network; it becomes a worker when it reaches the other nodes"
+        if rival.obstacle:  # it has been deposed but does not know it yet
+            remedy = f"stop {rival.node}, or repair its network; it will step down once it reaches the other nodes"
         elif rival.log_id != master.log_id or _votes(rival) != _votes(master):
-            remedy = "delete nothing; stop one of them, correct `nodes`, and choose one log: replicad-cli reset --help"
+            remedy = (
+                "do not delete anything; stop one of them, correct `nodes`, and choose the log to keep: "
+                "replicad-cli reset --help"
+            )
         else:
-            # Two nodes cannot have a majority of the same voters at once. This one answered just before a switchover.
+            # Two masters cannot both hold a majority of the same voters, so this response predates a switchover.
             continue
         summary = f"There are two masters: {rival.node} and {master.node} both accept posts, and their logs diverge"
         return Verdict(Condition.CRITICAL, "two_masters", summary, remedy)
@@ -163,18 +165,18 @@ def _two_masters(master: Status, rows: Sequence[Row]) -> Verdict | None:
 
 
 def _votes(status: Status) -> dict[str, bool]:
-    """Return for each node in this node's config whether it has a vote."""
+    """Map each node in the reporting node's config to whether it is a voter."""
     return {node.name: node.voter for node in status.nodes}
 
 
 def _master_cannot_commit(master: Status, rows: Sequence[Row]) -> Verdict | None:
-    """Report the master's obstacle. One that only a later release knows gets the general texts."""
+    """Report why the master cannot commit. Unknown obstacles from newer releases use the generic messages."""
     obstacle = master.obstacle
     if not obstacle:
         return None
     name = master.node
     if master.state == "open":
-        summary = f"{_NO_POSTS}: {name} refuses them: {master.refusal}"
+        summary = f"{_NO_POSTS}: {name} rejects them: {master.refusal}"
     else:
         summary = f"{_NO_POSTS}: the master {name} is {master.state}: {master.detail}"
     remedy = _remedy(rows, otherwise=_SEE_NOTES)
@@ -196,11 +198,11 @@ def _master_cannot_commit(master: Status, rows: Sequence[Row]) -> Verdict | None
 
 
 def _fork(master: Status, rows: Sequence[Row]) -> Verdict | None:
-    """Report a node with committed records that the master lacks. That is critical although posts commit."""
+    """Report a node with committed records that the master is missing. This is critical even if posts commit."""
     for row in rows:
         for problem in row.problems:
             if problem.reason == Reason.FORK:
-                summary = f"The log has forked: {row.name} has committed records that the master {master.node} lacks"
+                summary = f"The log has forked: {row.name} has committed records missing from the master {master.node}"
                 return Verdict(Condition.CRITICAL, problem.reason, summary, problem.remedy)
     return None
 
@@ -215,32 +217,32 @@ def _node_unreachable(_: Status, rows: Sequence[Row]) -> Verdict | None:
 
 
 def _nodes_differ(master: Status, rows: Sequence[Row]) -> Verdict | None:
-    """Compare the lists of nodes. The nodes do that too, but not with a node that they do not list."""
+    """Compare the configured node lists. Nodes do this too, but only with the peers that they list."""
     names = [status.node for status in statuses_of(rows) if _votes(status) != _votes(master)]
     if not names:
         return None
-    summary = f"The nodes or votes in the config of {', '.join(names)} differ from those of the master {master.node}"
-    remedy = "make `nodes` equal in all configs, and restart the nodes that have changed"
+    summary = f"The nodes or voters configured on {', '.join(names)} differ from those on the master {master.node}"
+    remedy = "make `nodes` identical in all configs and restart the affected nodes"
     return Verdict(Condition.WARNING, Reason.SETTINGS_DIFFER.value, f"{summary}: {_STILL_ACCEPTS}", remedy)
 
 
 def _node_has_fault(_: Status, rows: Sequence[Row]) -> Verdict | None:
-    """Report a node's problem that may be the cause of what the later checks find."""
+    """Report node faults, which may be the cause of the symptoms that later checks detect."""
     return _worst_problem(rows, with_warnings=False)
 
 
 def _worst_problem(rows: Sequence[Row], *, with_warnings: bool) -> Verdict | None:
-    """Return the warning for the most serious problem that a node has found. See :func:`is_chore`."""
+    """Return a WARNING verdict for the most serious problem that any node reports, or None."""
     warnings = []
     for row in rows:
         for problem in row.problems:
             if problem.reason == Reason.LINK_DOWN and not row.links_down:
-                continue  # the link works again, or the other node is down
+                continue  # the link has recovered, or the peer is down
             if problem.reason == Reason.RETENTION_WAITS:
-                continue  # it has its own check, after those of the consumers that may cause it
+                continue  # checked separately, after the consumer problems that may cause it
             if problem.reason == Reason.ROLLED_BACK and row.has_problem(*_OBSTACLES_TO_CATCHING_UP):
-                continue  # its remedy is to wait, which may never end
-            if with_warnings or not is_chore(problem.reason):
+                continue  # the remedy is to wait, but another problem may keep the node from catching up
+            if with_warnings or not is_warning(problem.reason):
                 summary = f"{row.name} needs attention: {problem.text}"
                 warnings.append(Verdict(Condition.WARNING, problem.reason, summary, problem.remedy))
     return min(warnings, key=lambda warning: rank_of(warning.reason), default=None)
@@ -251,8 +253,8 @@ def _partial_view(_: Status, rows: Sequence[Row]) -> Verdict | None:
     names = ", ".join(row.name for row in rows if row.is_out_of_reach)
     if not names:
         return None
-    summary = f"Cannot tell everything from here: only the master reports on {names}; the cluster accepts posts"
-    return Verdict(Condition.WARNING, "partial_view", summary, "ask from a host that reaches the nodes' own addresses")
+    summary = f"The status is incomplete: only the master reports on {names}; the cluster accepts posts"
+    return Verdict(Condition.WARNING, "partial_view", summary, "check from a host that can reach the nodes directly")
 
 
 def _node_behind(_: Status, rows: Sequence[Row]) -> Verdict | None:
@@ -261,19 +263,19 @@ def _node_behind(_: Status, rows: Sequence[Row]) -> Verdict | None:
         return None
     verb = "is" if len(names) == 1 else "are"
     summary = f"{', '.join(names)} {verb} behind: {_STILL_ACCEPTS}"
-    remedy = "wait; if the lag does not fall, check the disk and the network there, and limits.catch_up_rate"
+    remedy = "wait; if the lag does not decrease, check the node's disk and network, and limits.catch_up_rate"
     return Verdict(Condition.WARNING, "node_behind", summary, remedy)
 
 
-def _node_has_chore(_: Status, rows: Sequence[Row]) -> Verdict | None:
-    """Report any other problem of a node, unless that would hide a node that is not healthy."""
+def _node_has_warning(_: Status, rows: Sequence[Row]) -> Verdict | None:
+    """Report any remaining node problem, unless doing so would mask an unhealthy node."""
     if any(row.health != "HEALTHY" for row in rows):
         return None
     return _worst_problem(rows, with_warnings=True)
 
 
 def _node_needs_attention(_: Status, rows: Sequence[Row]) -> Verdict | None:
-    """Report the nodes that are not well for a reason that no earlier check names."""
+    """Report nodes that need attention for a reason not covered by an earlier check."""
     names = [row.name for row in rows if row.condition is not Condition.OK]
     if not names:
         return None
@@ -285,7 +287,7 @@ def _node_needs_attention(_: Status, rows: Sequence[Row]) -> Verdict | None:
 def _no_failover(_: Status, rows: Sequence[Row]) -> Verdict | None:
     if not failover_of(rows).is_lost:
         return None
-    summary = f"There is no failover: {_STILL_ACCEPTS}"
+    summary = f"Failover is unavailable: {_STILL_ACCEPTS}"
     return Verdict(Condition.WARNING, "no_failover", summary, "see the reason under failover")
 
 
@@ -293,11 +295,11 @@ def _mixed_versions(_: Status, rows: Sequence[Row]) -> Verdict | None:
     versions = sorted({status.version for status in statuses_of(rows)})
     if len(versions) == 1:
         return None
-    summary = f"The nodes run the versions {', '.join(versions)}: {_STILL_ACCEPTS}"
-    return Verdict(Condition.WARNING, "mixed_versions", summary, "upgrade the older nodes, one at a time")
+    summary = f"The nodes run different versions ({', '.join(versions)}): {_STILL_ACCEPTS}"
+    return Verdict(Condition.WARNING, "mixed_versions", summary, "upgrade the older nodes one at a time")
 
 
-#: The checks of a cluster with a master. The first problem is the verdict, so causes come before their effects.
+#: Checks for a cluster that has a master. The first match becomes the verdict, so causes precede symptoms.
 _CHECKS = (
     _two_masters,
     _master_cannot_commit,
@@ -307,7 +309,7 @@ _CHECKS = (
     _node_has_fault,
     _partial_view,
     _node_behind,
-    _node_has_chore,
+    _node_has_warning,
     _node_needs_attention,
     _no_failover,
     _mixed_versions,
@@ -320,14 +322,14 @@ _CHECKS = (
 
 
 def _remedy(rows: Sequence[Row], *, otherwise: str = "") -> str:
-    """Return what to do about the nodes that do not answer; if all answer, about the worst fault of a node."""
+    """Return the remedy for unreachable nodes or, if there are none, for the most serious node fault."""
     stopped = ", ".join(_unreachable(row for row in rows if not row.runs))
     hidden = ", ".join(_unreachable(row for row in rows if row.runs))
     remedies = []
     if stopped:
         remedies.append(f"start {stopped}")
     if hidden:
-        remedies.append(f"other nodes hear {hidden}: check the address in `nodes`, the firewalls and the certificate")
+        remedies.append(f"other nodes can see {hidden}: check the address in `nodes`, firewalls and the certificate")
     if remedies:
         return "; ".join(remedies)
     fault = _worst_problem(rows, with_warnings=False)
@@ -335,5 +337,5 @@ def _remedy(rows: Sequence[Row], *, otherwise: str = "") -> str:
 
 
 def _unreachable(rows: Iterable[Row]) -> list[str]:
-    """Return the names of the nodes that do not answer; the address, if no node knows it."""
+    """Return the names of unreachable nodes, falling back to the address if the name is unknown."""
     return [row.name if row.entry else row.address for row in rows if row.is_unreachable]

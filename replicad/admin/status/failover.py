@@ -1,12 +1,8 @@
-"""Predict what happens at the next failure of a node.
+"""Predict the effect of the next node failure.
 
-The master reports which workers are *ready* (in sync, and storing new records in time), and the number of *spare*
-voters: how many more may fail before posts stop. This module checks that number against the workers' own configs and
-links, because the master's view of them may be out of date, and names the reason if none is spare.
-
-A *row* is what is known about one node after all nodes were asked for their status. A *partial* node has a new or
-restored disk, and counts in no majority until it has caught up. The master's *obstacle* is why posts cannot commit. A
-negative number of spare voters means that too many have failed already.
+The master reports which workers are ready (in sync and keeping up) and the cluster's fault tolerance, which is negative
+if too many voters have already failed. Because the master's view may be stale, this module cross-checks that number
+against the workers' own configs and links. If no further failure can be tolerated, it explains why.
 """
 
 from __future__ import annotations
@@ -20,26 +16,26 @@ from replicad.core.effects import Obstacle
 from replicad.core.fault_tolerance import survivable_failures
 from replicad.core.health import Reason
 
-MIN_VOTERS = 3  # with fewer, the voters that remain after a failure are no majority
+MIN_VOTERS = 3  # with fewer, a single failure leaves no majority
 
 
 class Failover(NamedTuple):
-    """Whether the cluster survives the next failure."""
+    """Whether the cluster would survive the next failure."""
 
     text: str
-    is_lost: bool = False  # failover is configured to be automatic, but would not work now
+    is_lost: bool = False  # automatic failover is configured but would not currently work
 
 
 def failover_text(rows: Sequence[Row]) -> str:
-    """Return whether another node takes over if the master fails, and how many more nodes may fail."""
+    """Describe whether another node would take over from the master, and how many more nodes can fail."""
     return failover_of(rows).text
 
 
 def failover_of(rows: Sequence[Row]) -> Failover:
-    """Return what happens at the next failure."""
+    """Predict the outcome of the next node failure."""
     voters = [row for row in rows if row.voter]
     if len(voters) < MIN_VOTERS:
-        consequence = "posts stop if one fails, no node can take over"
+        consequence = "posts stop if one fails, and no node can take over"
         if len(voters) == 2:
             return Failover(f"manual, 2 voters: {consequence}; add a third voter")
         return Failover(f"manual, 1 voter: {consequence}; add two voters")
@@ -51,12 +47,12 @@ def failover_of(rows: Sequence[Row]) -> Failover:
             return Failover("manual: posts stop if one more node fails")
         return Failover("manual: if the master fails, run replicad-cli promote NODE")
     if master is None:
-        return Failover("NONE, no master accepts posts", is_lost=True)
+        return Failover("NONE, no master is accepting posts", is_lost=True)
     return _automatic_failover(master, [row for row in voters if row is not master_row])
 
 
 def fault_tolerance_of(rows: Sequence[Row]) -> int | None:
-    """Return how many more voters may fail; None if no master reports it."""
+    """Return how many more voters can fail, or None if no master reports this."""
     master_row = open_master(rows)
     if master_row is None or master_row.status is None:
         return None
@@ -64,7 +60,7 @@ def fault_tolerance_of(rows: Sequence[Row]) -> int | None:
 
 
 def _checked_spare(master: Status, workers: Sequence[Row]) -> int | None:
-    """Return the master's number of spare voters, or less if the other voters could not replace that many."""
+    """Return the master's reported fault tolerance, capped at the failures after which an election could succeed."""
     if master.spare is None or master.spare <= 0 or master.failover != "automatic":
         return master.spare
     if _with_other_lists(master, workers):
@@ -81,12 +77,12 @@ def _ready(workers: Sequence[Row]) -> list[Row]:
 
 
 def _cut_off(row: Row, ready: Sequence[Row]) -> list[str]:
-    """Return the ready workers that this one cannot call."""
+    """Return the ready workers that ``row`` cannot reach."""
     return [voter.name for voter in ready if voter.name in row.links_down]
 
 
 def _with_other_lists(master: Status, workers: Sequence[Row]) -> list[str]:
-    """Return the workers that list other voters than the master, or other keys for them."""
+    """Return the workers whose configured voters or voter keys differ from the master's."""
 
     def keys_by_voter(status: Status) -> dict[str, object]:
         return {node.name: node.keys for node in status.nodes if node.voter}
@@ -95,17 +91,17 @@ def _with_other_lists(master: Status, workers: Sequence[Row]) -> list[str]:
 
 
 def _doubt(master: Status, workers: Sequence[Row]) -> str:
-    """Return why an election may fail although enough workers are ready; "" if no reason is known."""
+    """Return the reason that an election might fail even though enough workers are ready, or ""."""
     if names := _with_other_lists(master, workers):
         return f"the voters or keys in the config of {', '.join(names)} differ from the master's"
     for status in (master, *statuses_of(workers)):
         if any(problem.reason == Reason.SETTINGS_DIFFER for problem in status.problems):
-            return f"the settings of {status.node} differ from those of other nodes"
+            return f"the settings differ between {status.node} and other nodes"
     return ""
 
 
 def _automatic_failover(master: Status, workers: Sequence[Row]) -> Failover:
-    """Judge a cluster that elects its master. ``workers`` are the other voters."""
+    """Assess a cluster with automatic failover. ``workers`` contains the voters other than the master."""
     spare = _checked_spare(master, workers) or 0
     ready = _ready(workers)
     ready_are_majority = len(ready) >= master.commit_quorum
@@ -127,25 +123,25 @@ def _automatic_failover(master: Status, workers: Sequence[Row]) -> Failover:
             consequence = "posts have stopped"
         return Failover(f"NONE{causes}: {consequence}", is_lost=True)
     if master.obstacle:
-        return Failover("NONE, no master accepts posts", is_lost=True)
+        return Failover("NONE, no master is accepting posts", is_lost=True)
     nodes = "one more node" if spare == 1 else f"{spare} more nodes"
     return Failover(f"automatic, {nodes} may fail")
 
 
-#: The problems with which a worker is not ready, in words that follow "the node is".
+#: Problems that keep a worker from being ready, phrased to follow "the node is".
 _UNFIT = {
-    Reason.DAMAGED: "damaged",
+    Reason.DAMAGED: "corrupt",
     Reason.DISK_FULL: "out of disk space",
-    Reason.CERTIFICATE_EXPIRED: "without a valid certificate",
+    Reason.CERTIFICATE_EXPIRED: "missing a valid certificate",
 }
 
 
 def _why_not_ready(row: Row) -> str:
-    """Return why the master does not report a worker as ready."""
+    """Explain why the master does not consider a worker ready."""
     if row.status is None:
         return "unreachable"
     if row.partial:
-        return "partial"
+        return "recovering"
     for reason, words in _UNFIT.items():
         if row.has_problem(reason):
             return words
@@ -156,7 +152,7 @@ def _why_not_ready(row: Row) -> str:
 
 
 def _why_not_electable(row: Row, ready: Sequence[Row], quorum: int) -> str:
-    """Return why the ``ready`` workers cannot elect this one of them; "" if they can."""
+    """Explain why the ``ready`` workers cannot elect ``row``, or return "" if they can."""
     if row.priority == 0:
         return f"{row.name} has priority 0"
     if row.status and row.status.failover == "manual":

@@ -1,10 +1,10 @@
-"""A node as a JSON object. `replicad-cli status` prints all fields, and the gateway a part of them."""
+"""The JSON representation of a node. `replicad-cli status` prints all fields; the gateway returns a subset."""
 
 from __future__ import annotations
 
 from replicad.admin.status.rows import Row
 
-#: Fields of Status that are copied as they are.
+#: Status fields that are copied unchanged.
 _COPIED = (
     "cluster",
     "state",
@@ -31,12 +31,12 @@ _COPIED = (
     "retention_waits",
 )
 
-#: Fields of Status in which 0 or "" means that there is no value.
+#: Status fields for which 0 or "" means unset.
 _NULL_IF_EMPTY = ("certificate_expires_ms", "scrubbed_ms", "log_id", "origin")
 
 
 def node_fields(row: Row) -> dict[str, object]:
-    """Return the fields of a node. All keys are always present; an unknown value is None."""
+    """Return a node's JSON fields. All keys are always present, with None for unknown values."""
     status = row.status
     reported = status._asdict() if status else {}
     consumers = None

@@ -1,10 +1,8 @@
-"""Combine the answers of a survey into one row for each node.
+"""Merge status responses into one row per node.
 
-There are two sources. Each node reports its own state and its problems. Its status also has an *entry* for each node
-in its config, but only the master's entries have the health and the lag of the others.
-
-A *survey* asks all nodes for their status. The *lag* is the number of records that a node lacks. An *epoch* is the
-number of a master's term. A master has *opened* its epoch when a majority has the epoch's first record.
+A row combines the state and problems that a node reports about itself with its entry in another node's status. Every
+status includes an entry for each configured node, but only the master's entries contain the other nodes' health and
+lag.
 """
 
 from __future__ import annotations
@@ -13,49 +11,49 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
-from replicad.admin.status.survey import Answer, OutOfReach, statuses_in
+from replicad.admin.status.survey import OutOfReach, StatusResult, statuses_in
 from replicad.client.types import NodeStatus, Problem, Status
 from replicad.core.health import Reason
 from replicad.errors import ServiceError
 
-NORMAL_STATES = ("open", "following")  # of a master and of a worker
-UNKNOWN_NAME = "?"  # of an address that does not answer, and that is in no config
+NORMAL_STATES = ("open", "following")  # for a master and a worker, respectively
+UNKNOWN_NAME = "?"  # shown for an unreachable address that is not in any config
 
-#: Problems that the note of a node omits.
+#: Problems omitted from a node's note.
 _SHOWN_ELSEWHERE = (
     Reason.LINK_DOWN,  # ``links_down`` is more recent
-    Reason.NOT_LISTED,  # the node's ``detail`` says it, and names the other nodes
-    Reason.RETENTION_WAITS,  # it concerns the whole cluster, and has its own line
+    Reason.NOT_LISTED,  # already in the node's ``detail``, which also names the peers
+    Reason.RETENTION_WAITS,  # cluster-wide, so shown on a separate line
 )
 
 
 class Condition(StrEnum):
-    """How well a node or the cluster is."""
+    """The health of a node or the cluster."""
 
     OK = "ok"
     WARNING = "warning"  # posts commit, but something needs attention
-    CRITICAL = "critical"  # of the cluster: a post with the default write concern cannot commit, or there is a fork
+    CRITICAL = "critical"  # for the cluster: posts cannot commit at the default write concern, or the log forked
 
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """What a survey has learned about one node."""
+    """The combined status information for one node."""
 
     name: str
     address: str
-    status: Status | None  # what the node reports itself; None if it does not answer
-    error: str  # why it does not answer
-    entry: NodeStatus | None  # its entry in the master's status; without a master, in another node's
-    seen_by_master: bool  # whether that entry is the master's
-    lag: int | None  # records; None if unknown
-    links_down: tuple[str, ...] = ()  # nodes that answer, and to which this node has no connection
-    is_out_of_reach: bool = False  # it does not answer only because this host is behind a proxy
-    is_listed: bool = True  # in the config of the master; without a master, in any config
-    runs: bool = False  # it does not answer, but other nodes hear it
+    status: Status | None  # the node's own report, or None if it did not respond
+    error: str  # why it did not respond
+    entry: NodeStatus | None  # from the master's status, or from another node's if there is no master
+    seen_by_master: bool  # whether ``entry`` came from the master
+    lag: int | None  # in records; None if unknown
+    links_down: tuple[str, ...] = ()  # responding nodes that this node cannot connect to
+    is_out_of_reach: bool = False  # it did not respond, but only because this host is behind a proxy
+    is_listed: bool = True  # listed in the master's config, or in any config if there is no master
+    runs: bool = False  # it did not respond, but is in contact with other nodes
 
     @property
     def voter(self) -> bool:
-        """Whether the node counts for majorities."""
+        """Whether the node counts toward a majority."""
         return self.entry is not None and self.entry.voter and self.is_listed
 
     @property
@@ -67,19 +65,19 @@ class Row:
 
     @property
     def priority(self) -> int | None:
-        """The node's priority in elections; None if unknown."""
+        """The node's election priority, or None if unknown."""
         return self._best_entry.priority if self._best_entry else None
 
     @property
     def partial(self) -> bool | None:
-        """Whether the node has a new or restored disk and does not count yet; None if unknown."""
-        if self.status is None and not self.seen_by_master:  # other workers do not know it
+        """Whether the node is recovering, or None if unknown."""
+        if self.status is None and not self.seen_by_master:  # workers do not track this for their peers
             return None
         return self._best_entry.partial if self._best_entry else None
 
     @property
     def _best_entry(self) -> NodeStatus | None:
-        """The node's entry for itself; if it does not answer, that of another node."""
+        """The node's entry in its own status, falling back to another node's entry for it."""
         if self.status is not None:
             for entry in self.status.nodes:
                 if entry.name == self.name:
@@ -88,7 +86,7 @@ class Row:
 
     @property
     def problems(self) -> tuple[Problem, ...]:
-        """The problems that the node has found by itself."""
+        """The problems that the node itself reports."""
         return self.status.problems if self.status else ()
 
     def has_problem(self, *reasons: Reason) -> bool:
@@ -101,17 +99,17 @@ class Row:
 
     @property
     def is_unreachable(self) -> bool:
-        """Whether the node does not answer, and a proxy does not explain that."""
+        """Whether the node failed to respond for a reason other than being behind a proxy."""
         return self.status is None and not self.is_out_of_reach
 
     @property
     def is_open(self) -> bool:
-        """Whether the node is a master in the state ``open``."""
+        """Whether the node is a master in the ``open`` state."""
         return self.status is not None and self.status.role == "master" and self.status.state == "open"
 
     @property
     def health(self) -> str:
-        """HEALTHY, DEGRADED, SUSPECTED or UNHEALTHY, as the master reports it; else "unknown"."""
+        """HEALTHY, DEGRADED, SUSPECTED or UNHEALTHY as reported by the master, or "unknown"."""
         if not self.seen_by_master or self.entry is None:
             return "unknown"
         if self.entry.health != "self":
@@ -131,7 +129,7 @@ class Row:
 
     @property
     def note(self) -> str:
-        """What the operator should know or do; "" for a healthy voter. It is only for display."""
+        """Remarks and advice for the operator, for display only. Empty for a healthy voter."""
         remarks = self._faults()
         if self.entry is not None and not self.entry.voter:
             remarks.append("not a voter")
@@ -145,17 +143,17 @@ class Row:
         for problem in self.problems:
             if problem.reason not in _SHOWN_ELSEWHERE:
                 remarks.append(problem.text)
-            if problem.reason == Reason.QUARANTINED:  # the text has only a number; this command shows the records
+            if problem.reason == Reason.QUARANTINED:  # the message is only a count; the remedy shows how to list them
                 remarks.append(problem.remedy)
         return remarks
 
     def symptoms(self) -> list[str]:
-        """Describe why the node does not take its full part in replication."""
+        """Describe why the node is not fully participating in replication."""
         remarks = []
         if not self.is_listed:
             remarks.append("the master's config does not list it")
-        if self.partial and not self.has_problem(Reason.ROLLED_BACK):  # that problem says the same
-            remarks.append("partial: does not count until it is in sync")
+        if self.partial and not self.has_problem(Reason.ROLLED_BACK):  # the rollback message already covers this
+            remarks.append("recovering: does not count toward a majority until it is in sync")
         if self.links_down:
             remarks.append(f"no connection to {', '.join(self.links_down)}")
         explanation = ""
@@ -164,16 +162,16 @@ class Row:
         if explanation:
             remarks.append(explanation)
         if self.seen_by_master and self.entry is not None:
-            # Say nothing twice: the master repeats a node's reason for a refusal, and may get this host's error.
+            # Avoid duplicates: the master may relay the node's own explanation or hit the same error as this host.
             detail = self.entry.detail
             if detail and detail not in explanation and detail not in self.error:
                 remarks.append(f"the master reports: {detail}")
         return remarks
 
 
-def rows_of(answers: Mapping[str, Answer]) -> list[Row]:
-    """Return a row for each node, from the answers by address. At least one of them must be a Status."""
-    statuses = {status.node: status for status in statuses_in(answers)}
+def rows_of(responses: Mapping[str, StatusResult]) -> list[Row]:
+    """Build one row per node from responses keyed by address. At least one response must be a Status."""
+    statuses = {status.node: status for status in statuses_in(responses)}
     master = newest_master(statuses.values())
     best_informed = master or next(iter(statuses.values()))
     entries = {entry.name: entry for entry in best_informed.nodes}
@@ -181,66 +179,72 @@ def rows_of(answers: Mapping[str, Answer]) -> list[Row]:
     heard_names = set()
     for reporter in statuses.values():
         for entry in reporter.nodes:
-            if entry.name == reporter.node:  # a node that answers gets a row, even if the master does not list it
+            if entry.name == reporter.node:  # include every responding node, even if the master does not list it
                 entries.setdefault(entry.name, entry)
             if entry.calls or entry.name == reporter.master:
                 heard_names.add(entry.name)
 
     rows = []
     for name, entry in entries.items():
-        status = statuses.get(name)  # it may have come from another address than the configured one
-        answer = answers.get(entry.address)
+        status = statuses.get(name)  # may have come from an address other than the configured one
+        response = responses.get(entry.address)
         seen_by_master = master is not None and name in listed_names
         row = Row(
             name=name,
             address=entry.address,
             status=status,
-            error=answer.message if status is None and isinstance(answer, ServiceError) else "",
+            error=response.message if status is None and isinstance(response, ServiceError) else "",
             entry=entry,
             seen_by_master=seen_by_master,
             lag=_lag_of(entry, status) if seen_by_master else None,
             links_down=_links_down(status, statuses) if status else (),
-            is_out_of_reach=isinstance(answer, OutOfReach),
+            is_out_of_reach=isinstance(response, OutOfReach),
             is_listed=master is None or name in listed_names,
             runs=status is None and name in heard_names,
         )
         rows.append(row)
 
     configured = {entry.address for entry in entries.values()}
-    for address, answer in answers.items():
-        if isinstance(answer, ServiceError) and address not in configured:
+    for address, response in responses.items():
+        if isinstance(response, ServiceError) and address not in configured:
             rows.append(
                 Row(
-                    UNKNOWN_NAME, address, status=None, error=answer.message, entry=None, seen_by_master=False, lag=None
+                    UNKNOWN_NAME,
+                    address,
+                    status=None,
+                    error=response.message,
+                    entry=None,
+                    seen_by_master=False,
+                    lag=None,
                 )
             )
     return rows
 
 
-def _links_down(status: Status, answering: Mapping[str, Status]) -> tuple[str, ...]:
-    """Return the nodes that this one cannot call although they answer the survey."""
-    return tuple(entry.name for entry in status.nodes if entry.link_down and entry.name in answering)
+def _links_down(status: Status, responding: Mapping[str, Status]) -> tuple[str, ...]:
+    """Return the nodes that responded to the survey but that this node cannot reach."""
+    return tuple(entry.name for entry in status.nodes if entry.link_down and entry.name in responding)
 
 
 def _lag_of(entry: NodeStatus, status: Status | None) -> int | None:
-    """Return the lag that the master reports, if it knows one: it has size 0 for a node that it has never reached."""
+    """Return the lag reported by the master, or None if unknown (it reports size 0 for nodes it never reached)."""
     is_empty = status is not None and status.size == 0
     return entry.lag if entry.size or is_empty else None
 
 
 def statuses_of(rows: Iterable[Row]) -> list[Status]:
-    """Return the statuses of the nodes that answer."""
+    """Return the statuses of the nodes that responded."""
     return [row.status for row in rows if row.status is not None]
 
 
 def newest_master(statuses: Iterable[Status]) -> Status | None:
-    """Return the master with the highest epoch: a deposed one may not know it yet."""
+    """Return the master with the highest epoch, since a deposed master may still claim the role."""
     masters = [status for status in statuses if status.role == "master"]
     return max(masters, key=lambda master: master.epoch, default=None)
 
 
 def open_master(rows: Sequence[Row]) -> Row | None:
-    """Return the master that has opened its epoch, even if its disk is full. Of two, the one with the higher epoch."""
+    """Return the active master with the highest epoch, even if a full disk has made it read-only."""
     master = newest_master(status for status in statuses_of(rows) if status.state in ("open", "read-only"))
     if master is None:
         return None

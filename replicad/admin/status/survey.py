@@ -1,10 +1,11 @@
-"""Ask all nodes for their status: a *survey*.
+"""Survey the cluster by requesting every node's status.
 
-One address is enough, because each status lists all nodes with their configured addresses. A second round asks those
-that have not answered in the first.
+One address is enough, because each status lists the configured addresses of all nodes. A second round queries the nodes
+that the first round did not cover.
 
-The first address may be that of a proxy, and this host may be unable to call any node directly. Silence at a configured
-address then does not mean that the node is down. So the survey asks the proxy repeatedly, to meet each node through it.
+The initial address may belong to a proxy, with no direct route from this host to any node. In that case, an unreachable
+address does not imply that the node is down, so the survey queries the proxy repeatedly in an attempt to reach each
+node through it.
 """
 
 from __future__ import annotations
@@ -17,130 +18,136 @@ from contextlib import suppress
 from replicad.client.types import Status
 from replicad.errors import Forbidden, ServiceError, Unauthorized, Unavailable
 
-PROXY_ROUNDS = 4  # questions to a proxy for each node: it may choose nodes at random
-POLL_INTERVAL_S = 0.05  # a worker lags by milliseconds
+PROXY_ROUNDS = 4  # proxy requests per node, since the proxy may pick nodes at random
+POLL_INTERVAL_S = 0.05  # workers typically lag by milliseconds
 
-Answer = Status | ServiceError
-Ask = Callable[[str], Awaitable[Status]]  # returns the status of the node at an address; raises ServiceError
+StatusResult = Status | ServiceError
+StatusFetcher = Callable[[str], Awaitable[Status]]  # returns the status of the node at an address; raises ServiceError
 
 
 class OutOfReach(Unavailable):
-    """Stands for the answer of a node that runs, as other nodes report, but that this host cannot call."""
+    """Placeholder response for a node that its peers report as running but that this host cannot reach."""
 
 
-async def survey(ask: Ask, addresses: Iterable[str], *, straggler_s: float = math.inf) -> dict[str, Answer]:
-    """Ask these addresses, and then the other nodes that they name.
+async def survey(
+    fetch_status: StatusFetcher, addresses: Iterable[str], *, straggler_s: float = math.inf
+) -> dict[str, StatusResult]:
+    """Query ``addresses``, then any other nodes listed in their responses.
 
     Args:
-        ask: How to ask one address.
-        addresses: Where to begin.
-        straggler_s: Limits the wait after the first status, and the wait for the other nodes.
+        fetch_status: Fetches the status from one address.
+        addresses: The initial addresses.
+        straggler_s: How long to keep waiting after the first status arrives. Also the timeout for the second round.
 
     Returns:
-        The answers by address, first those of ``addresses`` in their order. At least one is a Status.
+        The responses keyed by address, starting with ``addresses`` in order. At least one is a Status.
 
     Raises:
-        ServiceError: No node answers, or the master is behind a proxy that does not lead to it.
+        ServiceError: No node responded, or the master cannot be reached through the proxy.
     """
-    answers = await ask_all(ask, addresses, straggler_s=straggler_s)
-    statuses = statuses_in(answers)
+    responses = await fetch_statuses(fetch_status, addresses, straggler_s=straggler_s)
+    statuses = statuses_in(responses)
     if not statuses:
-        raise _most_useful_error(answers)
-    answered_names = {status.node for status in statuses}
-    answered_at = [address for address, answer in answers.items() if isinstance(answer, Status)]
+        raise _most_useful_error(responses)
+    responded_names = {status.node for status in statuses}
+    responded_at = [address for address, response in responses.items() if isinstance(response, Status)]
     configured = [node for status in statuses for node in status.nodes]
-    remaining = [node.address for node in configured if node.name not in answered_names]
+    remaining = [node.address for node in configured if node.name not in responded_names]
 
-    # If no answer came from a configured address, this host may be behind a proxy. To find out, it also calls the
-    # configured addresses of the nodes that have answered, and so are known to run.
+    # If no response came from a configured address, this host may be behind a proxy. To find out, also try the
+    # configured addresses of the nodes that responded, which are known to be running.
     probes = []
-    if remaining and not any(node.address in answered_at for node in configured):
-        probes = [node.address for node in statuses[0].nodes if node.name in answered_names]
+    if remaining and not any(node.address in responded_at for node in configured):
+        probes = [node.address for node in statuses[0].nodes if node.name in responded_names]
 
-    unasked = [address for address in remaining + probes if address not in answers]
-    second_round = await ask_all(ask, unasked, within_s=straggler_s)
+    unqueried = [address for address in remaining + probes if address not in responses]
+    second_round = await fetch_statuses(fetch_status, unqueried, within_s=straggler_s)
     if probes and not statuses_in(second_round):
-        return await _through_proxy(ask, answered_at[0], answers | second_round, within_s=straggler_s)
-    return answers | {address: answer for address, answer in second_round.items() if address not in probes}
+        return await _through_proxy(fetch_status, responded_at[0], responses | second_round, within_s=straggler_s)
+    return responses | {address: response for address, response in second_round.items() if address not in probes}
 
 
-def statuses_in(answers: Mapping[str, Answer]) -> list[Status]:
-    """Return the answers that are not errors."""
-    return [answer for answer in answers.values() if isinstance(answer, Status)]
+def statuses_in(responses: Mapping[str, StatusResult]) -> list[Status]:
+    """Return the successful responses."""
+    return [response for response in responses.values() if isinstance(response, Status)]
 
 
-def _most_useful_error(answers: Mapping[str, Answer]) -> ServiceError:
-    """Return the error of a survey without a status. Refused credentials explain more than a lost connection."""
-    errors = [answer for answer in answers.values() if isinstance(answer, ServiceError)]
+def _most_useful_error(responses: Mapping[str, StatusResult]) -> ServiceError:
+    """Choose the error to raise when all requests failed, preferring access errors to connection errors."""
+    errors = [response for response in responses.values() if isinstance(response, ServiceError)]
     for error in errors:
         if isinstance(error, Unauthorized | Forbidden):
             return error
-    return Unavailable(f"no node answers: {'; '.join(error.message for error in errors)}", retry_after_s=1)
+    return Unavailable(f"no node is responding: {'; '.join(error.message for error in errors)}", retry_after_s=1)
 
 
-async def _through_proxy(ask: Ask, proxy: str, answers: Mapping[str, Answer], *, within_s: float) -> dict[str, Answer]:
-    """Return ``answers``, with the errors at the nodes' addresses replaced by what can be learned through the proxy."""
-    statuses = {status.node: status for status in statuses_in(answers)}
+async def _through_proxy(
+    fetch_status: StatusFetcher, proxy: str, responses: Mapping[str, StatusResult], *, within_s: float
+) -> dict[str, StatusResult]:
+    """Return a copy of ``responses`` in which errors are replaced by information obtained through the proxy."""
+    statuses = {status.node: status for status in statuses_in(responses)}
     addresses = {node.name: node.address for status in statuses.values() for node in status.nodes}
     with suppress(TimeoutError, ServiceError):
         async with asyncio.timeout(None if within_s == math.inf else within_s):
             for _ in range(PROXY_ROUNDS * len(addresses)):
                 if all(name in statuses for name in addresses):
                     break
-                status = await ask(proxy)
+                status = await fetch_status(proxy)
                 statuses[status.node] = status
 
     masters = [status for status in statuses.values() if status.role == "master"]
     followed = [status.master for status in statuses.values() if status.state == "following" and status.master]
     if followed and not masters:
         raise Unavailable(
-            f"cannot tell from here: {proxy} leads to {', '.join(sorted(statuses))}, and the master {followed[0]}"
-            " cannot be called from this host; ask from a host that reaches the nodes' own addresses"
+            f"cannot determine the status: {proxy} routes to {', '.join(sorted(statuses))}, and the master"
+            f" {followed[0]} cannot be reached from this host; check from a host that can reach the nodes directly"
         )
 
-    corrected = dict(answers)
+    corrected = dict(responses)
     for master in masters:
         for node in master.nodes:
-            if node.health in ("HEALTHY", "DEGRADED"):  # it answers the master
-                corrected[node.address] = OutOfReach(f"{node.address} cannot be called from this host")
+            if node.health in ("HEALTHY", "DEGRADED"):  # the master can reach it
+                corrected[node.address] = OutOfReach(f"{node.address} cannot be reached from this host")
     for name, address in addresses.items():
         if name in statuses:
             corrected[address] = statuses[name]
     return corrected
 
 
-async def ask_all(
-    ask: Ask, addresses: Iterable[str], *, within_s: float = math.inf, straggler_s: float = math.inf
-) -> dict[str, Answer]:
-    """Ask all addresses at once. Wait at most ``within_s``, and at most ``straggler_s`` after the first status."""
-    answers: dict[str, Answer] = {address: Unavailable(f"{address}: no answer in time") for address in addresses}
+async def fetch_statuses(
+    fetch_status: StatusFetcher, addresses: Iterable[str], *, within_s: float = math.inf, straggler_s: float = math.inf
+) -> dict[str, StatusResult]:
+    """Query all addresses concurrently, for up to ``within_s`` in total or ``straggler_s`` after the first status."""
+    responses: dict[str, StatusResult] = {
+        address: Unavailable(f"{address}: request timed out") for address in addresses
+    }
 
     def wait_at_most(seconds: float) -> None:
-        """Move the deadline of ``limit`` closer, never further away."""
+        """Shorten the timeout to ``seconds`` from now, but never extend it."""
         deadline = asyncio.get_running_loop().time() + seconds
         if deadline < (limit.when() or math.inf) and not limit.expired():
             limit.reschedule(deadline)
 
-    async def ask_one(address: str) -> None:
+    async def fetch_one(address: str) -> None:
         try:
-            answers[address] = await ask(address)
+            responses[address] = await fetch_status(address)
         except ServiceError as error:
-            answers[address] = error
+            responses[address] = error
         else:
             wait_at_most(straggler_s)
 
     with suppress(TimeoutError):
         async with asyncio.timeout(None) as limit:
             wait_at_most(within_s)
-            await asyncio.gather(*map(ask_one, answers))
-    return answers
+            await asyncio.gather(*map(fetch_one, responses))
+    return responses
 
 
-async def reaches_size(ask: Ask, address: str, size: int, *, within_s: float) -> bool:
-    """Wait until a node has ``size`` records. Return whether it answers and has them in time."""
+async def reaches_size(fetch_status: StatusFetcher, address: str, size: int, *, within_s: float) -> bool:
+    """Poll a node until its log size reaches ``size``. Return False on timeout or error."""
     with suppress(TimeoutError, ServiceError):
         async with asyncio.timeout(within_s):
-            while (await ask(address)).size < size:  # noqa: ASYNC110 - another process changes it
+            while (await fetch_status(address)).size < size:  # noqa: ASYNC110 - polls another process
                 await asyncio.sleep(POLL_INTERVAL_S)
             return True
     return False

@@ -1,4 +1,4 @@
-"""The result of judging a cluster."""
+"""The result of a cluster health assessment."""
 
 from __future__ import annotations
 
@@ -13,16 +13,16 @@ class Verdict:
     """The condition of a cluster. ``reason`` and ``remedy`` are empty only if it is OK."""
 
     condition: Condition
-    reason: str  # a stable name for programs; ``summary`` and ``remedy`` are for people
+    reason: str  # stable and machine-readable, unlike ``summary`` and ``remedy``
     summary: str  # "Headline: details"
     remedy: str
 
     @property
     def accepts_posts(self) -> bool:
-        """Whether a post with the default write concern can commit. A fork is the verdict only if it can."""
+        """Whether posts can commit at the default write concern. A fork verdict implies that they can."""
         return self.condition is not Condition.CRITICAL or self.reason == Reason.FORK
 
     @property
     def message(self) -> str:
-        """The summary as a part of a line."""
+        """The summary with its first letter lowercased, for embedding in another message."""
         return self.summary[0].lower() + self.summary[1:]

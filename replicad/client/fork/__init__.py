@@ -1,1 +1,1 @@
-"""gRPC calls of a forked client, through a helper process (docs/understand/adr/0033)."""
+"""Relay a forked client's RPCs through a helper process (docs/understand/adr/0033)."""

@@ -1,7 +1,7 @@
-"""The helper process, which makes the gRPC calls of a forked client. See :mod:`replicad.client.fork.relay`.
+"""The helper process that performs RPCs for a forked client. See :mod:`replicad.client.fork.relay`.
 
-gRPC cannot run in a process that was forked while it ran. So the client starts this fresh Python process, and sends it
-requests over a socket.
+gRPC is unusable in a process that was forked while gRPC was running, so the client starts this fresh Python process and
+sends it requests over a socket.
 """
 
 from __future__ import annotations
@@ -22,39 +22,39 @@ PARENT_CHECK_S = 1.0
 
 
 class Requests:
-    """Performs the requests of the client, which gives each request, connection and stream a number.
+    """Executes the client's requests. The client assigns a number to every request, connection and stream.
 
-    A request names one of the public methods. If that is a coroutine, the client gets its result or its error.
+    Each request names a public method of this class. For coroutine methods, the result or error is sent back.
     """
 
     def __init__(self) -> None:
         self.link = ProcessLink(self._perform, _exit)
         self._connections: dict[int, Connection] = {}
-        self._calls: dict[int, Any] = {}  # streams, and the tasks of requests
+        self._calls: dict[int, Any] = {}  # streams and request tasks, by number
 
     def _perform(self, number: int, name: str, *arguments: object) -> None:
-        """Call the method with this name, for the request with this number."""
+        """Dispatch a request to the named method."""
         work = getattr(self, name)(*arguments)
         if work is not None:
             task = asyncio.create_task(work)
             self._calls[number] = task
-            task.add_done_callback(partial(self._answer, number))
+            task.add_done_callback(partial(self._respond, number))
 
-    def _answer(self, number: int, task: asyncio.Task[object]) -> None:
-        """Send the client the result or the error of a finished request."""
+    def _respond(self, number: int, task: asyncio.Task[object]) -> None:
+        """Send a finished request's result or error to the client."""
         self._calls.pop(number, None)
         try:
             self.link.send(number, task.result())
         except (ServiceError, asyncio.InvalidStateError) as error:
             self.link.send(number, error)
-        except (Exception, asyncio.CancelledError) as error:  # a write to a call that has failed, or a bug
+        except (Exception, asyncio.CancelledError) as error:  # a write to a failed RPC, or a bug
             self.link.send(number, InternalError(f"a call in the helper process failed: {error!r}"))
 
     async def greet(self) -> None:
-        """Show that the helper runs."""
+        """Do nothing. The response confirms that the helper is running."""
 
     async def ready(self, connection: int, address: str, token: str, tls: ClientTls | None) -> None:
-        """Connect. The first request with this number of a connection creates it."""
+        """Connect, creating the connection the first time its number is used."""
         if connection not in self._connections:
             self._connections[connection] = Connection(address, token, tls)
         await self._connections[connection].ready()
@@ -67,7 +67,7 @@ class Requests:
             await self._connections.pop(connection).close()
 
     def start(self, connection: int, stream: int, path: str, request: bytes | None, token: str | None) -> None:
-        """Start a streaming call, and keep it under the number ``stream``."""
+        """Start a streaming RPC and register it under the number ``stream``."""
         self._calls[stream] = self._connections[connection].start(path, request, token)
 
     async def read(self, stream: int, address: str) -> bytes | None:
@@ -80,7 +80,7 @@ class Requests:
         await self._calls[stream].done_writing()
 
     def cancel(self, call: int) -> None:
-        """Cancel the stream or the request with this number, if it still runs."""
+        """Cancel the stream or request with this number if it is still running."""
         if call in self._calls:
             self._calls.pop(call).cancel()
 
@@ -90,16 +90,16 @@ def _exit() -> NoReturn:
 
 
 async def _serve(parent_pid: int) -> None:
-    """Perform requests, and exit when the client's process ends, so that no helper is left behind."""
+    """Serve requests until the client process exits, so that the helper is never left orphaned."""
     requests = Requests()
     await asyncio.get_running_loop().create_unix_connection(lambda: requests.link, sock=socket.socket(fileno=0))
-    # The socket stays open after the end of the parent if that has forked without Python's fork handlers.
-    while os.getppid() == parent_pid:  # noqa: ASYNC110 - there is no event for it
+    # Poll, because the socket can outlive a parent that forked without running Python's fork handlers.
+    while os.getppid() == parent_pid:  # noqa: ASYNC110 - there is no event to wait on
         await asyncio.sleep(PARENT_CHECK_S)
     _exit()
 
 
 def main(parent_pid: int) -> None:
-    """Serve the socket on standard input, until it is closed or the parent process has ended."""
+    """Serve the socket on standard input until it is closed or the parent process exits."""
     fill_standard_streams()
     asyncio.run(_serve(parent_pid))

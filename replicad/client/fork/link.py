@@ -12,18 +12,18 @@ _LENGTH = struct.Struct(">I")
 
 
 class ProcessLink(asyncio.Protocol):
-    """Sends and receives pickled tuples. The socket has no name, so only the two processes can write to it."""
+    """Sends and receives pickled tuples. The socket is unnamed, so only the two processes can write to it."""
 
     def __init__(self, on_tuple: Callable[..., None], on_close: Callable[[], None]) -> None:
         """``on_tuple`` is called with the items of each tuple, and ``on_close`` when the socket is closed."""
         self._on_tuple = on_tuple
         self._on_close = on_close
         self._transport: asyncio.Transport | None = None
-        self._unsent: list[bytes] = []  # until there is a transport
+        self._unsent: list[bytes] = []  # buffered until the transport is connected
         self._buffer = bytearray()
 
     def send(self, *items: Any) -> None:
-        """Send the items as one tuple, preceded by its length. On a closed socket, do nothing."""
+        """Send the items as one length-prefixed tuple. Does nothing if the socket is closed."""
         data = pickle.dumps(items)
         data = _LENGTH.pack(len(data)) + data
         if self._transport is None:

@@ -1,15 +1,11 @@
-"""Connections whose gRPC calls run in a helper process, because gRPC can't run after a fork, or with gevent.
+"""Connections that relay RPCs through a helper process, because gRPC cannot run after a fork or under gevent.
 
-The helper (:mod:`replicad.client.fork.helper`) only passes bytes on. Ids, batches, retries, timeouts and encryption
-stay in the client. For the client, a helper that dies is a lost connection: it starts another one, and sends the same
-ids.
+The helper (:mod:`replicad.client.fork.helper`) only forwards bytes. IDs, batching, retries, timeouts and encryption
+remain in the client, which treats a dead helper like a lost connection: it starts a new one and resends the same IDs.
 
-The classes here stand in for those of :mod:`replicad.client.connection`. Each of their methods sends a request over a
-socket: a number, the name of a method of the helper, and its arguments. The answer has the same number. A gRPC method
-is only a path here, so a new one needs no change in this package.
-
-``never_free`` is no leak in this process: it only keeps a forked child from freeing objects that share sockets with its
-parent.
+These classes are drop-in replacements for the ones in :mod:`replicad.client.connection`. Each operation sends a request
+number, a helper method name and its arguments over a socket, and the response carries the same number. gRPC methods are
+identified only by path, so adding one requires no change to this package.
 """
 
 from __future__ import annotations
@@ -35,8 +31,8 @@ from replicad.client.tls import ClientTls
 from replicad.errors import ServiceError, Unavailable
 from replicad.net import grpc_tuning, os_fork
 
-RESTART_S = 1.0  # between two starts, so that a helper that can't run does not take all processor time
-GRACE_S = 0.5  # for the helper to report the timeout of a call itself
+RESTART_S = 1.0  # minimum restart interval, so that a crash-looping helper does not hog the CPU
+GRACE_S = 0.5  # extra time for the helper to report an RPC timeout itself
 
 _PROGRAM = """
 import os, sys
@@ -45,17 +41,17 @@ sys.path[:] = sys.argv[2:]
 from replicad.client.fork import helper
 helper.main(int(sys.argv[1]))
 """
-# The directory that contains the package replicad. The helper must find it even if the program has changed its working
+# The directory containing the replicad package. The helper must find it even if the application has changed its working
 # directory or sys.path since the import.
 _PACKAGES = str(Path(__file__).absolute().parents[3])
 
-_numbers = count()  # for requests, connections and streams alike
+_numbers = count()  # shared by requests, connections and streams
 
 
 class Helper:
-    """A helper process. It belongs to the event loop in which it is created.
+    """A handle to a helper process, bound to the event loop that created it.
 
-    ``ended`` is why the process has ended, or "" while it runs. After its end, all requests raise Unavailable.
+    Once the process has exited, all requests raise Unavailable.
     """
 
     def __init__(self) -> None:
@@ -64,27 +60,27 @@ class Helper:
             ours, theirs = socket.socketpair()
             with theirs:
                 try:
-                    self._pid = _spawn_helper(theirs)  # 0 once the process is collected
+                    self._pid = _spawn_helper(theirs)  # 0 once the process has been reaped
                 except OSError:
                     ours.close()
                     raise
             os_fork.reset_in_child(ours, _close_in_child)
-        self.ended = ""  # why the process has ended; "" while it runs
-        self.has_answered = False  # its start is complete
-        self._waiters: dict[int, asyncio.Future[Any]] = {}  # by the number of their request
-        self._link = ProcessLink(self._deliver_answer, self._on_socket_closed)
+        self.ended = ""  # why the process exited; "" while it is running
+        self.has_responded = False  # true once startup is complete
+        self._waiters: dict[int, asyncio.Future[Any]] = {}  # by request number
+        self._link = ProcessLink(self._deliver_response, self._on_socket_closed)
         loop = asyncio.get_running_loop()
         self._opening = loop.create_task(loop.create_unix_connection(lambda: self._link, sock=ours))
         os_fork.never_free(self)
 
     def send(self, name: str, *arguments: object) -> int:
-        """Send a request without waiting for its answer, and return its number."""
+        """Send a request without waiting for a response, and return the request number."""
         number = next(_numbers)
         self._link.send(number, name, *arguments)
         return number
 
-    def ask(self, name: str, *arguments: object) -> asyncio.Future[Any]:
-        """Send a request and return the future of its answer. Cancel the future to cancel the request."""
+    def request(self, name: str, *arguments: object) -> asyncio.Future[Any]:
+        """Send a request and return a future for the response. Canceling the future cancels the request."""
         if self.ended:
             raise Unavailable(self.ended)
         number = self.send(name, *arguments)
@@ -94,33 +90,33 @@ class Helper:
         return waiter
 
     def _forget(self, number: int) -> None:
-        """Remove a finished request. If its caller has cancelled it, tell the helper."""
+        """Remove a finished request, notifying the helper if it was canceled."""
         if self._waiters.pop(number).cancelled():
             self.send("cancel", number)
 
-    def _deliver_answer(self, number: int, answer: object) -> None:
-        """Pass a result or an error to the caller of the request, if it still waits."""
-        self.has_answered = True
+    def _deliver_response(self, number: int, response: object) -> None:
+        """Deliver a result or error to the request's caller, if it is still waiting."""
+        self.has_responded = True
         waiter = self._waiters.get(number)
         if waiter is None or waiter.done():
             return
-        if isinstance(answer, Exception):
-            waiter.set_exception(answer)
+        if isinstance(response, Exception):
+            waiter.set_exception(response)
         else:
-            waiter.set_result(answer)
+            waiter.set_result(response)
 
     def _on_socket_closed(self) -> None:
-        """End the process after its socket was closed, and fail all open requests."""
+        """Kill the process and fail all pending requests."""
         pid = self._pid
-        self._pid = 0  # no process: a second call must not kill one that has got the same pid
+        self._pid = 0  # a second call must not kill a process that has reused the PID
         if pid:
-            _kill_and_collect(pid)
-        self.ended = self.ended or f"the client's helper process ({sys.executable}) has ended; see standard error"
+            _kill_and_reap(pid)
+        self.ended = self.ended or f"the client's helper process ({sys.executable}) exited; see standard error"
         for number in list(self._waiters):
-            self._deliver_answer(number, Unavailable(self.ended))
+            self._deliver_response(number, Unavailable(self.ended))
 
     async def close(self) -> None:
-        """End the process."""
+        """Terminate the process."""
         self.ended = "the client was closed"
         transport, _ = await self._opening
         transport.abort()
@@ -128,26 +124,26 @@ class Helper:
 
 
 def _spawn_helper(link: socket.socket) -> int:
-    """Start a new Python with the socket as its standard input, and return its process id. Raises OSError."""
+    """Start a Python interpreter with the socket as its standard input, and return its PID. Raises OSError."""
     env = {**os.environ, grpc_tuning.FORK_SUPPORT: "0"}
     grpc_tuning.tune(env)
-    # Not subprocess or os: gevent's versions of them work only in the main thread.
+    # Avoid subprocess and os, because gevent's patched versions work only in the main thread.
     return posix.posix_spawnp(
-        sys.executable or os.devnull,  # if Python does not know its own program, this fails with OSError
+        sys.executable or os.devnull,  # fails with OSError if the interpreter's path is unknown
         [sys.executable or "", "-c", _PROGRAM, str(os.getpid()), *map(str, sys.path), _PACKAGES],
         env,
         file_actions=[
             (os.POSIX_SPAWN_DUP2, link.fileno(), 0),
             (os.POSIX_SPAWN_OPEN, 1, os.devnull, os.O_WRONLY, 0),
         ],
-        # In its own process group, the helper survives Ctrl-C. The program may still want to post while it stops.
+        # A separate process group lets the helper survive Ctrl-C, so the application can still post during shutdown.
         setpgroup=0,
     )
 
 
-def _kill_and_collect(pid: int) -> None:
-    """End a child process if it still runs, and leave no zombie."""
-    with suppress(ChildProcessError, ProcessLookupError):  # the program has collected it
+def _kill_and_reap(pid: int) -> None:
+    """Kill a child process if it is still running, and reap it."""
+    with suppress(ChildProcessError, ProcessLookupError):  # the application already reaped it
         ended_pid, _ = posix.waitpid(pid, os.WNOHANG)
         if not ended_pid:
             os.kill(pid, signal.SIGKILL)
@@ -155,13 +151,13 @@ def _kill_and_collect(pid: int) -> None:
 
 
 def _close_in_child(link: socket.socket) -> None:
-    """Close the socket to the parent's helper: a child that drops its rights could run code there through it."""
+    """Close the socket to the parent's helper, so that a child that drops privileges cannot run code there."""
     if link.fileno() >= 0:
-        os.close(link.detach())  # close() would only mark a socket that uvloop uses
+        os.close(link.detach())  # if uvloop is using the socket, close() would only mark it as closed
 
 
 class RelayedStream:
-    """A streaming call in the helper. It ends and fails as a call of grpc.aio does, but with ServiceError."""
+    """A streaming RPC in the helper. Behaves like a grpc.aio call, but raises ServiceError."""
 
     def __init__(self, helper: Helper, address: str) -> None:
         self.number = next(_numbers)
@@ -173,16 +169,16 @@ class RelayedStream:
     async def read(self) -> object:
         if self._cancelled:
             raise closed_error(self._address)
-        response = await self._ask("read", self._address)
+        response = await self._request("read", self._address)
         return grpc.aio.EOF if response is None else response
 
     async def write(self, request: bytes) -> None:
         if self._cancelled or self._helper.ended:
-            raise asyncio.InvalidStateError  # the request is not sent
+            raise asyncio.InvalidStateError  # the request was not sent
         try:
-            await self._ask("write", request)
+            await self._request("write", request)
         except ServiceError:
-            raise asyncio.CancelledError from None  # it may have been sent; read() has the reason
+            raise asyncio.CancelledError from None  # it may have been sent; read() reports the reason
 
     async def done_writing(self) -> None:
         if not self._cancelled:
@@ -195,9 +191,9 @@ class RelayedStream:
             waiter.cancel()
         return True
 
-    async def _ask(self, name: str, argument: object) -> object:
-        """Make a request for this stream, in a way that :meth:`cancel` can interrupt."""
-        waiter = self._helper.ask(name, self.number, argument)
+    async def _request(self, name: str, argument: object) -> object:
+        """Send the helper a request for this stream. :meth:`cancel` interrupts the wait."""
+        waiter = self._helper.request(name, self.number, argument)
         self._waiters.add(waiter)
         try:
             return await waiter
@@ -206,39 +202,39 @@ class RelayedStream:
 
 
 class RelayedConnection(Connection):
-    """A connection in the helper."""
+    """A proxy for a connection in the helper process."""
 
-    _helper: Helper  # the helper in which it was last ready
+    _helper: Helper  # the helper that last connected successfully
 
     def __init__(self, address: str, token: str, tls: ClientTls | None, owner: RelayedConnections) -> None:
         super().__init__(address, token, tls)
         self._number = next(_numbers)
         self._owner = owner
-        self._step_obstacle = ""  # what an unfinished step of connecting waits for; "" if there is none
+        self._step_obstacle = ""  # what the current connection step is waiting for; "" if idle
         self._closed = False
 
     async def prepare(self) -> None:
-        """Start the helper if necessary, and wait until it answers. Raises Unavailable."""
+        """Start the helper if necessary and wait for it to respond. Raises Unavailable."""
         with self._connecting_step("the client's helper process has not started yet"):
             helper = self._owner.running_helper()
-            if not helper.has_answered:
-                await helper.ask("greet")
+            if not helper.has_responded:
+                await helper.request("greet")
                 self._last_obstacle = ""
 
     async def ready(self) -> Self:
-        """Have the helper connect, and return this connection. Raises Unavailable."""
-        with self._connecting_step("no answer to a connection attempt"):
+        """Connect through the helper and return self. Raises Unavailable."""
+        with self._connecting_step("no response to the connection attempt"):
             helper = self._owner.running_helper()
-            await helper.ask("ready", self._number, self.address, self._token, self._tls)
+            await helper.request("ready", self._number, self.address, self._token, self._tls)
         self._helper = helper
         self._last_obstacle = ""
         return self
 
     @contextmanager
     def _connecting_step(self, obstacle: str) -> Iterator[None]:
-        """Remember why there is no connection yet, for the error of a caller that stops waiting.
+        """Track why there is no connection yet, so that a caller that times out can report it.
 
-        While the step runs, the reason is ``obstacle``. If it fails, the reason is its error.
+        The reason is ``obstacle`` while the step is running, or the step's error if it fails.
         """
         self._check_open()
         self._step_obstacle = f"{self.address}: {obstacle}"
@@ -258,9 +254,9 @@ class RelayedConnection(Connection):
         self._check_open()
         try:
             async with asyncio.timeout(timeout_s + GRACE_S):
-                return cast(bytes, await self._helper.ask("unary", self._number, path, request, timeout_s, token))
+                return cast(bytes, await self._helper.request("unary", self._number, path, request, timeout_s, token))
         except TimeoutError:
-            raise Unavailable(f"{self.address}: the client's helper process does not answer") from None
+            raise Unavailable(f"{self.address}: the client's helper process is not responding") from None
 
     def start(self, path: str, request: bytes | None, token: str | None = None) -> DuplexStream:
         stream = RelayedStream(self._helper, self.address)
@@ -283,27 +279,27 @@ class RelayedConnection(Connection):
 
 
 class RelayedConnections(Connections):
-    """The client's connections, all in one helper if this process needs one. The first call starts it."""
+    """A connection pool that uses a single helper, started on demand, if this process needs one."""
 
-    helper: Helper | None = None  # the latest
-    _relays = False  # until this process needs a helper, the connections are ordinary ones
-    _restart_at = 0.0  # the earliest time to start another helper, by the monotonic clock
+    helper: Helper | None = None  # the most recently started helper
+    _relays = False  # connections are direct until this process needs a helper
+    _restart_at = 0.0  # earliest monotonic time for restarting the helper
 
     def running_helper(self) -> Helper:
-        """Return the helper, and start one if there is none. Raises Unavailable."""
+        """Return the helper, starting one if necessary. Raises Unavailable."""
         if self.helper is None or (self.helper.ended and time.monotonic() >= self._restart_at):
             self._restart_at = time.monotonic() + RESTART_S
             try:
                 self.helper = Helper()
             except OSError as exc:
                 raise Unavailable(
-                    f"cannot start the client's helper process: {exc}; check sys.executable and the limit on processes"
+                    f"cannot start the client's helper process: {exc}; check sys.executable and the process limit"
                 ) from exc
         return self.helper
 
     def _refresh_settings(self) -> bool:
-        """Also change to a helper if the process now needs one. Return whether new calls need new connections."""
-        if not self._relays and os_fork.needs_helper():  # gevent can patch a program after its first call
+        """Also switch to a helper if one is now needed. Return whether the connections must be replaced."""
+        if not self._relays and os_fork.needs_helper():  # gevent may patch the program after the first RPC
             self._relays = True
             return True
         return super()._refresh_settings()

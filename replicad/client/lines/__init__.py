@@ -1,4 +1,4 @@
-"""Post each line of a stream as a message, as ``replicad-cli post --lines`` does. Not a public API.
+"""Post each input line as a message, for ``replicad-cli post --lines``. Not a public API.
 
-reading.py reads the lines, ids.py gives them their ids, and posting.py posts them and counts the confirmed ones.
+reading.py reads the lines, ids.py assigns their IDs, and posting.py posts them and tracks which are confirmed.
 """

@@ -1,8 +1,8 @@
-"""Two ways to give lines ids that are the same when a run is repeated, so that the log recognizes duplicates.
+"""Deterministic line IDs, which let the log deduplicate a repeated run.
 
-:class:`LineIds` derives the id from the number of a line, :class:`TextIds` from its text. Lines are numbered from 1.
+:class:`LineIds` derives each ID from the line number, starting at 1, and :class:`TextIds` from the line's content.
 
-Another writer can predict such an id, and post something else under it first. The id is then *taken*.
+Because these IDs are predictable, another writer can *take* one by posting something else under it first.
 """
 
 from __future__ import annotations
@@ -18,60 +18,60 @@ from replicad.log.streams import id_in_stream
 
 _COUNTER_DIGITS = 12  # the last group of a UUID
 _COUNTER_MASK = 16**_COUNTER_DIGITS - 1
-ID_DIGITS = 32  # hexadecimal, of SHA-256; 128 bits make collisions impossible in practice
+ID_DIGITS = 32  # hex digits of SHA-256; 128 bits make collisions practically impossible
 
 
 class LineIds:
-    """UUIDs that count up from the first line's. To resume a run, post the same lines with the same first id."""
+    """Sequential UUIDs. To resume a run, post the same lines with the same first ID."""
 
     def __init__(self, first_id: str | None, *, stream: str = "") -> None:
-        """Count from ``first_id``, or from a new id if it is None. Raises ValueError if it is not a UUID."""
+        """Count from ``first_id``, or from a new ID if it is None. Raises ValueError if it is not a UUID."""
         first_uuid = PROCESS_IDS.one() if first_id is None else str(uuid.UUID(first_id.removeprefix(f"{stream}:")))
-        self.first = id_in_stream(first_uuid, stream=stream)  # so no other stream accepts it to resume a run
+        self.first = id_in_stream(first_uuid, stream=stream)  # the prefix prevents resuming in a different stream
         self._prefix = self.first[:-_COUNTER_DIGITS]
         self._first_counter = int(self.first[-_COUNTER_DIGITS:], 16)
-        self._may_resume = first_id is not None  # an earlier run may have used the same ids
+        self._may_resume = first_id is not None  # an earlier run may have used the same IDs
 
     def is_taken(self, conflict: IdConflict, *, after_new_lines: bool) -> bool:
-        """Return whether a conflict shows that another writer took the id, and not that an earlier run had other input.
+        """Return whether another writer caused the conflict, rather than an earlier run with different input.
 
-        ``after_new_lines``: an earlier line was not in the log yet, so no earlier run came this far.
+        ``after_new_lines`` means that a preceding line was not yet in the log, so no earlier run got this far.
         """
         del conflict
         return after_new_lines or not self._may_resume
 
     def of(self, line: int) -> str:
-        """Return the id of line number ``line``. The counter wraps around."""
+        """Return the ID for line number ``line``. The counter wraps around."""
         counter = (self._first_counter + line - 1) & _COUNTER_MASK
         return f"{self._prefix}{counter:012x}"
 
     def of_lines(self, line: int, payloads: Sequence[bytes]) -> list[str]:
-        """Return the ids of these lines, of which the first has number ``line``."""
+        """Return the IDs for consecutive lines, starting at line number ``line``."""
         return [self.of(number) for number in range(line, line + len(payloads))]
 
 
 class TextIds:
-    """Hashes of the text and the headers, for input that may start anywhere after a restart.
+    """IDs hashed from the line and headers, for input that may resume at any point after a restart.
 
-    They start with "0-" to sort before every UUIDv7. The log must look up on disk every id that is not greater than all
-    existing ids; ids that sort late would slow down the posts of all clients.
+    The "0-" prefix sorts them before every UUIDv7. The log needs a disk lookup for any ID that is not greater than all
+    existing IDs, so IDs that sorted last would slow down every client's posts.
     """
 
     def __init__(self, headers: Mapping[str, str]) -> None:
         encoded = headers_bytes(headers)
-        # The length comes first, so that no other division into headers and text gives the same hash.
+        # The length prefix makes the boundary between headers and text unambiguous.
         self._headers_hash = sha256(len(encoded).to_bytes(8) + encoded)
 
     def is_taken(self, conflict: IdConflict, *, after_new_lines: bool) -> bool:
-        """Return whether a conflict shows that another writer took the id.
+        """Return whether the conflict shows that another writer took the ID.
 
-        That is unknown if the other message is encrypted, and none of our keys decrypts it.
+        This cannot be determined if the stored message is encrypted with a key that we do not have.
         """
         del after_new_lines
         return conflict.applied is Applied.NO
 
     def of_lines(self, line: int, payloads: Sequence[bytes]) -> list[str]:
-        """Return the ids of these lines, of which the first has number ``line``."""
+        """Return the IDs for these lines. The line number is ignored."""
         del line
         ids = []
         for payload in payloads:

@@ -1,11 +1,11 @@
-"""Post the lines of a stream, and know at any time which of them are in the log.
+"""Post input lines while tracking which of them are in the log.
 
-1. The client pulls messages from the input only as fast as the cluster answers, so little is read ahead.
-2. A message is *in flight* from then until its result arrives. Results arrive in the order of the messages, so they
-   always belong to the oldest messages in flight. Offsets can be in another order, if a frame was sent again.
-3. If another writer has taken the id of a line, the line is posted under a new id, after the lines in flight.
-4. A line is *confirmed* when it and all earlier lines are in the log. The first error ends the run. The user can resume
-   it at the first unconfirmed line; later lines may be in the log already, and are then duplicates.
+1. The client reads the input only as fast as the cluster responds, which limits read-ahead.
+2. A message is in flight from the time it is read until its result arrives. Results arrive in input order, so they
+   always belong to the oldest in-flight messages. Offsets can be out of order if a frame was resent.
+3. If another writer has taken a line's ID, the line is reposted under a new ID, after the lines already in flight.
+4. A line is *confirmed* once it and all earlier lines are in the log. The first error stops the run, and the user can
+   resume at the first unconfirmed line. Any later lines that are already in the log are then deduplicated.
 """
 
 from __future__ import annotations
@@ -26,37 +26,37 @@ from replicad.errors import Applied, BadRequest, IdConflict, ServiceError, TooLa
 
 
 class _Piece(bytes):
-    """A part of a split line, which the next message continues. The type marks that it does not complete a line."""
+    """Marks a piece of a split line that continues in the next message."""
 
     __slots__ = ()
 
 
 @dataclass(slots=True)
 class LineCounts:
-    """How far a run has come. ``read``, ``split`` and ``confirmed`` are numbers of lines."""
+    """The progress of a run. ``read``, ``split`` and ``confirmed`` count lines."""
 
     read: int = 0
     split: int = 0  # lines that became several messages
     confirmed: int = 0
-    confirmed_bytes: int = 0  # of the input, with a line feed for each message
-    duplicates: int = 0  # messages that were in the log already
-    first_offset: int | None = None  # the lowest of all confirmed messages; None before the first one
-    last_offset: int = 0  # the highest
+    confirmed_bytes: int = 0  # input bytes, counting one line feed per message
+    duplicates: int = 0  # messages that were already in the log
+    first_offset: int | None = None  # the lowest confirmed offset; None until a message is confirmed
+    last_offset: int = 0  # the highest confirmed offset
 
     @property
     def first_unconfirmed(self) -> int:
-        """The number of the line at which the run must be resumed."""
+        """The line number at which to resume the run."""
         return self.confirmed + 1
 
     def add_confirmed(self, messages: Sequence[NewMessage], results: Sequence[Posted]) -> None:
-        """Count one or more messages that are in the log."""
+        """Add one or more confirmed messages to the counts."""
         self.confirmed += len(messages)
         if self.split:
             pieces = [message for message in messages if type(message.payload) is _Piece]
             self.confirmed -= len(pieces)
         self.confirmed_bytes += sum([len(message.payload) for message in messages]) + len(messages)
         self.duplicates += len([posted for posted in results if posted.duplicate])
-        offsets = [posted.offset for posted in results]  # in any order, because a duplicate has its old offset
+        offsets = [posted.offset for posted in results]  # unordered, because duplicates keep their original offsets
         lowest = min(offsets)
         if self.first_offset is None or lowest < self.first_offset:
             self.first_offset = lowest
@@ -64,14 +64,14 @@ class LineCounts:
 
 
 class LinePoster:
-    """One run that posts lines.
+    """Posts the lines of one input.
 
     Args:
-        ids: Gives each line its id.
-        headers: For every message.
-        line_max: Lines with more bytes are split into several messages; None splits no line.
-        write_concern: None for the default of the cluster.
-        on_taken_ids: Called with the conflicts of lines, before these are posted under new ids.
+        ids: Assigns an ID to each line.
+        headers: The headers for every message.
+        line_max: Lines longer than this many bytes are split into several messages. None disables splitting.
+        write_concern: The write concern, or None for the cluster's default.
+        on_taken_ids: Called with the conflicts before the affected lines are reposted under new IDs.
     """
 
     def __init__(
@@ -85,18 +85,18 @@ class LinePoster:
     ) -> None:
         self.ids = ids
         self.counts = LineCounts()
-        self.was_line_refused = False  # the error was about one line only, so later lines may be in the log
+        self.was_line_rejected = False  # the error affected only one line, so later lines may be in the log
         self._headers = headers
         self._line_max = line_max
         self._write_concern = write_concern
         self._on_taken_ids = on_taken_ids
         self._in_flight: deque[NewMessage] = deque()
-        self._waiting_since = 0.0  # the last confirmation, or the read that ended a time with nothing in flight
-        self._has_new_lines = False  # some line was not a duplicate
+        self._waiting_since = 0.0  # time of the last confirmation, or of the first read after an idle period
+        self._has_new_lines = False  # at least one line was not a duplicate
 
     @property
     def has_lines_in_flight(self) -> bool:
-        """Whether the client has got lines that are not confirmed."""
+        """Whether any lines passed to the client are still unconfirmed."""
         return bool(self._in_flight)
 
     @property
@@ -112,26 +112,26 @@ class LinePoster:
         return time.monotonic() - self._waiting_since if self._in_flight else 0.0
 
     async def post(self, client: AsyncClient, descriptor: int) -> AsyncIterator[list[Posted]]:
-        """Post all lines from ``descriptor``, and yield the results of the confirmed messages as they arrive.
+        """Post all lines from ``descriptor``, yielding the results as messages are confirmed.
 
         Raises:
-            ServiceError: The error of the first unconfirmed line.
-            UnreadableInput: Reading has failed.
+            ServiceError: The first unconfirmed line failed.
+            UnreadableInput: The input could not be read.
         """
-        answers = client.post_many(self._messages(descriptor), write_concern=self._write_concern)
-        async with aclosing(answers):
-            async for first_results in answers:
+        result_lists = client.post_many(self._messages(descriptor), write_concern=self._write_concern)
+        async with aclosing(result_lists):
+            async for first_results in result_lists:
                 results = await self._repost_taken(client, first_results)
                 posted = _until_first_error(results)
                 self._confirm(posted)
                 yield posted
                 if len(posted) < len(results):
                     error = cast(ServiceError, results[len(posted)])
-                    self.was_line_refused = isinstance(error, BadRequest | TooLarge | IdConflict)
+                    self.was_line_rejected = isinstance(error, BadRequest | TooLarge | IdConflict)
                     raise error
 
     async def _repost_taken(self, client: AsyncClient, results: list[PostResult]) -> list[PostResult]:
-        """Post the messages whose ids are taken under new ids. Return ``results``, with their new results."""
+        """Repost messages with taken IDs under new IDs, and return ``results`` with their entries updated."""
         conflicts: list[IdConflict] = []
         substitutes: dict[int, NewMessage] = {}  # by index in results
         for index, (result, message) in enumerate(zip(results, self._in_flight, strict=False)):
@@ -142,21 +142,21 @@ class LinePoster:
                 conflicts.append(result)
                 substitutes[index] = message._replace(id=substitute_id(result.id))
             else:
-                break  # this error ends the run
+                break  # this error stops the run
         if not substitutes:
             return results
         self._on_taken_ids(conflicts)
         new_results: list[PostResult] = []
-        async for answer in client.post_many(substitutes.values(), write_concern=self._write_concern):
-            new_results.extend(answer)
+        async for reposted in client.post_many(substitutes.values(), write_concern=self._write_concern):
+            new_results.extend(reposted)
         merged = list(results)
         for index, result in zip(substitutes, new_results, strict=True):
             merged[index] = result
         return merged
 
     async def _messages(self, descriptor: int) -> AsyncIterator[NewMessage]:
-        """Yield the messages of all lines, and note each one as in flight."""
-        # Local names, because the inner loop runs for every line.
+        """Yield the messages for all lines, marking each as in flight."""
+        # Cache attributes in locals, because the inner loop runs once per line.
         headers = self._headers
         in_flight = self._in_flight
         line_max = self._line_max
@@ -176,7 +176,7 @@ class LinePoster:
                     yield message
 
     def _split(self, line: bytes, line_max: int, line_id: str) -> Iterator[NewMessage]:
-        """Yield the messages of a long line. Their ids are the line's id, then the same with .1, .2 and so on."""
+        """Split a long line into messages. The first uses the line's ID, and the rest append .1, .2 and so on."""
         self.counts.split += 1
         pieces = list(pieces_of(line, line_max))
         for number, piece in enumerate(pieces):
@@ -186,7 +186,7 @@ class LinePoster:
             yield NewMessage(payload, message_id, self._headers)
 
     def _confirm(self, results: Sequence[Posted]) -> None:
-        """Count the oldest messages in flight, which have these results, as confirmed."""
+        """Confirm the oldest in-flight messages, one per result."""
         if not results:
             return
         self._waiting_since = time.monotonic()

@@ -10,13 +10,13 @@ from collections.abc import AsyncGenerator, AsyncIterator, Iterator
 from replicad.errors import TooLarge
 from replicad.log.limits import MAX_PAYLOAD_BYTES
 
-READ_BYTES = 256 << 10  # some thousand lines, so that the number of reads does not matter
+READ_BYTES = 256 << 10  # a few thousand lines, which makes the per-read overhead negligible
 _UTF8_BYTES = 4  # the maximum length of a character
-_UTF8_CONTINUATION = range(0x80, 0xC0)  # the values of all bytes of a character but the first
+_UTF8_CONTINUATION = range(0x80, 0xC0)  # the range of UTF-8 continuation bytes
 
 
 class UnreadableInput(Exception):
-    """Reading the descriptor has failed. It is no OSError, so that it differs from errors of sockets and the output."""
+    """The input could not be read. Not an OSError, to distinguish it from socket and output errors."""
 
     def __init__(self, error: OSError) -> None:
         super().__init__(error)
@@ -26,18 +26,18 @@ class UnreadableInput(Exception):
 async def read_lines(
     descriptor: int, *, split_long: bool = False, max_bytes: int = MAX_PAYLOAD_BYTES
 ) -> AsyncGenerator[list[bytes], None]:
-    """Yield lines without their line feeds, in lists, as soon as they can be read.
+    """Yield lists of lines, without line feeds, as soon as they are available.
 
     Args:
         descriptor: A file, pipe, terminal or socket.
-        split_long: Whether a line above ``max_bytes`` becomes several lines, instead of an error.
-        max_bytes: Limits the memory for input without line feeds. A line can exceed it by one read.
+        split_long: Split lines longer than ``max_bytes`` instead of raising an error.
+        max_bytes: Bounds memory use for input without line feeds. A line can exceed it by up to one read.
 
     Raises:
         TooLarge: A line is too long.
-        UnreadableInput: Reading has failed.
+        UnreadableInput: The input could not be read.
     """
-    parts: list[bytes] = []  # of an incomplete line; joined only once, at its end
+    parts: list[bytes] = []  # chunks of an incomplete line, joined once it is complete
     parts_bytes = 0
     async for chunk in read_chunks(descriptor):
         head, line_feed, tail = chunk.rpartition(b"\n")
@@ -61,15 +61,15 @@ async def read_lines(
 
 
 async def read_chunks(descriptor: int) -> AsyncIterator[bytes]:
-    """Yield data as soon as it can be read, without blocking the event loop. Raises UnreadableInput.
+    """Yield data as soon as it is available, without blocking the event loop. Raises UnreadableInput.
 
-    The descriptor stays in blocking mode, because other programs may share it, such as a terminal.
+    The descriptor is left in blocking mode because it may be shared with other programs, as a terminal is.
     """
     loop = asyncio.get_running_loop()
     readable = asyncio.Event()
     while True:
         readable.clear()
-        with contextlib.suppress(PermissionError):  # epoll refuses a regular file, which can always be read
+        with contextlib.suppress(PermissionError):  # epoll rejects regular files, which are always readable
             loop.add_reader(descriptor, readable.set)
             try:
                 await readable.wait()
@@ -85,11 +85,11 @@ async def read_chunks(descriptor: int) -> AsyncIterator[bytes]:
 
 
 def pieces_of(line: bytes, max_bytes: int) -> Iterator[bytes]:
-    """Split a line into pieces of at most ``max_bytes``, between characters if it is UTF-8."""
+    """Split a line into pieces of at most ``max_bytes``, on character boundaries if it is UTF-8."""
     start = 0
     while len(line) - start > max_bytes:
         end = start + max_bytes
-        # Move the end back to the start of a character. If none is near, the line is not UTF-8, and any place will do.
+        # Back up to a character boundary. If there is none nearby, the line is not UTF-8 and can be split anywhere.
         for steps_back in range(min(_UTF8_BYTES, max_bytes)):
             if line[end - steps_back] not in _UTF8_CONTINUATION:
                 end -= steps_back

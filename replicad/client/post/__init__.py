@@ -1,1 +1,1 @@
-"""Posts on a stream to the master. :mod:`replicad.client.post.poster` describes how a post is sent."""
+"""Streaming posts to the master. See :mod:`replicad.client.post.poster` for an overview."""

@@ -1,8 +1,8 @@
-"""Collect messages in frames and choose which frame to send next. See :mod:`replicad.client.post.poster`.
+"""Batch messages into frames and choose which frame to send next. See :mod:`replicad.client.post.poster`.
 
-A frame is a group of messages that travels in one request, with one write concern and one timeout. Each such pair has a
-queue of its own, a lane, so that posts which wait for many nodes do not delay those which wait for few. No timer holds
-a message back: a frame collects messages only until the sender is free to take it.
+All messages in a frame share one write concern and timeout. Each combination has a separate queue, called a *lane*, so
+that posts with a high write concern do not delay posts with a low one. There is no batching timer: a frame collects
+messages only until the sender is ready for it.
 """
 
 from __future__ import annotations
@@ -17,20 +17,20 @@ from replicad.client.post.frames import CallsFrame, LaneKey, PendingFrame
 from replicad.client.post.messages import FRAME_BYTES, FRAME_MESSAGES
 from replicad.client.types import Posted
 
-#: A lane sends no more while this much has no answer. It is enough for two round trips at 1 Gbit/s and 30 ms.
+#: A lane stops sending while this many bytes are unacknowledged. Enough for two 30 ms round trips at 1 Gbit/s.
 WINDOW_BYTES = 8 << 20
-#: A frame accepts messages for at most this long, because they all get the deadline of the first one.
+#: A frame accepts messages for at most this long, because they all inherit the first message's deadline.
 MAX_SPREAD_S = 0.05
-#: With this many lanes, the idle ones are removed. A program that computes each timeout needs a lane for each post.
+#: Prune idle lanes at this count. An application that computes its timeouts can create a new lane with every post.
 _IDLE_LANES = 64
 
 
 class Lane:
-    """The frames of one write concern and one timeout, in the order in which to send them.
+    """The send queue for one combination of write concern and timeout.
 
-    1. ``ready`` has frames that were sent before, in the order of their first attempts, then frames that never were.
-    2. ``open`` still accepts messages. It is sent after all frames in ``ready``.
-    3. ``in_flight_bytes`` is the size of the frames that were sent and have no answer yet.
+    1. ``ready`` holds retries, in the order of their first attempts, followed by frames that have never been sent.
+    2. ``open`` is still accepting messages. It is sent after all frames in ``ready``.
+    3. ``in_flight_bytes`` is the total size of the frames awaiting a response.
     """
 
     def __init__(self, key: LaneKey) -> None:
@@ -38,11 +38,11 @@ class Lane:
         self.open: CallsFrame | None = None
         self.ready: deque[PendingFrame] = deque()
         self.in_flight_bytes = 0
-        self.pauses = 0  # the number of running pauses that the server has requested
+        self.pauses = 0  # the number of server-requested pauses in effect
         self.spread_s = min(MAX_SPREAD_S, key.timeout_s / 10)  # no message loses more than a tenth of its timeout
 
     def next(self) -> PendingFrame | None:
-        """Return the frame to send next, if any. Drop timed-out ones, so that they do not pile up in an outage."""
+        """Peek at the next frame, if any. Discards timed-out frames so that they do not pile up during an outage."""
         while self.ready and self.ready[0].done:
             self.ready.popleft()
         if self.ready:
@@ -60,15 +60,15 @@ class Lane:
 
 
 class Lanes:
-    """All lanes of a client. ``on_new_frame`` is called with each new frame for ``post`` calls."""
+    """A client's lanes. ``on_new_frame`` is called whenever a frame is created for ``post`` calls."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, on_new_frame: Callable[[CallsFrame], None]) -> None:
         self._loop = loop
         self._on_new_frame = on_new_frame
-        self._lanes: dict[LaneKey, Lane] = {}  # the lane to serve next is first
+        self._lanes: dict[LaneKey, Lane] = {}  # in round-robin order
 
     def add(self, key: LaneKey, message_id: str, payload: bytes, headers: bytes) -> asyncio.Future[Posted]:
-        """Add a message to the lane's open frame and return the future of its result."""
+        """Add a message to the lane's open frame and return a future for its result."""
         lane = self.of(key)
         frame = lane.open
         now = self._loop.time()
@@ -89,12 +89,12 @@ class Lanes:
         return waiter
 
     def queue(self, frame: PendingFrame) -> None:
-        """Queue a whole frame. One that was sent before precedes those that never were."""
-        # A frame that was never sent has the first_sequence 0, and goes to the end.
+        """Queue a complete frame. Retries go ahead of frames that have never been sent."""
+        # An unsent frame has a first_sequence of 0 and sorts last.
         insort(self.of(frame.key).ready, frame, key=lambda queued: queued.first_sequence or inf)
 
     def of(self, key: LaneKey) -> Lane:
-        """Return the lane with this key."""
+        """Return the lane for this key, creating it if necessary."""
         lane = self._lanes.get(key)
         if lane is None:
             if len(self._lanes) >= _IDLE_LANES:
@@ -105,7 +105,7 @@ class Lanes:
         return lane
 
     def take(self) -> PendingFrame | None:
-        """Remove and return the frame to send next, or None if there is none. The lanes take turns."""
+        """Remove and return the next frame to send, if any, serving the lanes round-robin."""
         for key, lane in self._lanes.items():
             if lane.in_flight_bytes >= WINDOW_BYTES or lane.pauses:
                 continue
@@ -115,10 +115,10 @@ class Lanes:
         return None
 
     def is_empty(self) -> bool:
-        """Return whether no frame waits to be sent."""
+        """Return whether there are no frames waiting to be sent."""
         return not any(lane.next() for lane in self._lanes.values())
 
     def pending(self) -> list[PendingFrame]:
-        """Return the frames that wait to be sent."""
+        """Return the frames waiting to be sent."""
         waiting = [frame for lane in self._lanes.values() for frame in (*lane.ready, lane.open)]
         return [frame for frame in waiting if frame is not None and not frame.done]

@@ -1,7 +1,7 @@
-"""``post_many``: keep several frames in flight and return their results in the order of the input.
+"""``post_many``: keep several frames in flight and return their results in input order.
 
-A frame is a group of messages that travels in one request. It is in flight from when it is submitted until its results
-are taken. Only a few frames are in flight at a time, so an input of any length needs little memory.
+A frame counts as in flight from submission until its results are consumed. Limiting the number of such frames keeps
+memory use low regardless of the input's length.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ Submit = Callable[[Part], asyncio.Future[list[PostResult]]]
 
 
 class Waiter(Protocol):
-    """A future of asyncio, or a call in the thread of the blocking client."""
+    """An asyncio future, or a call running in the blocking client's thread."""
 
     def cancel(self) -> bool: ...
 
@@ -43,33 +43,33 @@ W = TypeVar("W", bound=Waiter)
 
 
 class UnreadWarning:
-    """Warns if the generator that holds it is dropped before it has started, as Python does for a coroutine.
+    """Warns if the generator that holds it is discarded unstarted, like Python's "never awaited" warning.
 
-    Create it in ``post_many`` itself: the warning names the line that has called that method.
+    Must be created directly in ``post_many``, so that the warning points to that method's caller.
     """
 
     def __init__(self) -> None:
         caller = sys._getframe(2)  # 0 is this method, and 1 is post_many()
         self._file = caller.f_code.co_filename
         self._line = caller.f_lineno
-        # The process that must warn: a forked child drops its copy silently. None after dismiss().
+        # Only this process warns, not a forked child. None after dismiss().
         self._process: int | None = os.getpid()
 
     def dismiss(self) -> None:
-        """Note that the generator has started, so there is nothing to warn of."""
+        """Disable the warning once the generator has started."""
         self._process = None
 
     def __del__(self) -> None:
         if self._process == os.getpid():
-            text = "post_many() has posted NOTHING: its results were never read; loop over them, and check each one"
+            text = "post_many() posted NOTHING because its results were never read; iterate over them and check each"
             warnings.warn_explicit(text, RuntimeWarning, self._file, self._line)
 
 
 def submit_ahead(messages: Iterable[BulkMessage], submit: Callable[[Part], W]) -> Generator[W, None, None]:
-    """Submit the messages in frames and yield the futures in the order of the input.
+    """Submit the messages in frames and yield their futures in input order.
 
-    An error of the input, or of ``submit``, is raised after all futures of the frames before it: those frames may be in
-    the log. When the generator is closed, it cancels the futures that it has not yielded.
+    An error from the input or from ``submit`` is deferred until all earlier futures have been yielded, because those
+    frames may be in the log. Closing the generator cancels any futures not yet yielded.
     """
     in_flight: deque[W] = deque()
     error: Exception | None = None
@@ -93,7 +93,7 @@ def submit_ahead(messages: Iterable[BulkMessage], submit: Callable[[Part], W]) -
 async def post_iterable(
     messages: Iterable[BulkMessage], submit: Submit, unread: UnreadWarning
 ) -> AsyncGenerator[list[PostResult], None]:
-    """Post the messages of an iterable, which is read only as fast as frames are answered."""
+    """Post messages from an iterable, consuming it only as fast as responses arrive."""
     unread.dismiss()
     with closing(submit_ahead(messages, submit)) as waiters:
         for waiter in waiters:
@@ -105,9 +105,10 @@ async def post_iterable(
 async def post_async_iterable(
     messages: AsyncIterable[BulkMessage], submit: Submit, unread: UnreadWarning
 ) -> AsyncGenerator[list[PostResult], None]:
-    """Post the messages of an async iterable.
+    """Post messages from an async iterable.
 
-    A full frame is sent at once. A smaller one is sent when no other is in flight, so a slow input has no extra delay.
+    Full frames are sent immediately. A partial frame is sent whenever nothing is in flight, so slow input incurs no
+    extra latency.
     """
     unread.dismiss()
     feed = _Feed(submit)
@@ -124,7 +125,7 @@ async def post_async_iterable(
                 feed.submit_buffer()
                 feed.room.set()
             elif reader.done():
-                reader.result()  # raises the error of the input
+                reader.result()  # propagates any error from the input
                 return
             else:
                 await feed.progress.wait()
@@ -136,23 +137,23 @@ async def post_async_iterable(
 
 
 class _Feed:
-    """Reads an async input in a task of its own, so that results can be returned while the input has no message."""
+    """Reads async input in a separate task, so that results can be yielded while the input is idle."""
 
     def __init__(self, submit: Submit) -> None:
         self._submit = submit
-        self.buffer = Snapshot()  # read, and not submitted yet
+        self.buffer = Snapshot()  # read but not yet submitted
         self._buffer_bytes = 0
         self.in_flight: deque[asyncio.Future[list[PostResult]]] = deque()
-        self.room = asyncio.Event()  # wakes the reader: a frame was answered, or the buffer was emptied
-        self.progress = asyncio.Event()  # set by the reader: it has a new message, or has ended
+        self.room = asyncio.Event()  # wakes the reader when a frame completes or the buffer is emptied
+        self.progress = asyncio.Event()  # set when the reader receives a message or finishes
 
     async def read(self, messages: AsyncIterable[BulkMessage]) -> None:
-        """Read the input to its end, and submit each full frame. Pause while too many frames are in flight."""
+        """Consume the input, submitting frames as they fill. Pauses while too many frames are in flight."""
         try:
             async for message in messages:
                 self.buffer.read([message])
                 payload = self.buffer.payloads[-1]
-                if isinstance(payload, Sized):  # any other payload is invalid, and is refused when it is submitted
+                if isinstance(payload, Sized):  # any other payload is invalid and is rejected on submission
                     self._buffer_bytes += len(payload)
                 self.progress.set()
                 while len(self.buffer) >= FRAME_MESSAGES or self._buffer_bytes >= FRAME_BYTES:
@@ -165,7 +166,7 @@ class _Feed:
             self.progress.set()
 
     def submit_buffer(self) -> None:
-        """Submit all messages that were read, even if they do not fill a frame."""
+        """Submit all buffered messages, even if they do not fill a frame."""
         messages = self.buffer
         self.buffer = Snapshot()
         self._buffer_bytes = 0
@@ -173,7 +174,7 @@ class _Feed:
 
 
 def check_results(results: Iterable[PostResult]) -> None:
-    """Raise the first error that its message did not cause: the following messages would fail, too."""
+    """Raise the first error that is not specific to one message, since later messages would fail too."""
     for result in results:
         if (
             not isinstance(result, (Posted, BadRequest, TooLarge, IdConflict))

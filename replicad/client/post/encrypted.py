@@ -1,12 +1,12 @@
-"""Posts and reads of a client with encryption keys.
+"""Posting and reading with end-to-end encryption.
 
-Ciphertexts of the same message differ. If a program posts a message again after a restart, or with a new key, the log
-can report a conflict though the message is the same. The client then reads the record and compares the plaintexts.
+Encrypting the same message twice produces different ciphertexts. If an application reposts a message after a restart or
+with a new key, the log can therefore report a spurious conflict. The client resolves it by reading the stored record
+and comparing the plaintexts.
 
-Whole frames and large payloads take milliseconds, so a thread encrypts and decrypts them.
+Whole frames and large payloads take milliseconds to encrypt or decrypt, so that work runs in a thread.
 
-To seal is to encrypt, and to open is to decrypt. A frame is a group of messages in one request. An argument ``key`` is
-no encryption key, but the write concern and timeout of a post.
+In this module, ``key`` is always a :class:`LaneKey`, not an encryption key.
 """
 
 from __future__ import annotations
@@ -30,15 +30,15 @@ from replicad.errors import Applied, IdConflict, ReplicadError, ServiceError, To
 from replicad.log.limits import MAX_PAYLOAD_BYTES
 from replicad.log.record import encode_headers
 
-LARGE_BYTES = 256 << 10  # a larger payload is encrypted in a thread
-MAX_COMPARISONS = 16  # conflicts of a frame that are compared at the same time
+LARGE_BYTES = 256 << 10  # larger payloads are encrypted in a thread
+MAX_COMPARISONS = 16  # maximum concurrent conflict checks per frame
 
-#: Posts the id, payload and encoded headers of one message.
+#: Posts one message, given its lane key, ID, payload and encoded headers.
 Send = Callable[[LaneKey, str, bytes, bytes], Awaitable[Posted]]
 
 
 class Plaintext(NamedTuple):
-    """A message in plaintext. ``headers`` are in their canonical encoding."""
+    """An unencrypted message with canonically encoded ``headers``."""
 
     id: str
     payload: bytes
@@ -52,28 +52,28 @@ class EncryptedPosts:
         self._encryption = encryption
         self._poster = poster
         self._nodes = nodes
-        self._order_lock = asyncio.Lock()  # or a small frame would overtake a large one that is still being encrypted
+        self._order_lock = asyncio.Lock()  # keeps a small frame from overtaking a large one during encryption
 
     async def add(self, send: Send, key: LaneKey, message_id: str, payload: bytes, headers: bytes) -> Posted:
-        """Post one message with ``send``. A ``message_id`` of "" creates one. Raises as :meth:`AsyncClient.post`."""
+        """Post one message with ``send``, generating an ID if it is "". See :meth:`AsyncClient.post` for errors."""
         message = Plaintext(message_id or PROCESS_IDS.one(), payload, headers)
         if len(message.payload) > LARGE_BYTES:
             return await self._post(send, key, message, await asyncio.to_thread(self._seal, message))
         return await self._post(send, key, message, self._seal(message))
 
     def submit(self, key: LaneKey, content: Content) -> asyncio.Future[list[PostResult]]:
-        """Post the messages of a frame and return the future of their results."""
+        """Post a frame and return a future for its results."""
         return asyncio.create_task(self._post_all(key, content))
 
     async def _post_all(self, key: LaneKey, content: Content) -> list[PostResult]:
-        """Encrypt and post a frame. Ciphertexts are larger, so it may become several frames."""
+        """Encrypt and post a frame, splitting it if the larger ciphertexts no longer fit."""
         headers = content.headers or [b""] * len(content.ids)
         messages = list(map(Plaintext, content.ids, content.payloads, headers))
         comparisons = asyncio.Semaphore(MAX_COMPARISONS)
         async with self._order_lock:
             try:
                 sealed = await asyncio.to_thread(self._seal_all, messages)
-            # Such a large message is alone in its frame, so one error is the complete list of results.
+            # A message this large is alone in its frame, so its error is the only result.
             except TooLarge as error:
                 return [error]
             waiters = [self._poster.submit(key, part) for part in split(sealed)]
@@ -92,7 +92,7 @@ class EncryptedPosts:
         return results
 
     async def _post(self, send: Send, key: LaneKey, message: Plaintext, sealed: Sealed) -> Posted:
-        """Post one ciphertext, and look into the errors that the encryption may have caused."""
+        """Post one ciphertext, handling errors that encryption may have caused."""
         deadline = asyncio.get_running_loop().time() + key.timeout_s
         try:
             return await send(key, message.id, sealed.payload, sealed.headers)
@@ -102,13 +102,13 @@ class EncryptedPosts:
     async def _after_error(
         self, send: Send, key: LaneKey, message: Plaintext, error: ServiceError, deadline: float
     ) -> Posted:
-        """Return the result if the error is a conflict with the same plaintext. Otherwise raise an error."""
+        """Resolve a conflict with an identical plaintext as a duplicate. Raise for any other error."""
         if isinstance(error, TooLarge):
-            sizes = f"its {len(message.payload)} bytes are {ciphertext_bytes(len(message.payload))} bytes if encrypted"
+            sizes = f"encryption expands its {len(message.payload)} bytes to {ciphertext_bytes(len(message.payload))}"
             raise copy_error(error, f"{error.message}; {sizes}")
         if not isinstance(error, IdConflict):
             raise error
-        # Posting the stored ciphertext lets the master confirm the duplicate, with the write concern.
+        # Repost the stored ciphertext, so that the master confirms the duplicate and enforces the write concern.
         stored = await self._same_message(error, message, deadline)
         left_s = max(MIN_WAIT_S, deadline - asyncio.get_running_loop().time())
         return await send(LaneKey(key.write_concern, left_s), message.id, stored.payload, stored.headers)
@@ -116,22 +116,22 @@ class EncryptedPosts:
     # --- conflicts --------------------------------------------------------------------------------------------------
 
     async def _same_message(self, conflict: IdConflict, message: Plaintext, deadline: float) -> Sealed:
-        """Return the record's ciphertext if its plaintext is this message. Posted again, it is a duplicate for the log.
+        """Return the stored ciphertext if it decrypts to this message. The log accepts it as a duplicate.
 
-        Raises the conflict if the messages differ. If they can't be compared, its ``applied`` is unknown.
+        Otherwise raises the conflict, with ``applied`` set to unknown if the messages cannot be compared.
         """
         try:
             async with asyncio.timeout_at(deadline):
                 record = await record_at(self._nodes, conflict.offset)
         except (ReplicadError, TimeoutError) as exc:
-            raise _unknown_conflict(conflict, f"the record can't be read: {str(exc) or 'no answer in time'}") from exc
+            raise _unknown_conflict(conflict, f"the record can't be read: {str(exc) or 'timed out'}") from exc
         if record is None or record.id != message.id:
-            raise _unknown_conflict(conflict, "the node that answered does not have the record")
+            raise _unknown_conflict(conflict, "the responding node does not have the record")
         if not record.encrypted:
             raise conflict
         opened = self._encryption.open(record)
         if not opened.decrypted:
-            raise _unknown_conflict(conflict, "the client has no key for it")
+            raise _unknown_conflict(conflict, "the client has no key that decrypts the record")
         if opened.payload != message.payload or encode_headers(opened.headers) != message.headers:
             raise conflict
         return Sealed(record.payload, encode_headers(record.headers))
@@ -139,13 +139,13 @@ class EncryptedPosts:
     # --- encryption ---------------------------------------------------------------------------------------------------
 
     def _seal(self, message: Plaintext) -> Sealed:
-        """Encrypt a message. Raises TooLarge if no log would take the ciphertext."""
+        """Encrypt a message. Raises TooLarge if the ciphertext would exceed the hard payload limit."""
         size = len(message.payload)
         sealed_bytes = ciphertext_bytes(len(message.payload))
         if sealed_bytes > MAX_PAYLOAD_BYTES:
             raise TooLarge(
-                f"payload has {size} bytes, and {sealed_bytes} if encrypted; "
-                f"no log takes more than {MAX_PAYLOAD_BYTES}",
+                f"payload of {size} bytes grows to {sealed_bytes} when encrypted, "
+                f"which exceeds the hard limit of {MAX_PAYLOAD_BYTES} bytes",
                 id=message.id,
             )
         return self._encryption.seal(*message)
@@ -159,7 +159,7 @@ class EncryptedPosts:
 
 
 async def decrypt_batches(batches: RecordBatches, encryption: Encryption) -> RecordBatches:
-    """Yield the records, decrypted if a key fits."""
+    """Yield the records, decrypting those for which a key is available."""
     async with aclosing(batches):
         async for records in batches:
             if any(record.encrypted for record in records):
@@ -172,7 +172,7 @@ def _unknown_conflict(conflict: IdConflict, reason: str) -> ServiceError:
     """Return the conflict with ``applied`` unknown: the record may be the same message, encrypted differently."""
     error = copy_error(
         conflict,
-        f"{conflict.message} (it may be the same message, encrypted earlier, but they can't be compared: {reason})",
+        f"{conflict.message} (it may be an earlier encryption of this message, but they can't be compared: {reason})",
     )
     error.applied = Applied.UNKNOWN
     return error

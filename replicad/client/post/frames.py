@@ -1,8 +1,7 @@
-"""Frames that wait for their result. See :mod:`replicad.client.post.poster` for an overview.
+"""Frames awaiting their results. See :mod:`replicad.client.post.poster` for an overview.
 
-A frame is a group of messages that travels to the master in one request. This module keeps what the client knows of its
-attempts, and turns the master's answer into a result for each caller. A message is "applied" if it is in the log. An
-error must never say "not applied" if any attempt may have been.
+This module tracks each frame's attempts and turns the master's response into a result for each caller. An error must
+never report "not applied" if any attempt may have reached the log.
 """
 
 from __future__ import annotations
@@ -25,23 +24,23 @@ from replicad.errors import (
 from replicad.log.limits import MAX_UINT32
 from replicad.wire.posts import encode_post_frame
 
-MAX_MARGIN_S = 0.5  # the server's timeout ends this much earlier, so that its answer, with offset and nodes, arrives
+MAX_MARGIN_S = 0.5  # the server times out up to this much earlier, so that its response (offset, nodes) reaches us
 
 
 class LaneKey(NamedTuple):
-    """What messages must have in common to share a frame."""
+    """The settings that all messages in a frame share."""
 
     write_concern: str  # "" for the server's default
     timeout_s: float
 
 
 class PendingFrame:
-    """Messages that are sent together, and their callers, who wait for the result.
+    """Messages that are sent together, and the callers waiting for their results.
 
-    1. ``ids`` and ``payloads`` have the same length; ``headers`` has it, too, or is empty. After the first attempt they
-       do not change: a retry sends the same messages with the same ids.
-    2. ``maybe_applied`` is true if an earlier attempt got no answer. A later refusal does not change that.
-    3. Once ``done``, all callers have their result, or get it from the parts of the frame.
+    1. ``ids``, ``payloads`` and ``headers`` have the same length, except that ``headers`` may be empty. They never
+       change after the first attempt, so a retry sends the same messages with the same IDs.
+    2. ``maybe_applied`` is true if an earlier attempt received no response. A later rejection does not reset it.
+    3. Once ``done`` is set, every caller has its result or will receive it from a frame split off from this one.
     """
 
     def __init__(self, key: LaneKey, content: Content, *, deadline: float) -> None:
@@ -50,18 +49,18 @@ class PendingFrame:
         self.payloads = content.payloads
         self.headers = content.headers
         self.size_bytes = content.size_bytes
-        self.deadline = deadline  # this and all other times are by the loop's clock
-        self.sequence = 0  # the number of the latest attempt on the stream; its result has the same
-        self.first_sequence = 0  # of the first attempt; 0 before it
+        self.deadline = deadline  # event loop time, like all other times here
+        self.sequence = 0  # identifies the latest attempt and its result on the stream
+        self.first_sequence = 0  # sequence number of the first attempt; 0 until sent
         self.sent_at = 0.0  # start of the latest attempt
         self.tries = 0
         self.maybe_applied = False
-        self.last_error: ServiceError | None = None  # of its latest failed attempt; None if none has failed
+        self.last_error: ServiceError | None = None  # from the latest failed attempt, if any
         self.done = False
         self.timer: asyncio.TimerHandle | None = None  # fires at the deadline
 
     def encode(self, *, now: float) -> bytes:
-        """Return the frame as it is sent. Its timeout is the time left until the deadline, less a margin."""
+        """Encode the frame, setting its timeout to the time remaining minus a margin."""
         left_s = self.deadline - now
         margin_s = min(MAX_MARGIN_S, left_s / 10)
         timeout_ms = int(1000 * (left_s - margin_s))
@@ -75,7 +74,7 @@ class PendingFrame:
         )
 
     def finish(self) -> bool:
-        """Mark the frame as done. Return False if it was done before."""
+        """Mark the frame as done. Return False if it already was."""
         if self.done:
             return False
         self.done = True
@@ -84,16 +83,16 @@ class PendingFrame:
         return True
 
     def settle(self, outcomes: Sequence[PostResult]) -> None:
-        """Give the callers the outcomes of their messages."""
+        """Deliver each message's outcome to its caller."""
         if self.finish():
-            self._answer(outcomes)
+            self._deliver(outcomes)
 
     def fail(self, error: ServiceError) -> None:
-        """Give the callers the error, each a copy that shows whether the message may have been applied."""
+        """Fail every message with a copy of the error that indicates whether it may have been applied."""
         self.settle([error] * len(self.ids))
 
     def split(self, *groups: Sequence[int]) -> list[CallsFrame]:
-        """Return a frame for each group of indexes, to use instead of this one."""
+        """Replace this frame with one new frame per group of message indexes."""
         self.finish()
         waiters = self._waiter_of_each()
         headers = self.headers or [b""] * len(self.ids)
@@ -109,19 +108,19 @@ class PendingFrame:
             parts.append(part)
         return parts
 
-    def _answer(self, outcomes: Sequence[PostResult]) -> None:
-        """Pass the outcomes, one for each message, to those who wait."""
+    def _deliver(self, outcomes: Sequence[PostResult]) -> None:
+        """Pass the per-message outcomes to the waiting callers."""
         raise NotImplementedError
 
     def _waiter_of_each(self) -> list[asyncio.Future[Posted]]:
-        """Return a future for each message, through which the parts of a split frame answer its callers."""
+        """Return one future per message, through which the parts of a split frame deliver their results."""
         raise NotImplementedError
 
 
 class CallsFrame(PendingFrame):
-    """Messages of many ``post`` calls. Each caller waits for its own message.
+    """A frame that batches individual ``post`` calls, each of which waits for its own message.
 
-    An id of "" is replaced by a new UUIDv7 when the frame is first sent.
+    Empty IDs are replaced with new UUIDv7s when the frame is first sent.
     """
 
     def __init__(self, key: LaneKey, *, deadline: float, closes_at: float = 0.0) -> None:
@@ -131,7 +130,7 @@ class CallsFrame(PendingFrame):
         self.waiters: list[asyncio.Future[Posted]] = []
 
     def add(self, message_id: str, payload: bytes, headers: bytes, waiter: asyncio.Future[Posted]) -> None:
-        """Add a message, and the future for which its caller waits."""
+        """Add a message and the future that its caller is awaiting."""
         self.ids.append(message_id)
         self.payloads.append(payload)
         self.headers.append(headers)
@@ -144,9 +143,9 @@ class CallsFrame(PendingFrame):
             self.ids = [message_id or next(new_ids) for message_id in self.ids]
         return super().encode(now=now)
 
-    def _answer(self, outcomes: Sequence[PostResult]) -> None:
+    def _deliver(self, outcomes: Sequence[PostResult]) -> None:
         for index, (waiter, outcome) in enumerate(zip(self.waiters, outcomes, strict=True)):
-            if waiter.done():  # its caller was cancelled
+            if waiter.done():  # the caller was canceled
                 continue
             if isinstance(outcome, Posted):
                 waiter.set_result(outcome)
@@ -158,7 +157,7 @@ class CallsFrame(PendingFrame):
 
 
 class BulkFrame(PendingFrame):
-    """Messages of one ``post_many`` call, which waits for all of them."""
+    """A frame from a single ``post_many`` call, which waits for all results together."""
 
     def __init__(
         self, key: LaneKey, content: Content, *, deadline: float, waiter: asyncio.Future[list[PostResult]]
@@ -166,8 +165,8 @@ class BulkFrame(PendingFrame):
         super().__init__(key, content, deadline=deadline)
         self.waiter = waiter
 
-    def _answer(self, outcomes: Sequence[PostResult]) -> None:
-        if not self.waiter.done():  # otherwise its caller was cancelled
+    def _deliver(self, outcomes: Sequence[PostResult]) -> None:
+        if not self.waiter.done():  # otherwise the caller was canceled
             self.waiter.set_result(
                 [
                     outcome if isinstance(outcome, Posted) else final_error(self, outcome, index)
@@ -178,15 +177,15 @@ class BulkFrame(PendingFrame):
     def _waiter_of_each(self) -> list[asyncio.Future[Posted]]:
         waiters = [self.waiter.get_loop().create_future() for _ in self.ids]
         together = asyncio.gather(*waiters, return_exceptions=True)
-        together.add_done_callback(lambda _: self._answer(cast(list[PostResult], together.result())))
+        together.add_done_callback(lambda _: self._deliver(cast(list[PostResult], together.result())))
         return waiters
 
 
 def final_error(frame: PendingFrame, error: ServiceError, index: int) -> ServiceError:
-    """Return the error for the caller of the message with that index.
+    """Return the error to report for the message at ``index``.
 
-    If an earlier attempt got no answer, a refusal of the latest one does not show that the message is not in the log:
-    limits and voters may have changed since. An IdConflict does show it.
+    If an earlier attempt received no response, a later rejection does not prove that the message is absent from the
+    log, because limits and voters may have changed in between. Only an IdConflict proves that.
     """
     final = copy_error(error, id=frame.ids[index])
     if frame.maybe_applied and final.applied is Applied.NO and not isinstance(error, IdConflict):
@@ -195,14 +194,12 @@ def final_error(frame: PendingFrame, error: ServiceError, index: int) -> Service
 
 
 def timeout_error(frame: PendingFrame, cause: ServiceError | None) -> ServiceError:
-    """Return the error for callers whose timeout has ended.
+    """Return the error for a frame that has timed out.
 
-    It is OutcomeUnknown if an attempt may have been applied, otherwise ``cause``, the last obstacle.
+    This is OutcomeUnknown if an attempt may have been applied, otherwise ``cause``, the most recent failure.
     """
     if frame.maybe_applied:
-        text = (
-            "no answer in time, and the message may be in the log; call outcome(id), or post it again with the same id"
-        )
+        text = "no response in time, so the message may be in the log; call outcome(id) or retry with the same ID"
         if cause:
             text += f" (last error: {cause})"
         error: ServiceError = OutcomeUnknown(text)

@@ -1,9 +1,8 @@
-"""Find out whether a node that no longer answers posts has been replaced as the master.
+"""Detect whether a master that has stopped responding to posts has been replaced.
 
-Silence alone does not show it: a post that waits for a worker that is down makes the stream silent, too. So the client
-opens a PostStream at the other nodes. Only a master accepts it, and its first response has its epoch.
-
-An epoch is the number of a master's term. Of two nodes that claim to be the master, the higher epoch wins.
+Silence alone is inconclusive, because a post may simply be waiting for a worker that is down. The client therefore
+opens a PostStream to the other nodes. Only a master accepts it, and its first response contains its epoch. If two nodes
+claim to be the master, the higher epoch wins.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ from replicad.log.parsing import parse_peer
 from replicad.wire import rpcs
 from replicad.wire.v1 import log_pb2
 
-ASK_TIMEOUT_S = 1.0  # for a node's answer
+PROBE_TIMEOUT_S = 1.0  # timeout for probing one node
 
 
 class _FoundMaster(NamedTuple):
@@ -31,14 +30,14 @@ class _FoundMaster(NamedTuple):
 async def wait_for_newer_master(
     stream: PostStream, connections: Connections, address: str, *, known: tuple[str, ...], silence_s: float
 ) -> str | None:
-    """Ask the node at ``address`` for the master, again and again while the stream is silent.
+    """Poll the node at ``address`` for a newer master whenever the stream is silent.
 
     Args:
         stream: The stream to watch.
         connections: The client's connections.
-        address: The node to ask.
-        known: The addresses that need not be asked if the node names them, because other tasks do that.
-        silence_s: How long a frame must have waited before the node is asked.
+        address: The node to poll.
+        known: Addresses that other tasks already cover. Redirects to them are ignored.
+        silence_s: How long a frame must wait before polling starts.
 
     Returns:
         The address of a master with a higher epoch than the stream's, or None if the stream has ended.
@@ -50,14 +49,14 @@ async def wait_for_newer_master(
         master = await _find_master(connections, address, known=known)
         if master is not None and master.epoch > stream.epoch and stream.is_silent(silence_s):
             return master.address
-        # The likely cause of a long wait is a worker that is down, so ask less and less often. If there is a new
-        # master after all, this adds at most a tenth to the wait.
+        # A long wait usually means that a worker is down, so back off. If there is a new master after all, this adds at
+        # most 10% to the wait.
         await asyncio.sleep(min(MAX_DELAY_S, max(ELECTION_DELAY_S, stream.silent_s() / 10)))
     return None
 
 
 async def _find_master(connections: Connections, address: str, *, known: tuple[str, ...]) -> _FoundMaster | None:
-    """Return the node at ``address`` if it is a master, or the master that it names if that is not among ``known``."""
+    """Return the node at ``address`` if it is a master, or follow its redirect unless the target is in ``known``."""
     with suppress(ServiceError, PeerError, TimeoutError):
         try:
             return _FoundMaster(address, await _master_epoch(connections, address))
@@ -74,8 +73,8 @@ def epoch_of(greeting: bytes) -> int:
 
 
 async def _master_epoch(connections: Connections, address: str) -> int:
-    """Open a stream only to read its epoch. Raises ServiceError if the node is no master."""
-    async with asyncio.timeout(ASK_TIMEOUT_S):
+    """Open a stream just to read the node's epoch. Raises ServiceError if the node is not a master."""
+    async with asyncio.timeout(PROBE_TIMEOUT_S):
         connection = await connections.to(address).ready()
         call = connection.duplex(rpcs.POST_FRAMES.path)
         try:

@@ -1,7 +1,7 @@
-"""Check messages and cut them into frames. See :mod:`replicad.client.post.poster` for an overview.
+"""Validate messages and group them into frames. See :mod:`replicad.client.post.poster` for an overview.
 
-A frame is a group of messages that travels in one request. For speed, the input of ``post_many`` is checked and encoded
-a whole list at a time. An invalid message does not stop the others: its error takes its place between the frames.
+For speed, ``post_many`` input is validated and encoded a list at a time. An invalid message does not affect the others:
+its error takes its place in the sequence of frames.
 """
 
 from __future__ import annotations
@@ -19,30 +19,30 @@ from replicad.client.types import NewMessage, Payload
 from replicad.errors import BadRequest
 from replicad.log.record import are_valid_ids, encode_each_once, encode_headers, header_key_fault, id_fault
 
-FRAME_BYTES = 512 << 10  # of payloads and headers; larger frames only delay the first answer
-FRAME_MESSAGES = 4096  # the server needs about 1 us for each message, and other clients wait meanwhile
-FIRST_READ = 64  # messages that are read before their size is known
+FRAME_BYTES = 512 << 10  # payloads plus headers; larger frames would only delay the first response
+FRAME_MESSAGES = 4096  # the server spends about 1 us per message, during which other clients wait
+FIRST_READ = 64  # number of messages to read before their typical size is known
 
-# Sorted keys: equal dicts must give equal payloads, or a repeated post would be a conflict.
+# Sort keys so that equal dicts produce identical payloads; otherwise a retried post could conflict.
 _to_json = json.JSONEncoder(sort_keys=True, separators=(",", ":"), ensure_ascii=False, allow_nan=False).encode
 
 BulkMessage = Payload | NewMessage
 
 
 class Content(NamedTuple):
-    """The messages of a frame, as parallel lists. ``headers`` is empty if no message has any."""
+    """A frame's messages as parallel lists. ``headers`` is empty if no message has headers."""
 
     ids: list[str]
     payloads: list[bytes]
-    headers: list[bytes]  # in their canonical encoding
-    size_bytes: int  # of payloads and headers
+    headers: list[bytes]  # canonically encoded
+    size_bytes: int  # payloads plus headers
 
 
-Part = Content | BadRequest  # a frame of the input of post_many, or the error of an invalid message
+Part = Content | BadRequest  # a frame of post_many input, or the error for an invalid message
 
 
 def payload_bytes(payload: object) -> bytes:
-    """Return the payload as bytes. Raises BadRequest unless it is bytes, text or a mapping of JSON values."""
+    """Encode a payload. Raises BadRequest unless it is bytes, a string or a JSON-serializable mapping."""
     if isinstance(payload, bytes | bytearray | memoryview):
         return bytes(payload)
     if isinstance(payload, str):
@@ -57,19 +57,19 @@ def payload_bytes(payload: object) -> bytes:
             raise BadRequest(f"payload can't be encoded as JSON: {exc}; convert the value, for example to str") from exc
     if isinstance(payload, BadRequest):  # from _frozen()
         raise payload
-    raise BadRequest(f"payload is {type(payload).__name__}; give bytes, str or a dict")
+    raise BadRequest(f"payload must be bytes, str or dict, not {type(payload).__name__}")
 
 
 def checked_id(message_id: str) -> str:
-    """Return the id. Raises BadRequest if the log would refuse it."""
-    fault = id_fault(message_id) if isinstance(message_id, str) else f"id is {type(message_id).__name__}; give a str"
+    """Validate a message ID. Raises BadRequest if the log would reject it."""
+    fault = id_fault(message_id) if isinstance(message_id, str) else f"id must be str, not {type(message_id).__name__}"
     if fault is not None:
         raise BadRequest(fault)
     return message_id
 
 
 def headers_bytes(headers: Mapping[str, str] | None) -> bytes:
-    """Return the headers in their canonical encoding. Raises BadRequest for too many, too long or reserved ones."""
+    """Encode headers canonically. Raises BadRequest if there are too many, or if any is too long or reserved."""
     encoded = record_headers_bytes(headers)
     for key in headers or ():
         fault = header_key_fault(key)
@@ -79,20 +79,20 @@ def headers_bytes(headers: Mapping[str, str] | None) -> bytes:
 
 
 def record_headers_bytes(headers: Mapping[str, str] | None) -> bytes:
-    """As :func:`headers_bytes`, but reserved keys are allowed, as a record can have them."""
+    """Like :func:`headers_bytes`, but allow reserved keys, which stored records can contain."""
     try:
         return encode_headers(headers) if headers else b""
     except ValueError as exc:
         raise BadRequest(f"headers: {exc}") from exc
     except (AttributeError, TypeError) as exc:
-        raise BadRequest(f"headers is {headers!r:.100}; use a mapping of text to text, such as a dict") from exc
+        raise BadRequest(f"headers must be a mapping of str to str, not {headers!r:.100}") from exc
 
 
 @dataclass(slots=True)
 class Snapshot:
-    """Messages that are read and not checked yet. The caller may reuse a buffer or a dict meanwhile, so it has copies.
+    """Unvalidated messages, copied as they are read because the caller may reuse its buffers or dicts.
 
-    They are in parallel lists, because an object for each message would keep the garbage collector busy.
+    Parallel lists avoid the garbage collection overhead of one object per message.
     """
 
     payloads: list[Payload] = field(default_factory=list)
@@ -106,11 +106,12 @@ class Snapshot:
         return Snapshot(self.payloads[part], self.ids[part], self.headers[part])
 
     def read(self, messages: Iterable[BulkMessage]) -> None:
-        """Add the messages. If the input raises an error, those before it are added."""
+        """Append the messages. If the input raises an error, the messages read so far are kept."""
         for message in messages:
             if isinstance(message, NewMessage):
                 payload, message_id, headers = message
-                if headers is not None and isinstance(headers, (dict, Mapping)):  # the test for Mapping is slow
+                # Dict first: the Mapping check is slow.
+                if headers is not None and isinstance(headers, (dict, Mapping)):
                     headers = dict(headers)
             else:
                 payload = message
@@ -122,7 +123,7 @@ class Snapshot:
 
 
 def _frozen(payload: Payload) -> Payload:
-    """Return a payload that cannot change. An invalid one is replaced by its error, which becomes its result."""
+    """Return an immutable payload. An invalid payload is replaced by its error, which later becomes its result."""
     if isinstance(payload, (bytes, str)):
         return payload
     try:
@@ -132,15 +133,15 @@ def _frozen(payload: Payload) -> Payload:
 
 
 def iter_frames(messages: Iterable[BulkMessage], ids: UuidV7Source) -> Iterator[Part]:
-    """Yield the messages in frames, reading about one frame ahead. An error of the input is raised after them."""
+    """Yield frames, reading about one frame ahead. An input error is raised after the messages that preceded it."""
     iterator = iter(messages)
     read_count = FIRST_READ
     while True:
         messages_read = Snapshot()
         try:
             messages_read.read(islice(iterator, read_count))
-        # Post what was read before the error. If the input is a queue, these messages have left it, and would otherwise
-        # be lost.
+        # Post what was read before the error. If the input is a queue, these messages have already been dequeued and
+        # would otherwise be lost.
         except Exception:
             if messages_read:
                 yield from parts_of(messages_read, ids)
@@ -158,11 +159,11 @@ def iter_frames(messages: Iterable[BulkMessage], ids: UuidV7Source) -> Iterator[
 
 
 def parts_of(messages: Snapshot, ids: UuidV7Source) -> list[Part]:
-    """Return the messages in frames, and between these an error for each invalid message."""
+    """Return the messages as frames, with an error in place of each invalid message."""
     try:
         return list(split(content_of(messages, ids)))
     except BadRequest as error:
-        if len(messages) > 1:  # halve the list until the invalid message is alone
+        if len(messages) > 1:  # bisect to isolate the invalid message
             half = len(messages) // 2
             return parts_of(messages[:half], ids) + parts_of(messages[half:], ids)
         error.id = str(messages.ids[0] or "")
@@ -178,7 +179,7 @@ def content_of(messages: Snapshot, ids: UuidV7Source) -> Content:
 
 
 def _all_ids(given: Sequence[str | None], source: UuidV7Source) -> list[str]:
-    """Return the ids, with a new one for each None. Raises BadRequest."""
+    """Validate the IDs, generating one for each None. Raises BadRequest."""
     missing = given.count(None)
     if missing == len(given):
         return source.many(missing)
@@ -190,15 +191,15 @@ def _all_ids(given: Sequence[str | None], source: UuidV7Source) -> list[str]:
 
 
 def _all_headers(all_headers: Sequence[Mapping[str, str] | None]) -> list[bytes]:
-    """Return the encoded headers of each message; an empty list if none has any. Raises BadRequest."""
+    """Return each message's encoded headers, or an empty list if no message has any. Raises BadRequest."""
     try:
         return encode_each_once(all_headers, headers_bytes)
-    except (AttributeError, TypeError, ValueError):  # some are no mapping of text; headers_bytes() says which
+    except (AttributeError, TypeError, ValueError):  # let headers_bytes() report which value is invalid
         return list(map(headers_bytes, all_headers))
 
 
 def split(content: Content) -> Iterator[Content]:
-    """Yield the content in frames of at most FRAME_BYTES. A larger message has a frame of its own."""
+    """Split the content into frames of at most FRAME_BYTES. A larger message is placed in a frame alone."""
     if content.size_bytes <= FRAME_BYTES:
         yield content
         return
@@ -217,6 +218,6 @@ def split(content: Content) -> Iterator[Content]:
 
 
 def reject_single_message(messages: object) -> None:
-    """Raise BadRequest if ``messages`` is one message: a text would be posted character by character."""
+    """Raise BadRequest if ``messages`` is a single message. A string would be posted one character at a time."""
     if isinstance(messages, str | bytes | bytearray | memoryview | Mapping | NewMessage):
-        raise BadRequest(f"messages is {type(messages).__name__}; give an iterable of messages, such as a list")
+        raise BadRequest(f"messages must be an iterable of messages, such as a list, not {type(messages).__name__}")

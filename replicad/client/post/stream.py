@@ -1,8 +1,4 @@
-"""The state of one stream of posts. See :mod:`replicad.client.post.poster` for an overview.
-
-A frame is a group of messages that travels in one request. A node accepts the stream with a first response, the
-greeting.
-"""
+"""The state of one post stream. See :mod:`replicad.client.post.poster` for an overview."""
 
 from __future__ import annotations
 
@@ -17,28 +13,28 @@ from replicad.client.post.frames import PendingFrame
 
 
 class PostStream:
-    """A PostStream call, and the frames on it that have no answer yet."""
+    """A PostStream RPC and its in-flight frames."""
 
     reader: asyncio.Task[None]  # the task that reads its responses
 
     def __init__(self, address: str, call: DuplexStream, *, is_via_worker: bool) -> None:
         self.address = address
-        self.is_via_worker = is_via_worker  # it goes through a worker, and carries the messages of the public API
+        self.is_via_worker = is_via_worker  # forwarded by a worker, using the public API's encoding
         self.call = call
-        self.in_flight: dict[int, PendingFrame] = {}  # by sequence number, the oldest first
-        self.greeted_or_ended = asyncio.Event()  # set by the first response, or by the end of the stream
-        self.heard_at = 0.0  # the time of the latest response, by the loop's clock
-        # Of the frames that were sent since then and have timed out: when the first was sent. inf if there is none.
-        self.unanswered_since = inf
-        self.epoch = 0  # the number of the master's term, from its first response; 0 if it is not known
-        self.draining = False  # nothing more is sent on it, but it may still have answers
+        self.in_flight: dict[int, PendingFrame] = {}  # by sequence number, oldest first
+        self.greeted_or_ended = asyncio.Event()  # set on the first response or when the stream ends
+        self.heard_at = 0.0  # event loop time of the latest response
+        # The send time of the earliest frame that was sent after that response and timed out; inf if there is none.
+        self.silent_since = inf
+        self.epoch = 0  # the master's epoch, from its first response; 0 if unknown
+        self.draining = False  # closed for sending, but responses may still arrive
         self.ended = False
-        self.largest_expired_bytes = 0  # the size of the largest frame whose timeout ended without an answer
+        self.largest_expired_bytes = 0  # size of the largest frame that timed out without a response
 
     def silent_s(self) -> float:
-        """Return for how long the oldest frame has waited, or 0.0 if none waits.
+        """Return how long the oldest in-flight frame has been waiting, or 0.0 if there is none.
 
-        Answers to other frames do not count: a replaced master still answers those that need only one node.
+        Responses to other frames are ignored, because a replaced master still acknowledges frames with write concern 1.
         """
         if not self.in_flight:
             return 0.0
@@ -46,12 +42,12 @@ class PostStream:
         return asyncio.get_running_loop().time() - oldest.sent_at
 
     def is_silent(self, silence_s: float) -> bool:
-        """Return whether a frame has waited for this long, or waits although the node has not accepted the stream."""
+        """Return whether a frame has waited ``silence_s``, or is in flight on a stream that is not yet accepted."""
         if not self.in_flight:
             return False
         return not self.greeted_or_ended.is_set() or self.silent_s() >= silence_s
 
     async def half_close(self) -> None:
-        """Tell the node that no more frames follow. It can still answer those that it has."""
-        with suppress(grpc.aio.AioRpcError, asyncio.InvalidStateError):  # the call has ended
+        """Signal that no more frames will be sent. The node can still respond to frames that it has received."""
+        with suppress(grpc.aio.AioRpcError, asyncio.InvalidStateError):  # the RPC has already ended
             await self.call.done_writing()

@@ -1,15 +1,13 @@
-"""Post through a worker, if the client cannot connect to the master.
+"""Post through a worker when the client cannot connect to the master.
 
-Workers forward only the public PostStream. It costs more for each message, so it is not the usual way.
-
-A worker is a node that is not the master.
+Workers forward only the public PostStream, which is more expensive per message, so this is just a fallback.
 """
 
 from __future__ import annotations
 
 from replicad.errors import NotMaster, ServiceError
 
-#: Workers must name an unreachable master for this long. If it has crashed, they stop naming it sooner.
+#: How long workers must keep redirecting to an unreachable master. If it has crashed, the redirects stop sooner.
 VIA_WORKER_S = 1.0
 
 
@@ -17,16 +15,16 @@ class ViaWorker:
     """Decides whether a new stream goes through a worker."""
 
     def __init__(self) -> None:
-        self._master = ""  # the address of a master that a worker has named, and that the client did not reach
-        self._since = 0.0  # when it was first named
+        self._master = ""  # the unreachable master address that a worker redirected to
+        self._since = 0.0  # time of the first such redirect
 
     def is_needed(self, last_error: ServiceError | None, connected: str, now: float) -> bool:
-        """Return whether the new stream must ask the node to forward the posts.
+        """Return whether the new stream should ask the connected node to forward posts.
 
         Args:
-            last_error: The error that has ended the previous stream.
-            connected: The address that the client has reached now.
-            now: The time in seconds, by the loop's clock.
+            last_error: The error that closed the previous stream.
+            connected: The address that the client is now connected to.
+            now: The event loop time in seconds.
         """
         if not isinstance(last_error, NotMaster) or last_error.master_address in ("", connected):
             self._master = ""

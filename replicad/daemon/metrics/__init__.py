@@ -1,1 +1,1 @@
-"""The metrics port of a node: /metrics for Prometheus, /livez and /readyz for probes."""
+"""A node's metrics port, which serves /metrics for Prometheus and /livez and /readyz for probes."""

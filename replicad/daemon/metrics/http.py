@@ -1,6 +1,6 @@
-"""A small HTTP server for unauthenticated GET requests: one request for each connection, with limits on everything.
+"""A minimal HTTP server for unauthenticated GET requests, with one request per connection and strict limits.
 
-It runs in threads, so that TLS handshakes do not delay the event loop, and a loop that hangs can be reported.
+The server runs in threads so that TLS handshakes do not delay the event loop and a hung loop can still be reported.
 """
 
 from __future__ import annotations
@@ -25,25 +25,25 @@ from replicad.address import join_address
 from replicad.net.guard import host_of
 from replicad.security.certificates import Identity
 
-CONNECTIONS = 64  # each has a thread
-ADDRESS_CONNECTIONS = 8  # of one address: two Prometheus servers and some probes behind one NAT
-HEAD_BYTES = 16 << 10  # a token has at most 4096 characters; the standard library alone would read 6 MiB
-ACCEPT_RETRY_S = 0.1  # after the process had no free file descriptor
+CONNECTIONS = 64  # one thread each
+ADDRESS_CONNECTIONS = 8  # per address; enough for two Prometheus servers and a few probes behind one NAT
+HEAD_BYTES = 16 << 10  # tokens are at most 4096 characters; the standard library would otherwise read 6 MiB
+ACCEPT_RETRY_S = 0.1  # backoff after running out of file descriptors
 
 
 @dataclass(frozen=True, slots=True)
 class Request:
     """A GET, HEAD or OPTIONS request."""
 
-    path: str  # without the query
-    peer: str  # the caller's address as gRPC names it, with port 0
-    authorization: tuple[str, ...]  # the values of this header
-    certificate: bytes  # PEM, verified by the handshake; empty without one
+    path: str  # without the query string
+    peer: str  # the client address in gRPC peer format, with port 0
+    authorization: tuple[str, ...]  # all values of the Authorization header
+    certificate: bytes  # PEM, verified during the handshake; empty if none was presented
 
 
 @dataclass(frozen=True, slots=True)
 class Response:
-    """The answer to a request."""
+    """An HTTP response."""
 
     status: int
     body: bytes
@@ -51,34 +51,34 @@ class Response:
 
 
 class HttpServer:
-    """An HTTP server with a thread for each connection. A connection beyond the limits is closed at once."""
+    """A thread-per-connection HTTP server. Connections that exceed the limits are closed immediately."""
 
     def __init__(
         self,
         listener: socket.socket,
-        answer: Callable[[Request], Response],
+        respond: Callable[[Request], Response],
         tls: Callable[[], ssl.SSLContext] | None,
         *,
         timeout_s: float,
     ) -> None:
-        """Serve on ``listener``. Each connection calls ``tls`` and ``answer`` in its own thread.
+        """Start serving on ``listener``. ``tls`` and ``respond`` are called in each connection's thread.
 
-        A caller has ``timeout_s`` for each of the TLS handshake, the request, and the response.
+        ``timeout_s`` applies separately to the TLS handshake, the request and the response.
         """
         self.listener = listener
-        self.answer = answer
+        self.respond = respond
         self.timeout_s = timeout_s
         self._tls = tls
-        self._connected_hosts: list[str] = []  # the address of each connection; only the accepting thread adds to it
+        self._connected_hosts: list[str] = []  # one address per connection; only the accept thread appends
         self._closed = threading.Event()
         listener.setblocking(True)
         threading.Thread(target=self._accept, name="replicad-metrics", daemon=True).start()
 
     def close(self) -> None:
-        """Stop accepting. Does not wait for open connections."""
+        """Stop accepting connections, without waiting for open ones to finish."""
         self._closed.set()
-        with suppress(OSError):  # the accepting thread has closed it
-            self.listener.shutdown(socket.SHUT_RDWR)  # ends accept()
+        with suppress(OSError):  # already closed by the accept thread
+            self.listener.shutdown(socket.SHUT_RDWR)  # interrupts accept()
 
     def _accept(self) -> None:
         with self.listener:
@@ -92,7 +92,7 @@ class HttpServer:
                     self._admit(connection, peer=f"{family}:{join_address(host, 0)}")
 
     def _admit(self, connection: socket.socket, peer: str) -> None:
-        """Serve the connection in a new thread, or close it if there are too many."""
+        """Serve the connection in a new thread, or close it if a connection limit has been reached."""
         address = host_of(peer)
         if len(self._connected_hosts) >= CONNECTIONS or self._connected_hosts.count(address) >= ADDRESS_CONNECTIONS:
             connection.close()
@@ -100,17 +100,17 @@ class HttpServer:
         self._connected_hosts.append(address)
         try:
             threading.Thread(target=self._serve, args=(connection, peer), name="replicad-metrics", daemon=True).start()
-        except RuntimeError:  # the system allows no more threads
+        except RuntimeError:  # the system's thread limit was reached
             connection.close()
             self._connected_hosts.remove(address)
 
     def _serve(self, connection: socket.socket, peer: str) -> None:
         try:
-            with suppress(OSError):  # the caller is gone, too slow, or does not speak TLS
+            with suppress(OSError):  # the client disconnected, timed out, or does not speak TLS
                 connection.settimeout(self.timeout_s)
                 if self._tls is not None:
                     connection = self._tls().wrap_socket(connection, server_side=True)
-                # Its constructor reads the request and sends the response.
+                # The constructor reads the request and sends the response.
                 _Handler(connection, (peer, 0), self)  # type: ignore[arg-type]
         finally:
             self._connected_hosts.remove(host_of(peer))
@@ -118,7 +118,7 @@ class HttpServer:
 
 
 class _Handler(BaseHTTPRequestHandler):
-    """The standard library's parser. It works on buffers, so that our limits apply to all use of the socket."""
+    """The standard library's request handler, run on buffers so that our limits cover all socket I/O."""
 
     server: HttpServer  # type: ignore[assignment]
     error_content_type = "text/plain; charset=utf-8"
@@ -140,7 +140,7 @@ class _Handler(BaseHTTPRequestHandler):
             authorization=tuple(self.headers.get_all("Authorization", ())),
             certificate=ssl.DER_cert_to_PEM_cert(der).encode() if der else b"",
         )
-        response = self.server.answer(request)
+        response = self.server.respond(request)
         self.send_response_only(response.status)
         self.send_header("Content-Type", response.content_type)
         self.send_header("Content-Length", str(len(response.body)))
@@ -160,14 +160,14 @@ class _Handler(BaseHTTPRequestHandler):
         return "replicad"
 
     def log_message(self, format: str, *args: Any) -> None:
-        """Log nothing."""
+        """Suppress request logging."""
 
 
 def _read_head(connection: socket.socket, timeout_s: float) -> bytes:
-    """Return the head of a request. Raises OSError if it is incomplete, too long, or takes ``timeout_s`` in total."""
+    """Read the request head. Raises OSError if it is incomplete, too long, or not received within ``timeout_s``."""
     head = b""
     deadline = time.monotonic() + timeout_s
-    while b"\n\r\n" not in head and b"\n\n" not in head:  # an empty line ends it
+    while b"\n\r\n" not in head and b"\n\n" not in head:  # a blank line terminates the head
         left_s = deadline - time.monotonic()
         if len(head) >= HEAD_BYTES or left_s <= 0:
             raise ConnectionAbortedError
@@ -179,11 +179,11 @@ def _read_head(connection: socket.socket, timeout_s: float) -> bytes:
 
 
 def server_context(identity: Identity) -> ssl.SSLContext:
-    """Return a TLS context with this certificate. Callers may show a certificate of one of its CAs. Raises OSError."""
+    """Return a server TLS context that accepts optional client certificates from trusted CAs. Raises OSError."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.verify_mode = ssl.CERT_OPTIONAL
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # the bundle may have an intermediate without its root
-    context.options |= ssl.OP_NO_TICKET  # a resumed session would not check the caller's certificate again
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # the bundle may hold an intermediate without its root
+    context.options |= ssl.OP_NO_TICKET  # session resumption would skip client certificate verification
     context.num_tickets = 0
     context.load_verify_locations(cadata=b"".join(ca.public_bytes(Encoding.DER) for ca in identity.cas))
     with _as_file(identity.certificate_pem) as certificate, _as_file(identity.key_pem) as key:
@@ -193,14 +193,14 @@ def server_context(identity: Identity) -> ssl.SSLContext:
 
 @contextmanager
 def _as_file(content: bytes) -> Iterator[str]:
-    """Yield the path of a pipe with ``content``, at most 1 MiB.
+    """Yield the path of a pipe containing ``content``, which must not exceed 1 MiB.
 
-    The ssl module reads keys only from files, and the node's files may be in the middle of a replacement.
+    The ssl module can load keys only from files, and the files on disk may be in the process of being replaced.
     """
     reading, writing = os.pipe()
     try:
         with os.fdopen(writing, "wb") as pipe:
-            fcntl.fcntl(pipe, fcntl.F_SETPIPE_SZ, len(content))  # so that the write needs no reader
+            fcntl.fcntl(pipe, fcntl.F_SETPIPE_SZ, len(content))  # so that the write does not block
             pipe.write(content)
         yield f"/proc/self/fd/{reading}"
     finally:

@@ -1,7 +1,7 @@
-"""The paths of the metrics port, and who may read them.
+"""Endpoints and access control for the metrics port.
 
-/metrics is for Prometheus. The *probes* need no token, and answer 200 or 503: /livez whether the node runs, /readyz
-whether a post to it can commit, and /syncz whether it has the log and keeps up.
+/metrics is scraped by Prometheus. The probes do not require a token and respond with 200 or 503: /livez reports whether
+the node is running, /readyz whether a post sent to it can commit, and /syncz whether it is in sync.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from replicad.transport.listeners import host_and_port
 from replicad.transport.tls import NodeTls
 from replicad.wire.health import POSTS, SYNC
 
-#: Each path with the name in gRPC's health service that means the same.
+#: Maps each probe path to the equivalent gRPC health service name.
 _PROBES = {"/livez": "", "/readyz": POSTS, "/syncz": SYNC}
 PATHS = ("/metrics", *_PROBES)
 
@@ -42,12 +42,12 @@ T = TypeVar("T")
 
 
 class MetricsPort:
-    """Answers the requests of the metrics port in threads, which read the node's state only on the event loop."""
+    """Serves the metrics port from threads, accessing node state only through the event loop."""
 
     def __init__(
         self, config: Metrics, node: NodeContext, services: Sequence[Service], *, gate: Gate, health: HealthService
     ) -> None:
-        """Listen and serve. Call this on the event loop. Raises BusyError."""
+        """Start listening. Must be called on the event loop. Raises BusyError."""
         self._services = services
         self._metrics = [metric for service in services for metric in service.METRICS]
         self._gate = gate
@@ -61,23 +61,23 @@ class MetricsPort:
         if node.tls is not None and not config.is_local:
             current_context = self._context_getter(node.tls)
         listener = listening_socket(*host_and_port(config.listen), key="metrics.listen")
-        self.http = HttpServer(listener, self._answer, current_context, timeout_s=node.tuning.http_timeout_s)
+        self.http = HttpServer(listener, self._respond, current_context, timeout_s=node.tuning.http_timeout_s)
 
     def _context_getter(self, tls: NodeTls) -> Callable[[], ssl.SSLContext]:
-        """Return a function that gives the context of the current certificate, and builds it once for each rotation."""
+        """Return a getter for the current TLS context, which is cached until the certificate is rotated."""
         context_of = lru_cache(maxsize=1)(self._context)
         return lambda: context_of(tls.identity)
 
     def _context(self, identity: Identity) -> ssl.SSLContext:
         try:
             return server_context(identity)
-        except ssl.SSLError as exc:  # the system's OpenSSL may be stricter than the library of gRPC
+        except ssl.SSLError as exc:  # the system's OpenSSL may be stricter than gRPC's TLS library
             text = f"the metrics port cannot use the certificate: {exc.reason}; issue one with a stronger key or hash"
             self._log.error("certificate_refused", text)
             return ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)  # without a certificate, every handshake fails
 
-    def _answer(self, request: Request) -> Response:
-        """Answer a request, in the thread of its connection."""
+    def _respond(self, request: Request) -> Response:
+        """Handle a request. Runs in the connection's thread."""
         tuning = self._tuning
         try:
             if request.path not in PATHS:
@@ -85,17 +85,17 @@ class MetricsPort:
             if request.path in _PROBES:
                 self._on_loop(self._probe(_PROBES[request.path]), tuning.loop_answer_s)
                 return Response(HTTPStatus.OK, b"ok\n")
-            # The answer to a wrong token may be delayed on purpose.
+            # The response to an invalid token may be deliberately delayed.
             values = self._on_loop(self._collect_metrics(request), tuning.loop_answer_s + tuning.auth_delay_s)
             return Response(HTTPStatus.OK, exposition.text_of(self._metrics, values), exposition.CONTENT_TYPE)
         except ServiceError as exc:
             return Response(exc.code, f"{exc.message}\n".encode())
-        except Exception as exc:  # its text is for the log, not for the caller
+        except Exception as exc:  # log the details, but do not expose them to the client
             self._log.error("call_failed", f"{type(exc).__name__} while handling {request.path}", exc=exc)
-            return Response(HTTPStatus.INTERNAL_SERVER_ERROR, b"internal error of the node; see its log\n")
+            return Response(HTTPStatus.INTERNAL_SERVER_ERROR, b"internal error; see the node's log\n")
 
     def _on_loop(self, work: Coroutine[Any, Any, T], timeout_s: float) -> T:
-        """Return the result of ``work`` on the event loop. Raises its ServiceError, or Unavailable."""
+        """Run ``work`` on the event loop and return its result. Raises Unavailable or any ServiceError from it."""
         try:
             future = asyncio.run_coroutine_threadsafe(work, self._loop)
         except RuntimeError:  # the loop is closed
@@ -106,25 +106,25 @@ class MetricsPort:
         except CancelledError:
             raise Unavailable("the node is stopping") from None
         except TimeoutError:
-            raise Unavailable(f"the event loop did not answer within {timeout_s:g} s") from None
+            raise Unavailable(f"the event loop did not respond within {timeout_s:g} s") from None
 
     async def _probe(self, service: str) -> None:
-        """Raise Unavailable if the health check fails. It is a coroutine only so that it runs on the event loop."""
+        """Raise Unavailable if the health check fails. This is a coroutine only so that it runs on the event loop."""
         if why := self._health.why_not_serving(service):
             raise Unavailable(why)
 
     async def _collect_metrics(self, request: Request) -> Values:
-        """Return all metrics at one moment. Only a port on loopback gives them without a token."""
+        """Return a consistent snapshot of all metrics. A token is required unless the port is bound to loopback."""
         if not self._is_local:
             await self._gate.authenticate(_Call(request), (Role.MONITOR,), method="metrics")
-        values: dict[str, Any] = {metric.name: None for metric in self._metrics}  # absent, unless its service has it
+        values: dict[str, Any] = {metric.name: None for metric in self._metrics}  # absent unless a service sets it
         for service in self._services:
             values.update(service.metrics())
         return values
 
 
 class _Call:
-    """A request over TLS with the methods of a gRPC context, so that both ports have one authentication."""
+    """Adapts an HTTPS request to the gRPC context interface so that both ports share the authentication code."""
 
     def __init__(self, request: Request) -> None:
         self._request = request

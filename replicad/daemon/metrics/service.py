@@ -1,4 +1,4 @@
-"""Open the metrics port if the config has one, and measure the delay of the event loop for it."""
+"""Open the metrics port, if configured, and measure event loop lag."""
 
 from __future__ import annotations
 
@@ -17,16 +17,14 @@ from replicad.transport.gate import Gate
 if TYPE_CHECKING:
     from replicad.daemon.metrics.port import MetricsPort
 
-TICK_S = 0.25  # between two measurements of the event loop's lag
+TICK_S = 0.25  # interval between event loop lag measurements
 
 
 class Monitoring(Service):
-    """Serves the metrics of all services. Without the section metrics in the config, it does nothing."""
+    """Exposes the metrics of all services. Does nothing unless the config has a ``metrics`` section."""
 
     METRICS = (
-        Metric(
-            "event_loop_lag_seconds", "Delay of a timer of the event loop, measured four times a second.", "histogram"
-        ),
+        Metric("event_loop_lag_seconds", "Event loop timer delay, measured four times per second.", "histogram"),
     )
 
     def __init__(self, node: NodeContext, gate: Gate, health: HealthService) -> None:
@@ -37,20 +35,20 @@ class Monitoring(Service):
         self._port: MetricsPort | None = None
 
     def open_port(self, services: Sequence[Service]) -> None:
-        """Begin to serve the metrics of these services. Raises BusyError."""
+        """Start serving the metrics of ``services``. Raises BusyError."""
         config = self._node.config.metrics
         if config is not None:
-            from replicad.daemon.metrics.port import MetricsPort  # noqa: PLC0415 - its libraries take time and memory
+            from replicad.daemon.metrics.port import MetricsPort  # noqa: PLC0415 - expensive import (time and memory)
 
             self._port = MetricsPort(config, self._node, services, gate=self._gate, health=self._health)
 
     def close_port(self) -> None:
-        """Stop serving, without waiting for open requests."""
+        """Stop serving, without waiting for in-flight requests."""
         if self._port is not None:
             self._port.http.close()
 
     async def run(self) -> None:
-        """Measure by how much a timer is late. Heartbeats and calls share the event loop, and are delayed as much."""
+        """Measure how late a timer fires. Heartbeats and RPCs share the event loop, so they see the same delay."""
         if self._port is None:
             return
         while True:

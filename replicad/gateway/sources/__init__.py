@@ -1,11 +1,10 @@
-"""The formats of log shippers (docs/use/sources.md). No module of this package does I/O.
+"""Parsers for log shipper formats (docs/use/sources.md). This package performs no I/O.
 
-A *source* is a route of the gateway with its format, and a *sender* is a program that sends to it. A parser reads the
-body of a request from a :class:`~replicad.gateway.sources.stream.Stream`, and yields an *entry* for each event in it.
-entry.py turns entries into the messages that are posted.
+A parser reads a request body from a :class:`~replicad.gateway.sources.stream.Stream` and yields one *entry* per event.
+entry.py converts entries to messages. The program that makes the request is called the *sender*.
 
-A parser must make the same entry of the same input in every release: otherwise a retry after an upgrade is stored
-again. tests/vectors/sources has the fixed results.
+Parser output must not change between releases, or a request retried after an upgrade would be stored twice. The
+expected output is pinned in tests/vectors/sources.
 """
 
 from __future__ import annotations
@@ -14,25 +13,25 @@ from typing import NamedTuple
 
 
 class Source(NamedTuple):
-    """A route for log shippers."""
+    """A log shipper endpoint."""
 
-    name: str  # in the log and in metrics
+    name: str  # used in log events and metrics
     format: str  # completes the error message "the body is not ..."
-    max_bytes: int  # a larger body is refused; if it is streamed, a larger entry is cut or refused
-    is_streamed: bool = False  # entries are posted while the body arrives, and its size has no limit
+    max_bytes: int  # maximum body size; for streamed sources, the size above which an entry is truncated or rejected
+    is_streamed: bool = False  # entries are posted as the body arrives, and the body size is unlimited
 
 
 BATCH = Source("batch", "JSON or lines", max_bytes=16 << 20)
-#: The same route as BATCH, if the query has `file=`.
-FILE = Source("batch", "a complete file of events", max_bytes=16 << 20, is_streamed=True)
-OTLP = Source("otlp", "an OTLP request with logs", max_bytes=16 << 20)
-KUBERNETES = Source("kubernetes", "an EventList of audit.k8s.io", max_bytes=16 << 20, is_streamed=True)
-#: Its limit is lower, because an entry can become 8 times as large when it is converted to JSON.
+#: Used instead of BATCH when the query string contains `file=`.
+FILE = Source("batch", "a complete event file", max_bytes=16 << 20, is_streamed=True)
+OTLP = Source("otlp", "an OTLP logs request", max_bytes=16 << 20)
+KUBERNETES = Source("kubernetes", "an audit.k8s.io EventList", max_bytes=16 << 20, is_streamed=True)
+#: The limit is lower because converting an entry to JSON can increase its size eightfold.
 JOURNAL = Source("journal", "in the Journal Export Format", max_bytes=4 << 20, is_streamed=True)
 
-#: The sources by the path of their URL.
+#: Sources keyed by URL path.
 SOURCES = {"/v1/batch": BATCH, "/v1/logs": OTLP, "/v1/kubernetes": KUBERNETES, "/upload": JOURNAL}
 
-# The log and the metrics have two more names of sources, which need no parser.
-WEBHOOK = "webhook"  # for /v1/messages with a query
-OTHER = "other"  # for a path that does not exist
+# Additional source names that appear in log events and metrics but have no parser.
+WEBHOOK = "webhook"  # /v1/messages with query parameters
+OTHER = "other"  # unknown paths

@@ -1,11 +1,11 @@
-"""Parse the bodies of /v1/batch: batches and files of JSON or lines.
+"""Parse /v1/batch request bodies: batches and files containing JSON or lines of text.
 
-framing.py divides the body into frames, and each frame becomes an entry with exactly its bytes. In its query, the
-sender announces with JSON pointers what identifies an event (``id=``, the entry's *key*), which values become headers
-(``header=``), and where each document has its array of events (``each=``). An entry that does not fit this announcement
-is stored all the same, and is marked with a *flaw*.
+framing.py splits the body into frames, and each frame becomes an entry with the same bytes. JSON pointers in the query
+string specify the event key (``id=``), the values to copy into headers (``header=``) and the location of each
+document's event array (``each=``). Entries that do not have this structure are still stored, but are marked with a
+``Flaw``.
 
-The functions are generators that pause, as stream.py explains.
+The functions are cooperative generators; see stream.py.
 """
 
 from __future__ import annotations
@@ -24,14 +24,15 @@ from replicad.gateway.sources.json_stream import Pointer, decoded, index_of, is_
 from replicad.gateway.sources.lookahead import Lookahead
 from replicad.gateway.sources.stream import WINDOW_BYTES, Stream, Work
 
-#: A line inside an entry that begins like an event. Indented JSON has none: there, a line ends after its "{".
+#: Matches a line within an entry that looks like the start of another event. Pretty-printed JSON does not match,
+#: because it breaks the line after "{".
 _INNER_EVENT = re.compile(rb'\n(?:[\[{]|[ \t\r\0\x1a\x1e\xef\xbb\xbf\[]*\{[ \t]*")')
 
 
 class Selection:
-    """The values of an entry that are its key and its headers, and the one that selects its stream.
+    """JSON pointers that select an entry's key, headers and stream.
 
-    A value must be a string, a number or a boolean. An empty string, null, an object or an array counts as missing.
+    Selected values must be strings, numbers or booleans. Empty strings, null, objects and arrays count as missing.
     """
 
     def __init__(self, key: Sequence[Pointer], headers: Mapping[str, Pointer], stream: Pointer = ()) -> None:
@@ -43,7 +44,7 @@ class Selection:
         self.stream = stream
 
     def entry(self, payload: bytes) -> Work[Entry]:
-        """Return the entry with this payload, which need not be JSON."""
+        """Build an entry from a payload, which need not be JSON."""
         if not self.pointers:
             return Entry(None, payload, {})
         if is_small(payload):
@@ -56,7 +57,7 @@ class Selection:
         return self.entry_of(payload, texts, getitem)
 
     def entry_of(self, payload: bytes, document: Any, text_at: Callable[[Any, Pointer], str]) -> Entry:
-        """Return the entry of a payload that is parsed already. ``text_at(document, pointer)`` returns a value."""
+        """Build an entry from an already parsed payload, looking up values with ``text_at(document, pointer)``."""
         key_values = [text_at(document, pointer) for pointer in self.key]
         headers = {}
         for name, pointer in self._headers:
@@ -68,23 +69,23 @@ class Selection:
 def parse_batch(
     stream: Stream, *, selection: Selection, array_pointer: Pointer = (), file: str = ""
 ) -> Iterator[Entry | None]:
-    """Yield the entries of a body, and None for a pause.
+    """Yield the body's entries, or None to pause.
 
     Args:
-        stream: The body.
-        selection: The values that are each entry's key and headers.
-        array_pointer: Where each document has its array of entries (``each=``); () if the sender names no place.
-        file: The name of the file that the body is. Its entries are yielded while it arrives, and those without a key
-            get the name and their position as one. Without a name, any body is accepted, and it is read first.
+        stream: The request body.
+        selection: Selects each entry's key and headers.
+        array_pointer: Location of the event array in each document (``each=``), or () if unspecified.
+        file: Name of the uploaded file. If set, entries are yielded as the body arrives, and keys default to the file
+            name and position. Otherwise, the body is read in full first and any content is accepted.
 
     Raises:
-        ValueError: A file is cut off, or its first entry shows that it is the wrong file.
+        ValueError: The file is truncated, or its first entry indicates that the wrong file was uploaded.
     """
     body = Lookahead(stream)
     yield from body.detect_encoding()
     if not file:
-        yield from body.fill()  # a body that turns out too large or damaged must leave no records
-    # A pointer that begins with an index, such as id=/0, shows that each event is an array.
+        yield from body.fill()  # store nothing if the body turns out to be oversized or corrupt
+    # A pointer that starts with an index, such as id=/0, implies that each event is an array.
     pointers = selection.key or selection.pointers
     events_are_arrays = any(index_of(pointer[0]) is not None for pointer in pointers)
     framer = Framer(
@@ -107,7 +108,7 @@ def parse_batch(
         if selection.stream and frame.kind is not FrameKind.PIECE:
             stream_value = yield from _stream_value(frame.content, selection.stream)
             entry = entry._replace(stream_value=stream_value)
-        # The usual entry cannot have a flaw, and skips the search for one.
+        # Fast path: an entry that has a key cannot have a flaw unless each= is used.
         is_as_announced = entry.key is not None and not array_pointer
         if not is_as_announced and (flaw := _flaw_of(frame, entry, selection, array_pointer)):
             if file and is_first:
@@ -118,15 +119,15 @@ def parse_batch(
         is_first = False
         yield entry
     if file and framer.ends_in_array:
-        raise ValueError("it ends inside an array; export it again")
+        raise ValueError("unexpected end of input inside an array; export the file again")
 
 
 def _stream_value(payload: bytes, pointer: Pointer) -> Work[str]:
-    """Return the value that decides who may read the payload; "" if the payload could also be that of another.
+    """Return the value that selects the payload's stream, and thus its readers, or "" if it is ambiguous.
 
-    It could if it has a second value, or more than one document. And a line that leaves a bracket open encloses the
-    events of others, up to a line that closes it. To divide such a payload is not safe either: if it is one event, an
-    object inside of it would select a stream.
+    The value is ambiguous if it is repeated or if the payload contains several documents. A line with an unclosed
+    bracket can also swallow other tenants' events, up to a line that closes it. Splitting such a payload is unsafe too:
+    if it really is a single event, a nested object would get to select a stream.
     """
     for start in range(0, len(payload), WINDOW_BYTES):
         if start:
@@ -139,7 +140,7 @@ def _stream_value(payload: bytes, pointer: Pointer) -> Work[str]:
 
 
 def _flaw_of(frame: Frame, entry: Entry, selection: Selection, array_pointer: Pointer) -> Flaw | None:
-    """Return how the entry differs from what the sender has announced, if it does."""
+    """Return how the entry deviates from the structure that the sender specified, or None."""
     if entry.key is None:
         if frame.kind is FrameKind.BINARY:
             return Flaw.BINARY
@@ -156,8 +157,8 @@ def _flaw_of(frame: Frame, entry: Entry, selection: Selection, array_pointer: Po
 
 
 def _is_json(frame: Frame) -> bool:
-    """Return whether the frame is JSON. If it is too large to decode, matching brackets are enough."""
-    if frame.document is not None or frame.content == b"null":  # decoded() returns None for null, as for an error
+    """Return whether the frame is JSON. Frames too large to decode only need balanced brackets."""
+    if frame.document is not None or frame.content == b"null":  # decoded() returns None for both null and errors
         return True
     if is_small(frame.content):
         return decoded(frame.content) is not None
@@ -165,23 +166,23 @@ def _is_json(frame: Frame) -> bool:
 
 
 def _check_first_entry(flaw: Flaw) -> None:
-    """Raise ValueError if this flaw of a file's first entry shows that the file or the query is wrong.
+    """Raise ValueError if a flaw in a file's first entry indicates a wrong file or wrong parameters.
 
-    Otherwise the file would leave useless records that nobody can delete. Only files are refused: a person can send a
-    file again, but a log shipper would drop its batch.
+    This avoids filling the log with useless records that cannot be deleted. Only files are rejected, because a user can
+    repeat an upload whereas a log shipper would discard its batch.
     """
     if flaw is Flaw.BINARY:
         raise ValueError(
-            "it begins with binary data that is neither gzip nor zstd; unpack it first, or remove that data"
+            "it starts with binary data that is neither gzip nor zstd; unpack it first or remove that data"
         )
     if flaw is Flaw.TOO_LARGE:
-        raise ValueError(f"its first entry has more than {FILE.max_bytes} bytes; name its array of events with each=")
+        raise ValueError(f"its first entry exceeds {FILE.max_bytes} bytes; select its event array with each=")
     if flaw is Flaw.NO_ARRAY:
-        raise ValueError("its first document has no array at each=; correct that parameter, or leave out this file")
+        raise ValueError("its first document has no array at each=; fix that parameter or skip this file")
 
 
 def _text_at(value: Any, pointer: Pointer) -> str:
-    """Return the value at the pointer as text; "" if it is missing."""
+    """Return the value at the pointer as a string, or "" if it is missing."""
     for step in pointer:
         if isinstance(value, dict):
             value = value.get(step)
@@ -189,7 +190,7 @@ def _text_at(value: Any, pointer: Pointer) -> str:
             value = value[index]
         else:
             return ""
-    if isinstance(value, str):  # also a number, which decoded() leaves as text
+    if isinstance(value, str):  # includes numbers, which decoded() keeps as strings
         return value
     if isinstance(value, bool):
         return json.dumps(value)
@@ -197,7 +198,7 @@ def _text_at(value: Any, pointer: Pointer) -> str:
 
 
 def _unique_text_at(payload: bytes, pointer: Pointer) -> Work[str]:
-    """Return the value in a payload that is too large to decode; "" if it is missing or ambiguous."""
+    """Look up a value in a payload that is too large to decode. Return "" if it is missing or ambiguous."""
     try:
         value = yield from value_at(payload, pointer, unique=True)
     except ValueError:  # the payload is not JSON

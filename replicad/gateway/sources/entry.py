@@ -1,9 +1,9 @@
-"""Turn an entry of a source into messages, with ids that are the same in each retry (docs/understand/formats.md).
+"""Convert entries to messages whose IDs are stable across retries (docs/understand/formats.md).
 
-Log shippers repeat a request whose answer they did not get. The cluster stores each id only once, so the gateway
-derives the id from the event: NAME~HASH. NAME is made of the entry's *key*, which identifies the event in its source.
-HASH covers the sender's name, the key, the headers and the payload. If the cluster has an *id key*, a secret that all
-its gateways share, HASH is an HMAC. In a stream, each id of the entry begins with STREAM and a colon.
+Log shippers retry when they receive no response. The cluster deduplicates by ID, so the gateway derives the ID from the
+event, in the form NAME~HASH. NAME is based on the entry's key, which identifies the event within its source. HASH
+covers the sender name, key, headers and payload, and is an HMAC if the cluster has an ID key. If the entry belongs to a
+stream, its IDs are prefixed with ``STREAM:``.
 """
 
 from __future__ import annotations
@@ -26,10 +26,10 @@ from replicad.log.source_ids import HASH_CHARS, name_of
 from replicad.log.streams import id_in_stream, stream_of, without_stream
 
 LAST_SUBSTITUTE = 4  # ID~2 to ID~4 are tried after a conflict
-CUT_BYTES = 1024  # a part ends at white space if there is some in so many bytes before its limit
+CUT_BYTES = 1024  # how far back from the size limit to look for whitespace when splitting a payload
 
-# The headers that the gateway sets itself, beside PART_HEADER.
-TRUNCATED = "truncated"  # how many bytes of the event were dropped
+# Headers set by the gateway, in addition to PART_HEADER.
+TRUNCATED = "truncated"  # number of bytes discarded from the event
 UNRECOGNIZED = "unrecognized"  # the entry's Flaw
 OWN_HEADERS = (PART_HEADER, TRUNCATED, UNRECOGNIZED)
 
@@ -40,7 +40,7 @@ _ENCODE = json.JSONEncoder(sort_keys=True, separators=(",", ":"), ensure_ascii=F
 
 
 class Flaw(StrEnum):
-    """Why an entry is not recognized as an event. It is stored all the same."""
+    """The reason that an entry is not recognized as an event. Such entries are still stored."""
 
     BINARY = "binary"
     NOT_JSON = "not_json"
@@ -52,25 +52,25 @@ class Flaw(StrEnum):
 
     @property
     def detail(self) -> str:
-        """The cause and the remedy, for the sender."""
+        """The cause and remedy to report to the sender."""
         return {
-            Flaw.BINARY: "it is binary, or changes the encoding; send text, also with gzip, deflate or zstd",
-            Flaw.NOT_JSON: "it is not valid JSON; correct the sender's format",
-            Flaw.NO_ARRAY: "it has no array at each=; correct that pointer",
-            Flaw.NO_ID: "it lacks a value that identifies it; check the event, and the pointers of id=",
-            Flaw.NO_STREAM: "it has no single stream of the token at stream_from=; check the event, and that pointer",
-            Flaw.TOO_LARGE: "it is a piece of a line that is too long; check the file",
-            Flaw.UNDECODED: "it is no valid log record, or too complex; see its field `undecoded`",
+            Flaw.BINARY: "binary data or mixed encodings; send text, optionally compressed with gzip, deflate or zstd",
+            Flaw.NOT_JSON: "not valid JSON; fix the sender's output format",
+            Flaw.NO_ARRAY: "no array at each=; fix that pointer",
+            Flaw.NO_ID: "an identifying value is missing; check the event and the id= pointers",
+            Flaw.NO_STREAM: "stream_from= must select exactly one permitted stream; check the event and the pointer",
+            Flaw.TOO_LARGE: "fragment of a line that is too long; check the file",
+            Flaw.UNDECODED: "the log record is invalid or too complex; see its `undecoded` field",
         }[self]
 
 
 class Entry(NamedTuple):
-    """An event of a source. Nothing in it changes if the sender sends it again.
+    """An event received from a source. Resending the event produces an identical entry.
 
-    1. ``key`` is its identity in the source; None if it has none.
-    2. ``key`` and the values of ``headers`` have passed :func:`short_text`.
-    3. If a part of ``key`` is a hash of content, ``hash_in_key`` is that part. :func:`id_of` hides it.
-    4. ``stream_value`` is its unchecked value at ``stream_from=``, of which routing.py makes a stream.
+    1. ``key`` identifies the event within its source, or is None if nothing does.
+    2. ``key`` and the ``headers`` values have been sanitized by :func:`short_text`.
+    3. ``hash_in_key`` is the content hash embedded in ``key``, if any. :func:`id_of` masks it.
+    4. ``stream_value`` is the unvalidated value at ``stream_from=``, which routing.py maps to a stream.
     """
 
     key: str | None
@@ -83,26 +83,26 @@ class Entry(NamedTuple):
 
 @dataclass(frozen=True)
 class SenderIdentity:
-    """The inputs of an id other than the entry: the principal's name, and the cluster's id key if it has one."""
+    """The per-sender inputs to ID derivation: the principal name and the cluster's ID key, if any."""
 
     name: str
     id_key: bytes | None = field(repr=False)
 
     def hash_of(self, content: bytes) -> str:
-        """Return the hash for an id: an HMAC if there is an id key."""
+        """Hash ``content`` for use in an ID, using an HMAC if there is an ID key."""
         digest = self._keyed_hash.copy() if self._keyed_hash else sha256()
         digest.update(content)
         return digest.hexdigest()[:HASH_CHARS]
 
     @cached_property
     def _keyed_hash(self) -> hmac.HMAC | None:
-        """The HMAC before any content. To copy it takes less time than to process the key again."""
+        """The initial HMAC state, cached because copying it is faster than processing the key again."""
         return hmac.new(self.id_key, digestmod=sha256) if self.id_key else None
 
 
-@dataclass(slots=True)  # not frozen: that would slow down each event
+@dataclass(slots=True)  # not frozen, to avoid per-event overhead
 class EntryMessage:
-    """An entry, or a part of one, that a node accepts."""
+    """A message that contains all or part of an entry and fits within a node's limits."""
 
     id: str
     payload: bytes
@@ -110,66 +110,66 @@ class EntryMessage:
 
 
 def short_text(text: str) -> str:
-    """Return the text as a valid value of a header: without lone surrogates, and cut at MAX_HEADER_VALUE_BYTES."""
+    """Sanitize a header value by replacing lone surrogates and truncating it to MAX_HEADER_VALUE_BYTES."""
     if len(text) <= MAX_HEADER_VALUE_BYTES and text.isascii():
         return text
     encoded = text[:MAX_HEADER_VALUE_BYTES].encode(errors="replace")
-    return encoded[:MAX_HEADER_VALUE_BYTES].decode(errors="ignore")  # the cut may be inside a character
+    return encoded[:MAX_HEADER_VALUE_BYTES].decode(errors="ignore")  # truncation may split a character
 
 
 def key_of(values: Sequence[str]) -> str | None:
-    """Return the key that consists of these values; None if there are none, or one is missing, which is ""."""
+    """Join values into a key. Return None if there are no values or any is missing ("")."""
     return short_text("/".join(values)) if values and all(values) else None
 
 
 def marked(entry: Entry, flaw: Flaw) -> Entry:
-    """Return the entry with its flaw; if it has no key, also as a header."""
-    # With a key, the id is a hash that covers the headers. An event that is sent again with a corrected each= loses its
-    # flaw; with the flaw as a header, it would get another id and be stored twice.
+    """Return the entry marked with ``flaw``. Entries without a key also record the flaw in a header."""
+    # A keyed entry's ID covers its headers. If the flaw were a header, resending the event with a corrected each= would
+    # change its ID and store it twice.
     if entry.key is not None:
         return entry._replace(flaw=flaw)
     return entry._replace(flaw=flaw, headers={**entry.headers, UNRECOGNIZED: flaw.value})
 
 
 def canonical_json(value: object) -> bytes:
-    """Return JSON with sorted keys, without spaces, and with text as UTF-8, so that it can be searched."""
-    return _ENCODE(value).encode(errors="backslashreplace")  # which escapes a lone surrogate as JSON does
+    """Serialize to compact JSON with sorted keys, leaving non-ASCII text unescaped so that it is searchable."""
+    return _ENCODE(value).encode(errors="backslashreplace")  # produces JSON escapes for lone surrogates
 
 
 def without_tokens(content: bytes) -> bytes:
-    """Return the content with each token of replicad replaced, because nobody could delete it from the log."""
+    """Redact replicad tokens, which could not be removed from the log once stored."""
     return _TOKEN.sub(b"[token]", content)
 
 
 def id_of(entry: Entry, sender: SenderIdentity, *, stream: str = "") -> str:
-    """Return the id of an entry of this sender; without a key, a new one each time.
+    """Derive an entry's ID, or generate a unique ID if the entry has no key.
 
-    The key keeps equal events apart, and the ids of a source close to each other in the index. The hash turns a key
-    that is used again for other content into a second record, not a conflict. Every receipt shows the id, so
-    only the id key keeps its holder from testing guesses of the content.
+    The key distinguishes otherwise identical events and keeps a source's IDs close together in the index. The hash
+    ensures that reusing a key for different content creates a second record rather than a conflict. Every receipt
+    reveals the ID, so without an ID key, anyone holding a receipt can test guesses about the content.
     """
     key, payload, headers, hash_in_key, _, _ = entry
     if key is None:
         return id_in_stream(PROCESS_IDS.one(), stream=stream)
     if hash_in_key and sender.id_key:
-        # The sender's name is hashed too. Otherwise another writer could send guesses of the content, and compare the
-        # ids of its own records with this one.
+        # Include the sender name. Otherwise, another writer could post guesses at the content and compare the resulting
+        # IDs with this one.
         hidden = sender.hash_of(sender.name.encode() + b"\xfd" + hash_in_key.encode())
         key = key.replace(hash_in_key, hidden)
     texts = [sender.name.encode(), key.encode()]
     for name in sorted(headers):
         texts.append(name.encode())
         texts.append(headers[name].encode())
-    # The bytes FD, FE and FF do not occur in UTF-8, so they separate texts without ambiguity.
+    # The bytes FD, FE and FF never occur in UTF-8, so they are unambiguous separators.
     content = b"\xff".join(texts) + b"\xfe" + payload
     return f"{name_of(key, stream=stream)}~{sender.hash_of(content)}"
 
 
 def id_after_conflict(taken_id: str) -> str:
-    """Return the id to try if the log has another message with this one: ID~2 to ID~4, then an unpredictable one.
+    """Return the next ID to try after a conflict: ID~2 through ID~4, then an unpredictable ID.
 
-    Another writer may have taken the id, which must not keep the event out of the log. The first substitutes are fixed,
-    so that a retry finds its earlier record. The last one cannot be taken in advance.
+    Another writer must not be able to keep an event out of the log by claiming its ID. The first substitutes are
+    deterministic so that retries are still deduplicated, while the last cannot be claimed in advance.
     """
     suffix = _SUBSTITUTE.search(taken_id)
     if suffix is None:
@@ -184,7 +184,7 @@ def id_after_conflict(taken_id: str) -> str:
 def messages_of(
     entry: Entry, sender: SenderIdentity, *, payload_bytes: int, stream: str = ""
 ) -> Iterable[EntryMessage]:
-    """Return the entry as one message; if it has more than ``payload_bytes``, as parts."""
+    """Convert an entry to a message, or to several parts if it exceeds ``payload_bytes``."""
     whole = EntryMessage(id_of(entry, sender, stream=stream), entry.payload, entry.headers)
     if len(whole.payload) <= payload_bytes:
         return (whole,)
@@ -192,14 +192,14 @@ def messages_of(
 
 
 def _parts_of(whole: EntryMessage, payload_bytes: int) -> Iterator[EntryMessage]:
-    """Yield the parts of a large message, with the ids ID.1, ID.2, ..."""
+    """Split a large message into parts named ID.1, ID.2, and so on."""
     cuts = [0]
     while cuts[-1] < len(whole.payload):
         cuts.append(_end_of_part(whole.payload, cuts[-1], payload_bytes))
     part_count = len(cuts) - 1
     max_id_chars = MAX_ID_BYTES - len("~2")  # leaves room for id_after_conflict()
     for number, (start, end) in enumerate(pairwise(cuts), start=1):
-        # An id that is too long loses the beginning of its NAME, because the hash and the number make it unique.
+        # Trim overlong IDs from the start of NAME, since the hash and part number are what make them unique.
         after_stream = f"{without_stream(whole.id)}.{number}"[-max_id_chars:]
         part_id = id_in_stream(after_stream, stream=stream_of(whole.id))
         headers = {**whole.headers, PART_HEADER: f"{number}/{part_count}"}
@@ -207,7 +207,7 @@ def _parts_of(whole: EntryMessage, payload_bytes: int) -> Iterator[EntryMessage]
 
 
 def _end_of_part(payload: bytes, start: int, payload_bytes: int) -> int:
-    """Return where to cut: after white space if possible, so that words stay whole, or else between two characters."""
+    """Return the split position: after whitespace if possible, to keep words intact, or at a character boundary."""
     end = start + payload_bytes
     if end >= len(payload):
         return len(payload)
@@ -216,7 +216,7 @@ def _end_of_part(payload: bytes, start: int, payload_bytes: int) -> int:
     if last_space >= 0:
         return last_space + 1
     for position in range(end, max(earliest, end - _MAX_CHARACTER_BYTES), -1):
-        continues_character = payload[position] & 0xC0 == 0x80  # in UTF-8, such a byte is 10xxxxxx
+        continues_character = payload[position] & 0xC0 == 0x80  # UTF-8 continuation bytes are 10xxxxxx
         if not continues_character:
             return position
     return end

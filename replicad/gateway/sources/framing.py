@@ -1,21 +1,21 @@
-"""Find where the events of a body begin and end (docs/understand/formats.md).
+"""Find event boundaries in a request body (docs/understand/formats.md).
 
-A *frame* is the bytes of one event, and a *gap* is the space between two frames.
+In this module, a *frame* holds the bytes of one event, and a *gap* is the padding between frames.
 
-Senders do not say how they frame their events, and one file can have several framings. So the body is not classified as
-a whole. At each position, the first of these that applies gives the next frames:
+Senders do not declare their framing, and a single file can mix several styles. Rather than classify the whole body, the
+framer applies the first matching rule at each position:
 
-1. an array of events: the one at the sender's pointer, or an array of objects. Each element is a frame;
-2. a JSON object, on one line or many, after which the line ends or the next value begins;
-3. the beginning of such an object that is damaged: its line, and the lines that are indented below it;
-4. binary data, up to the next line of text;
-5. a line.
+1. An event array, meaning the array at the sender's pointer or an array of objects. Each element is a frame.
+2. A JSON object on one or more lines, followed by a line ending or another value.
+3. A malformed JSON object. The frame consists of its first line and the indented lines that follow.
+4. Binary data, up to the next line of text.
+5. A single line.
 
-An event therefore has the same bytes in every batch, and damage costs no event on a later line. Only the space between
-the frames is dropped, and what surrounds an array of events.
+As a result, an event's bytes do not depend on how it is batched, and malformed input does not affect events on later
+lines. Only gaps and the wrappers around event arrays are discarded.
 
-To learn whether rule 1 or 2 applies, the framer makes an *attempt*: it lets json_stream.py read ahead, and removes the
-bytes from the body only if that succeeds. The methods are generators that pause, as stream.py explains.
+Rules 1 and 2 are tested with a speculative parse, or *attempt*: json_stream.py reads ahead, and the bytes are consumed
+only on success. The methods are cooperative generators; see stream.py.
 """
 
 from __future__ import annotations
@@ -34,40 +34,40 @@ from replicad.gateway.sources.json_stream import Pointer, decoded, is_small
 from replicad.gateway.sources.lookahead import MATCH_BYTES, Lookahead
 from replicad.gateway.sources.stream import WINDOW_BYTES, Stream, Work
 
-#: Attempts that fail may read the body so many times. Without a limit, each of a million lines could open a bracket,
-#: and be followed to the end of the body.
+#: Budget for failed attempts, in passes over the body. Without it, a million lines with unclosed brackets would each
+#: trigger a scan to the end of the body.
 WASTED_PASSES = 8
-FIRST_WINDOW_BYTES = 1024  # an attempt reads this much first; most events are shorter
-MAX_INDENT = 32  # deeper indentation counts as this much, because each depth has its own pattern
-SAMPLE_BYTES = 256  # this many bytes decide whether data is binary
-BINARY_CONTROLS = 3  # a binary sample has at least this many different control characters
-BINARY_INVALID_SHARE = 1 / 32  # and more than this share of it is not UTF-8
+FIRST_WINDOW_BYTES = 1024  # initial read size for an attempt; most events are shorter
+MAX_INDENT = 32  # indentation is capped because each depth requires a separate regex
+SAMPLE_BYTES = 256  # sample size for binary detection
+BINARY_CONTROLS = 3  # a sample is binary if it contains at least this many distinct control characters
+BINARY_INVALID_SHARE = 1 / 32  # and more than this fraction of it is invalid UTF-8
 
-#: White space; NULs, which copytruncate and crashes leave; the separator of RFC 7464; Ctrl-Z, which ends files of DOS;
-#: and the byte order marks of joined files.
+#: Whitespace, NULs left by copytruncate or crashes, the RFC 7464 record separator, the DOS end-of-file marker (Ctrl-Z),
+#: and byte order marks from concatenated files.
 _GAP = re.compile(rb"(?:[\s\0\x1a\x1e]+|\xef\xbb\xbf)*")
-#: The beginning of a JSON object, unlike that of a line such as "{main} started".
+#: Matches the start of a JSON object, but not a text line such as "{main} started".
 _OBJECT = re.compile(rb'\{[ \t\r]*(?:["}\n]|\Z)')
-#: What may follow a JSON event: the end of the line or of the body, a gap, or the next object or array of objects.
+#: A JSON event must be followed by a line ending, EOF, a gap, or the next object or array of objects.
 _AFTER_VALUE = re.compile(rb'[ \t\r\f\v,]*(?:\n|\Z|(?=[\0\x1a\x1e]|\xef\xbb\xbf|\{\s*(?:["}]|\Z)|\[\s*[{\]]))')
 _ARRAY_OF_OBJECTS = re.compile(rb'\[\s*\{\s*"')
-#: An export can consist of several arrays, one for each page of an API. "[]" is such a page, and not a line of text,
-#: if an array of events came before it or another array follows it.
+#: An export from a paginated API can contain one array per page. "[]" is treated as an empty page rather than a text
+#: line if it follows an event array or precedes another array.
 _EMPTY_PAGE = re.compile(rb"\[\s*\]")
 _EMPTY_FIRST_PAGE = re.compile(rb"\[\s*\]\s*\[\s*[{\]]")
 _NESTED_ARRAY = re.compile(rb"\[\s*[\[\]{]")
-_PLAIN_LINE = re.compile(rb"[!-Z\\-z][^\x00-\x08\x0e-\x1f]*")  # it begins with neither a gap nor a bracket
+_PLAIN_LINE = re.compile(rb"[!-Z\\-z][^\x00-\x08\x0e-\x1f]*")  # does not start with a gap or an opening bracket
 _LINE_END = re.compile(b"\n")
-_EVENT_START = b'\n{"'  # in JSON lines
-#: In JSON, only a comma, a colon or a bracket precedes an object. After anything else, it is the next event.
+_EVENT_START = b'\n{"'  # in JSON Lines
+#: A nested object can only follow a comma, colon or bracket. An object after anything else starts the next event.
 _NEXT_EVENT = re.compile(rb"\n(?<![,:\[ \t\n]\n)(?<![,:\[ \t\n\r]\r\n)\s*\{")
-#: Where binary data ends: at a line that begins like a JSON object, or with 24 printable characters.
+#: Binary data ends at the first line that starts with a JSON object or with 24 printable characters.
 _NEXT_TEXT = re.compile(rb'(?<=\n)(?:[ \t]*\{[ \t]*"[ -~]{3}|[\t -~]{24})')
-_CONTROL = re.compile(rb"[\x00-\x06\x0e-\x1a\x1c-\x1f]")  # without those that terminals use
-#: On Windows, programs append to a file in their own encoding. These find UTF-16 in a body of UTF-8, and the reverse.
+_CONTROL = re.compile(rb"[\x00-\x06\x0e-\x1a\x1c-\x1f]")  # excludes common terminal control characters
+#: Windows programs append to files in their own encoding. These detect UTF-16 within a UTF-8 body, and vice versa.
 _UTF16_TEXT = re.compile(rb"(?:\xff\xfe)?(?:[^\0\n][\0\x03-\x06]){4}")
 _ASCII_LINE = re.compile(rb"[ -~]\r\n|[ -~]{16}\n(?!\0)")
-#: Files that can contain lines of text, or look like text: zip, bzip2, xz, lz4, Parquet, Avro, SQLite, the journal,
+#: Binary formats that can contain or resemble text: zip, bzip2, xz, lz4, Parquet, Avro, SQLite, systemd journal files,
 #: Windows event logs, PDF and tar.
 _BINARY_FILE = re.compile(
     rb"PK\x03\x04|BZh[1-9]1AY&SY|\xfd7zXZ\0|\x04\x22\x4d\x18|PAR1\x15|Obj\x01|SQLite format 3\0|LPKSHHRH.\0|ElfFile\0"
@@ -76,19 +76,19 @@ _BINARY_FILE = re.compile(
 
 
 class FrameKind(Enum):
-    """What a frame is."""
+    """The type of content in a frame."""
 
     SELECTED = auto()  # an element of the array at the sender's pointer
-    JSON = auto()  # any other JSON value, as far as its brackets show
-    DAMAGED = auto()  # begins like a JSON object, but is none
+    JSON = auto()  # any other JSON value, judging only by its brackets
+    MALFORMED = auto()  # starts like a JSON object but is invalid
     BINARY = auto()
     LINE = auto()
-    PIECE = auto()  # a piece of a line that is too long
+    PIECE = auto()  # a fragment of an oversized line
 
 
-@dataclass(slots=True)  # not frozen: that would slow down each event
+@dataclass(slots=True)  # not frozen, to avoid per-event overhead
 class Frame:
-    """The bytes of an event, and how many bytes of the body precede them. ``document`` is set if they were decoded."""
+    """An event's bytes and their position in the body. ``document`` is set if they have already been decoded."""
 
     content: bytes
     position: int
@@ -97,7 +97,7 @@ class Frame:
 
 
 class _Attempt(Stream):
-    """Reads ahead without removing anything. It ends after ``max_bytes``, and where the next event must begin."""
+    """A stream that reads ahead without consuming the body, up to ``max_bytes`` or the start of the next event."""
 
     def __init__(self, body: Lookahead, max_bytes: int) -> None:
         super().__init__()
@@ -107,12 +107,12 @@ class _Attempt(Stream):
 
     @property
     def parsed_bytes(self) -> int:
-        """How far the parser has come since the attempt began."""
+        """The number of bytes parsed in this attempt."""
         unparsed_bytes = len(self.data) - self.at
         return self.read_bytes - unparsed_bytes
 
     def more(self) -> Work[bool]:
-        """Copy the next window from the body. The windows double in size, so that a short event costs little."""
+        """Copy the next window from the body. Windows start small and double, which keeps short events cheap."""
         start = self.read_bytes
         if start >= WINDOW_BYTES:
             yield
@@ -124,13 +124,13 @@ class _Attempt(Stream):
 
 
 class Framer:
-    """Divides one body into frames.
+    """Splits a request body into frames.
 
     Args:
-        body: The body, of which nothing was removed yet.
-        array_pointer: Where each document has its array of events; () if the sender names no place.
-        events_are_arrays: The sender's events are arrays themselves, so a line that is one must stay whole.
-        max_bytes: The size of the largest frame.
+        body: The unconsumed request body.
+        array_pointer: Location of the event array in each document, or () if unspecified.
+        events_are_arrays: Whether events are themselves arrays, in which case a line holding one is not split.
+        max_bytes: Maximum frame size.
     """
 
     def __init__(self, body: Lookahead, *, array_pointer: Pointer, events_are_arrays: bool, max_bytes: int) -> None:
@@ -139,14 +139,14 @@ class Framer:
         self._events_are_arrays = events_are_arrays
         self._max_bytes = max_bytes
         self._wasted_bytes = 0  # read by attempts that failed; see WASTED_PASSES
-        self._gap = b""  # the end of the space before the next frame
-        self._is_first = True  # only a gap was removed from the body so far
-        self._has_arrays = False  # an array of events was found
-        self._is_in_long_line = False  # the last frame was a piece of a line that goes on
-        self.ends_in_array = False  # the body was cut off before the closing bracket of an array of events
+        self._gap = b""  # tail of the gap before the next frame
+        self._is_first = True  # nothing but a gap has been consumed so far
+        self._has_arrays = False  # an event array has been seen
+        self._is_in_long_line = False  # the last frame was a fragment of an unfinished line
+        self.ends_in_array = False  # the body was truncated inside an event array
 
     def frames(self) -> Iterator[Frame | None]:
-        """Yield the frames, and None for a pause."""
+        """Yield frames, or None to pause."""
         if (yield from self._body.match(_BINARY_FILE)):
             yield from self._binary_file()
         while (yield from self._skip_gap()):
@@ -160,7 +160,7 @@ class Framer:
                 yield from self._simple_lines()
 
     def _next_frames(self) -> Iterator[Frame | None]:
-        """Yield the frames of the first rule of this module that applies at the current position."""
+        """Yield frames using the first rule in the module docstring that matches at the current position."""
         body = self._body
         if body.data.startswith((b"{", b"[")):
             if self._array_pointer:
@@ -179,9 +179,9 @@ class Framer:
         yield frame
 
     def _simple_lines(self) -> Iterator[Frame | None]:
-        """Yield the next lines that have arrived, while each is one object, or plain text. Pause after each window.
+        """Fast path for buffered lines that each contain a single object or plain text. Pauses after each window.
 
-        :meth:`_next_frames` gives the same frames, but takes several times as long.
+        Produces the same frames as :meth:`_next_frames`, but is several times faster.
         """
         body = self._body
         while whole_lines := body.data[: body.data.rfind(b"\n", 0, WINDOW_BYTES) + 1]:
@@ -205,7 +205,7 @@ class Framer:
             yield None
 
     def _object(self) -> Work[Frame]:
-        """Take the JSON object that begins here (rule 2); if it is damaged, the lines that belong to it (rule 3)."""
+        """Consume the next JSON object (rule 2) or, if it is malformed, the lines that belong to it (rule 3)."""
         size_bytes = yield from self._measure(json_stream.skip_value)
         if size_bytes:
             end = yield from self._body.match(_AFTER_VALUE, size_bytes)
@@ -213,18 +213,19 @@ class Framer:
                 return self._take(FrameKind.JSON, size_bytes, end)
         self._wasted_bytes += size_bytes
         indent = min(len(self._indentation()), MAX_INDENT)
-        # The damaged object ends before the first line that is not indented more and does not close a bracket. It also
-        # ends before a line that begins with {", which is the next event of JSON lines.
+        # A malformed object ends before the first line that is neither indented further nor a closing bracket. It also
+        # ends before a line starting with {", which marks the next event in JSON Lines.
         not_indented = re.compile(rb'\n(?![ \t]{%d}|[ \t]*[}\]])|\n[ \t]*\{"' % (indent + 1))
-        frame = yield from self._take_lines(FrameKind.DAMAGED, not_indented)
+        frame = yield from self._take_lines(FrameKind.MALFORMED, not_indented)
         if frame.kind is not FrameKind.PIECE:
             frame.content = frame.content.rstrip()
         return frame
 
     def _has_cut_string(self, size_bytes: int) -> bool:
-        """Return whether a line of the next value was cut off in a string, so that its brackets match by chance.
+        """Return whether the next value's brackets balance only because a line was truncated inside a string.
 
-        The first quote of the next event then seems to end that string. A value that is too large to decode passes.
+        In that case, the next event's first quote appears to close the string. Values that are too large to decode are
+        assumed to be intact.
         """
         data = self._body.data
         if size_bytes > json_stream.DECODED_BYTES or data.find(_EVENT_START, 0, size_bytes) < 0:
@@ -235,14 +236,14 @@ class Framer:
         return is_small(content) and decoded(content) is None
 
     def _is_array_of_events(self) -> Work[bool]:
-        """Return whether an array begins here whose elements are events, although no pointer names it."""
+        """Return whether an event array starts here, even though no pointer selects it."""
         body = self._body
         empty_page = _EMPTY_PAGE if self._has_arrays else _EMPTY_FIRST_PAGE
         looks_like_one = (yield from body.match(_ARRAY_OF_OBJECTS)) or (yield from body.match(empty_page))
         if looks_like_one and not self._events_are_arrays:
-            # A short array that text follows is the beginning of a line.
+            # A short array followed by text is just the start of a text line.
             size_bytes = yield from self._measure(json_stream.skip_value, max_bytes=MATCH_BYTES)
-            if not size_bytes:  # the array is long or damaged
+            if not size_bytes:  # the array is long or malformed
                 return True
             end = yield from body.match(_AFTER_VALUE, size_bytes)
             return end is not None
@@ -254,7 +255,7 @@ class Framer:
         return (yield from self._is_rest_one_array())
 
     def _is_rest_one_array(self) -> Work[bool]:
-        """Return whether the rest of the body is one JSON array, as far as an attempt can see."""
+        """Return whether the rest of the body is a single JSON array, within the lookahead limit."""
         body = self._body
         attempt = _Attempt(body, self._max_bytes)
         try:
@@ -265,7 +266,7 @@ class Framer:
         return attempt.read_bytes == len(body.data)
 
     def _array(self, head_bytes: int, pointer: Pointer) -> Iterator[Frame | None]:
-        """Yield the elements of the array that begins after ``head_bytes``. Stop where it is damaged."""
+        """Yield the elements of the array that starts after ``head_bytes``, stopping at malformed input."""
         body = self._body
         body.skip(head_bytes)
         self._has_arrays = True
@@ -284,11 +285,11 @@ class Framer:
         body.skip(end_with_space or end)
 
     def _line_or_binary(self) -> Work[Frame]:
-        """Take binary data up to the next text (rule 4), or else one line with its indentation (rule 5)."""
+        """Consume binary data up to the next text line (rule 4), or one line including its indentation (rule 5)."""
         body = self._body
         yield from body.fill(SAMPLE_BYTES)
         if _begins_with_binary(bytes(body.data[:SAMPLE_BYTES])):
-            before = self._gap  # what looked like a gap, such as NULs, may be a part of the data
+            before = self._gap  # an apparent gap, such as NULs, may be part of the binary data
             end = yield from body.find(_NEXT_TEXT, 1, self._max_bytes)
             frame = self._take(FrameKind.BINARY, end, end)
             frame.content = before + frame.content
@@ -296,7 +297,7 @@ class Framer:
         before = self._indentation()
         frame = yield from self._take_lines(FrameKind.LINE, _LINE_END)
         if body.converted_from and frame.kind is FrameKind.LINE:
-            # If a program has appended ASCII to a file of UTF-16, the conversion has garbled it. Undo the conversion.
+            # ASCII appended to a UTF-16 file is garbled by the conversion to UTF-8, so restore the original bytes.
             original = frame.content.decode(errors="replace").encode(body.converted_from)
             if _ASCII_LINE.search(original):
                 return Frame(original, frame.position, FrameKind.BINARY)
@@ -304,14 +305,14 @@ class Framer:
         return frame
 
     def _binary_file(self) -> Iterator[Frame | None]:
-        """Yield the whole body as binary frames of the largest size."""
+        """Yield the whole body as maximum-size binary frames."""
         body = self._body
         while body.data:
             yield from body.fill(self._max_bytes + 1)
             yield self._take(FrameKind.BINARY, self._max_bytes, self._max_bytes)
 
     def _measure(self, read: Callable[[Stream], Work[None]], *, max_bytes: int = sys.maxsize) -> Work[int]:
-        """Make an attempt. Return how many of the next bytes ``read`` parses; 0 if it raises ValueError."""
+        """Run ``read`` speculatively and return the number of bytes it parsed, or 0 if it raised ValueError."""
         body = self._body
         if self._wasted_bytes > WASTED_PASSES * (body.position + len(body.data)):
             max_bytes = FIRST_WINDOW_BYTES
@@ -324,7 +325,7 @@ class Framer:
         return attempt.parsed_bytes
 
     def _skip_gap(self) -> Work[bool]:
-        """Skip the space before the next frame. Return False at the end of the body."""
+        """Skip the gap before the next frame. Return False at EOF."""
         body = self._body
         while size_bytes := (yield from body.match(_GAP)):
             self._gap = self._gap[-MATCH_BYTES:] + body.data[:size_bytes]
@@ -337,7 +338,7 @@ class Framer:
         return self._gap[len(self._gap.rstrip(b" \t")) :]
 
     def _take_lines(self, kind: FrameKind, line_end: re.Pattern[bytes]) -> Work[Frame]:
-        """Take the bytes up to the next match of ``line_end``; only a piece of them if they are too many."""
+        """Consume input up to the next ``line_end`` match, or just a fragment if that exceeds the frame size limit."""
         end = yield from self._body.find(line_end, 0, self._max_bytes + 1)
         self._is_in_long_line = end > self._max_bytes
         if self._is_in_long_line:
@@ -345,7 +346,7 @@ class Framer:
         return self._take(kind, end, end + 1)
 
     def _take(self, kind: FrameKind, size_bytes: int, end: int) -> Frame:
-        """Return the next ``size_bytes`` as a frame, and go on at ``end``."""
+        """Return the next ``size_bytes`` as a frame and advance to ``end``."""
         frame = Frame(bytes(self._body.data[:size_bytes]), self._body.position, kind)
         self._body.skip(end)
         self._gap = b""
@@ -353,7 +354,7 @@ class Framer:
 
 
 def _begins_with_binary(sample: bytes) -> bool:
-    """Return whether the first line is binary data. Text has few kinds of control characters, or is UTF-8."""
+    """Return whether the first line is binary. Valid UTF-8 or data with few distinct control characters is text."""
     if _UTF16_TEXT.match(sample):
         return True
     line = sample.partition(b"\n")[0]

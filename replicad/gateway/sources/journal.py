@@ -1,12 +1,12 @@
-"""The Journal Export Format, which systemd-journal-upload sends (https://systemd.io/JOURNAL_EXPORT_FORMATS/).
+"""Parse the Journal Export Format sent by systemd-journal-upload (https://systemd.io/JOURNAL_EXPORT_FORMATS/).
 
-An entry is its fields and an empty line. A field is the line NAME=VALUE, or else the line NAME, the value's length as
-u64 little-endian, the value, and a line feed. A name can occur several times in one entry.
+An entry is a sequence of fields terminated by an empty line. A field is either a NAME=VALUE line, or a NAME line
+followed by a little-endian u64 length, the value and a line feed. Names can repeat within an entry.
 
-The functions are generators that pause, as stream.py explains.
+The entry key comes from the journal cursor. entry.py derives the record ID from the key and content, so both must be
+stable across retries.
 
-An entry's *key*, taken from its cursor, identifies it. entry.py derives the record's id from key and content, so both
-must be the same in a retry.
+The functions are cooperative generators; see stream.py.
 """
 
 from __future__ import annotations
@@ -19,31 +19,31 @@ from replicad.gateway.sources import JOURNAL
 from replicad.gateway.sources.entry import TRUNCATED, Entry, canonical_json, short_text, without_tokens
 from replicad.gateway.sources.stream import Stream, Work
 
-#: Even in an entry that is too large, each field keeps this much: the fields that name its process may come last.
+#: Bytes kept per field even in an oversized entry, because the fields that identify the process may come last.
 SHORT_BYTES = 1024
-MAX_FIELDS = 2048  # journald stores at most 1024 of a client, and adds its own
-#: The headers of a record, and the journal's fields from which they come.
+MAX_FIELDS = 2048  # journald stores up to 1024 client fields and adds its own
+#: Maps record headers to the journal fields that supply them.
 HEADERS = {"host": "_HOSTNAME", "unit": "_SYSTEMD_UNIT", "identifier": "SYSLOG_IDENTIFIER", "priority": "PRIORITY"}
 
 _LENGTH_BYTES = 8
-#: A cursor begins with the id of a sequence and the entry's number in it. Together they identify the entry.
+#: A cursor starts with a sequence ID and a sequence number, which together identify the entry.
 _CURSOR = re.compile("s=(?P<sequence>[0-9a-f]{32});i=(?P<number>[0-9a-f]{1,16})(;|$)")
 _IS_NAME = re.compile(rb"[A-Za-z0-9_]{1,64}").fullmatch
-#: These repeat the cursor, and only some releases of systemd send them. They are dropped, so that ids stay the same.
+#: These fields duplicate the cursor and are sent only by some systemd versions. Omitting them keeps IDs stable.
 _IN_CURSOR = (b"__SEQNUM", b"__SEQNUM_ID")
-_INCOMPLETE = "it ends inside a field"
+_INCOMPLETE = "unexpected end of input inside a field"
 
 
 def parse_journal(stream: Stream, *, max_bytes: int = JOURNAL.max_bytes) -> Iterator[Entry | None]:
-    """Yield each entry when it has arrived. Beyond ``max_bytes``, its fields are cut. Raises ValueError."""
+    """Yield entries as they arrive, truncating fields once an entry exceeds ``max_bytes``. Raises ValueError."""
     fields: dict[bytes, list[bytes]] = {}
     field_count = 0
-    size_bytes = 0  # what is kept of the current entry
-    cut_bytes = 0  # what is dropped of it
+    size_bytes = 0  # bytes kept from the current entry
+    cut_bytes = 0  # bytes discarded from the current entry
     while True:
         keep_bytes = max(max_bytes - size_bytes, SHORT_BYTES)
         line, dropped_bytes = yield from _line(stream, keep_bytes)
-        if not line:  # an empty line or the end of the body ends the entry
+        if not line:  # an empty line or EOF terminates the entry
             yield _entry(fields, cut_bytes) if fields else None
             if line is None:
                 return
@@ -65,7 +65,7 @@ def parse_journal(stream: Stream, *, max_bytes: int = JOURNAL.max_bytes) -> Iter
 
 
 def _line(stream: Stream, keep_bytes: int) -> Work[tuple[bytes | None, int]]:
-    """Return the first ``keep_bytes`` of the next line, or None at the end, and the number of its other bytes."""
+    """Read a line. Return its first ``keep_bytes`` (None at EOF) and the number of bytes discarded."""
     kept = bytearray()
     size_bytes = 0
     while True:
@@ -85,29 +85,29 @@ def _line(stream: Stream, keep_bytes: int) -> Work[tuple[bytes | None, int]]:
 
 
 def _binary_value(stream: Stream, name: bytes, keep_bytes: int) -> Work[tuple[bytes, int]]:
-    """Read what follows the line NAME. Return the value's first ``keep_bytes``, and the number of its other bytes."""
+    """Read a length-prefixed value. Return its first ``keep_bytes`` and the number of bytes discarded."""
     if not _IS_NAME(name):
-        raise ValueError("a line is neither NAME=VALUE nor the name of a field")
+        raise ValueError("a line is neither NAME=VALUE nor a field name")
     length, _ = yield from stream.read(_LENGTH_BYTES, keep_bytes=_LENGTH_BYTES)
     value, size_bytes = yield from stream.read(int.from_bytes(length, "little"), keep_bytes=keep_bytes)
     terminator, _ = yield from stream.read(1, keep_bytes=1)
     if not terminator:
         raise ValueError(_INCOMPLETE)
     if terminator != b"\n":
-        raise ValueError("a field is longer than it declares")
+        raise ValueError("a field is longer than its declared length")
     return value, size_bytes - len(value)
 
 
 def _entry(fields: Mapping[bytes, list[bytes]], cut_bytes: int) -> Entry:
-    """Return the entry as JSON, like `journalctl --output json`, but with text for each value."""
+    """Build an entry with a JSON payload like `journalctl --output json`, except that all values are strings."""
     document: dict[str, str | list[str]] = {}
     for field, values in fields.items():
         name = field.decode(errors="replace")
-        values.sort()  # their order depends on the journal's file, and must not change the id
+        values.sort()  # the order varies between journal files and must not affect the ID
         try:
             texts = list(map(bytes.decode, values))
         except UnicodeDecodeError:
-            # Keep both a text that can be searched, and the exact bytes.
+            # Store both searchable text and the exact bytes.
             texts = [value.decode(errors="replace") for value in values]
             document[f"{name}.base64"] = _one_or_all([b64encode(value).decode() for value in values])
         document[name] = _one_or_all(texts)

@@ -1,11 +1,10 @@
-"""Find values in a JSON text (RFC 8259) without building them, so that any size and any depth take little memory.
+"""A streaming JSON (RFC 8259) scanner that locates values in documents of any size or depth using little memory.
 
-Only the way to a value is checked. Of the value itself, and of those that are skipped, only the brackets are counted.
-A value ends where its *depth*, the number of open brackets outside of strings, returns to 0.
+Only the path to a value is validated. Within the value itself and any skipped values, the scanner just counts brackets:
+a value ends when the nesting depth, ignoring brackets in strings, returns to 0.
 
-The text arrives in windows, and the functions that return ``Work`` pause between them, as stream.py explains. All of
-these raise ValueError if the text is not what they expect. ``keep_bytes`` is how much of a value is returned; the rest
-is read and dropped.
+Input arrives in windows. Functions that return ``Work`` pause between windows (see stream.py) and raise ValueError on
+unexpected input. ``keep_bytes`` limits how much of a value is returned; the rest is read and discarded.
 """
 
 from __future__ import annotations
@@ -23,25 +22,25 @@ from typing import Any, NamedTuple
 
 from replicad.gateway.sources.stream import Stream, Work
 
-MAX_STEPS = 32  # the longest pointer
-NAME_BYTES = 64 << 10  # a longer name is in no pointer
-SCALAR_BYTES = 1024  # the longest number
-FEW_BRACKETS = 256  # this many are counted one by one; more of them are counted in pieces of PIECE_BYTES
+MAX_STEPS = 32  # maximum number of segments in a pointer
+NAME_BYTES = 64 << 10  # longer member names cannot match any pointer
+SCALAR_BYTES = 1024  # maximum length of a number
+FEW_BRACKETS = 256  # after this many brackets, switch to counting in bulk, PIECE_BYTES at a time
 PIECE_BYTES = 4096
-#: A larger text, or one with more brackets, is searched and not decoded. The limits are far below those of Python's
-#: decoder, which depend on its release.
+#: Documents that exceed either limit are scanned rather than decoded. Both are far below the limits of Python's
+#: decoder, which vary by version.
 DECODED_BYTES = 128 << 10
 DECODED_BRACKETS = 500
 
-#: The names and indexes on the way to a value.
+#: The path to a value, as member names and array indexes.
 Pointer = tuple[str, ...]
 
 _SPACE = re.compile(rb"[ \t\r\n]*").match
-#: Begins inside a string, and ends before its closing quote.
+#: Matches from inside a string up to its closing quote.
 _TO_QUOTE = re.compile(rb'[^"\\]*(?:\\.[^"\\]*)*', re.DOTALL).match
-#: Ends at a bracket, or at a string that does not end in the window.
+#: Matches up to the next bracket, or up to a string that extends beyond the window.
 _TO_BRACKET = re.compile(rb'[^"\[\]{}]*(?:"[^"\\]*(?:\\.[^"\\]*)*"[^"\[\]{}]*)*', re.DOTALL).match
-#: The longest text that does not end inside a string.
+#: Matches the longest prefix that does not end inside a string.
 _WHOLE_STRINGS = re.compile(rb'[^"]*(?:"[^"\\]*(?:\\.[^"\\]*)*"[^"]*)*', re.DOTALL).match
 STRING = re.compile(rb'"[^"\\]*(?:\\.[^"\\]*)*"', re.DOTALL)
 #: For bytes.translate: brackets become the signed bytes 1 and -1, and all other bytes are deleted.
@@ -51,13 +50,13 @@ _WORD = re.compile(rb"[-+.0-9A-Za-z]*").match
 _IS_SCALAR = re.compile(rb"-?(?:0|[1-9][0-9]*)(?:\.[0-9]+)?(?:[eE][-+]?[0-9]+)?|true|false|null").fullmatch
 _CONSTANTS = (b"NaN", b"Infinity", b"-Infinity")  # not JSON, but decoded() accepts them
 _IS_INDEX = re.compile("0|[1-9][0-9]{0,8}").fullmatch
-#: Numbers stay as they were written: a float would round a large id.
+#: Keep numbers as strings, because converting to float would round large IDs.
 _DECODER = partial(json.JSONDecoder, parse_int=str, parse_float=str, parse_constant=str, strict=False)
 _DECODE = _DECODER().raw_decode
 
 
 class Value(NamedTuple):
-    """A value as it was sent. If it was cut: the number and the SHA-256 of the missing bytes."""
+    """A raw JSON value. If truncated, it includes the length and SHA-256 hash of the discarded bytes."""
 
     content: bytes
     cut_bytes: int = 0
@@ -67,17 +66,17 @@ class Value(NamedTuple):
 def parse_pointer(text: str) -> Pointer:
     """Parse a JSON pointer (RFC 6901) to a value inside a document."""
     if not text.startswith("/") or re.search("~(?![01])", text) or text.count("/") > MAX_STEPS:
-        raise ValueError(f"{text[:32]!r} is not a JSON pointer of 1 to {MAX_STEPS} steps; write one like /user/name")
+        raise ValueError(f"{text[:32]!r} is not a JSON pointer with 1 to {MAX_STEPS} segments, such as /user/name")
     return tuple(step.replace("~1", "/").replace("~0", "~") for step in text.split("/")[1:])
 
 
 def index_of(step: str) -> int | None:
-    """Return the index in an array that the step of a pointer means, if any."""
+    """Parse a pointer segment as an array index. Return None if it is not one."""
     return int(step) if _IS_INDEX(step) else None
 
 
 def is_small(text: bytes) -> bool:
-    """Return whether :func:`decoded` needs little time and memory for the text."""
+    """Return whether the document is small and shallow enough for :func:`decoded` to handle cheaply."""
     if len(text) <= DECODED_BRACKETS:
         return True
     return len(text) <= DECODED_BYTES and text.count(b"{") + text.count(b"[") <= DECODED_BRACKETS
@@ -94,23 +93,23 @@ _DECODE_UNIQUE = _DECODER(object_pairs_hook=_unique_members).raw_decode
 
 
 def decoded(text: bytes, *, unique: bool = False) -> Any:
-    """Return the value of a JSON text, with its numbers as strings; None if it is not JSON.
+    """Decode JSON, keeping numbers as strings. Return None if the input is invalid.
 
-    A name that an object repeats has its last value; with ``unique``, it has None.
+    If an object repeats a name, the last value wins. With ``unique``, the value is None instead.
     """
     decode = _DECODE_UNIQUE if unique else _DECODE
     stripped = text.decode(errors="replace").strip(" \t\r\n")
     try:
-        value, end = decode(stripped)  # json.loads() would look for the white space with two slower patterns
+        value, end = decode(stripped)  # faster than json.loads(), which skips whitespace with two regexes
     except ValueError:
         return None
     return value if end == len(stripped) else None
 
 
 def value_at(content: bytes, pointer: Pointer, *, unique: bool = False) -> Work[bytes | None]:
-    """Return the bytes of the first value at the pointer; None if there is none.
+    """Return the raw bytes of the first value at the pointer, or None if there is none.
 
-    With ``unique``, the content must be exactly one document, which repeats no name on the way to the value.
+    With ``unique``, the content must be a single document with no duplicate names along the pointer's path.
     """
     stream = Stream(content)
     if not (yield from _go_to(stream, pointer)):
@@ -123,9 +122,9 @@ def value_at(content: bytes, pointer: Pointer, *, unique: bool = False) -> Work[
 
 
 def scalars_at(content: bytes, pointers: Sequence[Pointer]) -> Work[dict[Pointer, bytes]]:
-    """Return the scalars at the pointers. As in :func:`decoded`, the last of repeated names wins.
+    """Return the scalars at the pointers. As in :func:`decoded`, the last value wins if a name is repeated.
 
-    For malformed content, such as a truncated event, return those that precede the fault.
+    For malformed content, such as a truncated event, return the scalars found before the error.
     """
     scalars: dict[Pointer, bytes] = {}
     with suppress(ValueError):
@@ -136,7 +135,7 @@ def scalars_at(content: bytes, pointers: Sequence[Pointer]) -> Work[dict[Pointer
 def _collect_scalars(
     stream: Stream, pointers: Sequence[Pointer], scalars: dict[Pointer, bytes], *, depth: int
 ) -> Work[None]:
-    """Read the next value, to which the first ``depth`` steps of all pointers lead."""
+    """Collect scalars from the next value, whose path is the first ``depth`` segments of every pointer."""
     for pointer in pointers:
         scalars.pop(pointer, None)
     deeper = [pointer for pointer in pointers if len(pointer) > depth]
@@ -154,7 +153,7 @@ def _collect_scalars(
 
 
 def members_of(content: bytes) -> Iterator[tuple[str, bytes] | None]:
-    """Yield the name and value of each member, and pauses. Anything but an object has no members."""
+    """Yield an object's (name, value) pairs, or None to pause. Other JSON types produce no pairs."""
     stream = Stream(content)
     if (yield from _peek(stream)) != b"{":
         return
@@ -166,7 +165,7 @@ def members_of(content: bytes) -> Iterator[tuple[str, bytes] | None]:
 
 
 def _steps(stream: Stream) -> Iterator[str | None]:
-    """Yield the names or indexes of the object or array that begins here, and pauses. The caller reads each value."""
+    """Yield the next container's member names or indexes, or None to pause. The caller must consume each value."""
     is_object = (yield from _peek(stream)) == b"{"
     stream.at += 1
     closing = b"}" if is_object else b"]"
@@ -185,7 +184,7 @@ def _name(stream: Stream) -> Work[str | None]:
     """Read a member's name and its colon. Return None if the name is too long for any pointer."""
     name = yield from _value(stream, keep_bytes=NAME_BYTES)
     if not (name.content.startswith(b'"') and (yield from _take(stream, b":"))):
-        raise ValueError("a member of an object has no name")
+        raise ValueError("an object member has no name")
     return None if name.cut_bytes else str(_DECODE(name.content.decode(errors="replace"))[0])
 
 
@@ -197,39 +196,42 @@ def check_one_value(content: bytes) -> Work[None]:
 
 
 def elements_at(stream: Stream, pointer: Pointer, *, keep_bytes: int = sys.maxsize) -> Iterator[Value | None]:
-    """Yield the elements of the array at the pointer, cut at ``keep_bytes``, and pauses. Then read to the end."""
+    """Yield the elements of the array at the pointer, truncated to ``keep_bytes``, or None to pause.
+
+    The rest of the input is consumed afterward.
+    """
     yield from enter_array(stream, pointer)
     has_more = not (yield from _take(stream, b"]"))
     while has_more:
         element = yield from _value(stream, keep_bytes=keep_bytes)
         yield element
         has_more = yield from _comma(stream, b"]")
-    if pointer:  # each of its steps has opened one bracket
+    if pointer:  # each pointer segment opened one bracket
         yield from _read_enclosed(stream, depth=len(pointer), keep_bytes=0)
     yield from _end(stream)
 
 
 def enter_array(stream: Stream, pointer: Pointer) -> Work[None]:
-    """Read up to the first element of the array at the pointer."""
+    """Advance to the first element of the array at the pointer."""
     if not ((yield from _go_to(stream, pointer)) and (yield from _take(stream, b"["))):
-        raise ValueError(f"it has no array at /{'/'.join(pointer)}")
+        raise ValueError(f"no array at /{'/'.join(pointer)}")
 
 
 def leave_array(stream: Stream, pointer: Pointer) -> Work[None]:
-    """Read from the closing bracket of the array at the pointer to the end of its document."""
+    """Consume the closing bracket of the array at the pointer, and the rest of the document."""
     if not (yield from _take(stream, b"]")):
         raise ValueError("] is missing")
     yield from _leave(stream, pointer)
 
 
 def _leave(stream: Stream, pointer: Pointer) -> Work[None]:
-    """Read from the end of the value at the pointer to the end of its document, which must have no second one."""
-    open_brackets = len(pointer)  # each step has opened one
+    """Consume the document after the value at the pointer, rejecting duplicate names along the pointer's path."""
+    open_brackets = len(pointer)  # one per pointer segment
     while open_brackets:
         if (yield from _take(stream, b",")):
             name = yield from _value(stream, keep_bytes=NAME_BYTES)
             if name.content.startswith(b'"') and decoded(name.content) == pointer[open_brackets - 1]:
-                raise ValueError("a second member has the same name")
+                raise ValueError("duplicate member name")
         elif (yield from _take(stream, b":")):
             yield from skip_value(stream)
         elif (yield from _take(stream, b"]")) or (yield from _take(stream, b"}")):
@@ -240,18 +242,18 @@ def _leave(stream: Stream, pointer: Pointer) -> Work[None]:
 
 
 def skip_value(stream: Stream) -> Work[None]:
-    """Read the next value."""
+    """Consume and discard the next value."""
     yield from _value(stream, keep_bytes=0)
 
 
 def skip_element(stream: Stream) -> Work[None]:
-    """Read the next element of an array, and the white space after it."""
+    """Skip the next array element and any trailing whitespace."""
     yield from skip_value(stream)
     yield from _peek(stream)
 
 
 def _go_to(stream: Stream, pointer: Pointer) -> Work[bool]:
-    """Read up to the value at the pointer. Return whether there is one."""
+    """Advance to the value at the pointer. Return whether it exists."""
     for step in pointer:
         if (yield from _take(stream, b"{")):
             exists = yield from _go_to_member(stream, step)
@@ -265,7 +267,7 @@ def _go_to(stream: Stream, pointer: Pointer) -> Work[bool]:
 
 
 def _go_to_member(stream: Stream, member_name: str) -> Work[bool]:
-    """Read from an object's opening bracket up to the value of this member. Return whether there is one."""
+    """Advance from an object's opening brace to the named member's value. Return whether it exists."""
     has_more = not (yield from _take(stream, b"}"))
     while has_more:
         if (yield from _name(stream)) == member_name:
@@ -277,7 +279,7 @@ def _go_to_member(stream: Stream, member_name: str) -> Work[bool]:
 
 
 def _go_to_index(stream: Stream, index: int) -> Work[bool]:
-    """Read from an array's opening bracket up to this element. Return whether there is one."""
+    """Advance from an array's opening bracket to the element at ``index``. Return whether it exists."""
     if (yield from _take(stream, b"]")):
         return False
     for _ in range(index):
@@ -289,7 +291,7 @@ def _go_to_index(stream: Stream, index: int) -> Work[bool]:
 
 
 def _peek(stream: Stream) -> Work[bytes]:
-    """Skip white space, and return the next byte; b"" at the end."""
+    """Skip whitespace and return the next byte without consuming it, or b"" at EOF."""
     while True:
         stream.at = _end_of(_SPACE(stream.data, stream.at))
         if stream.at < len(stream.data) or not (yield from stream.more()):
@@ -297,7 +299,7 @@ def _peek(stream: Stream) -> Work[bytes]:
 
 
 def _take(stream: Stream, byte: bytes) -> Work[bool]:
-    """Read the next byte if it is this one. Return whether it was."""
+    """Consume the next byte if it equals ``byte``. Return whether it matched."""
     next_byte = yield from _peek(stream)
     if next_byte != byte:
         return False
@@ -315,13 +317,13 @@ def _comma(stream: Stream, closing: bytes) -> Work[bool]:
 
 
 def _end(stream: Stream) -> Work[None]:
-    """Check that only white space is left."""
+    """Check that only whitespace remains."""
     if (yield from _peek(stream)):
-        raise ValueError("it continues after its JSON value")
+        raise ValueError("unexpected data after the JSON value")
 
 
 def _value(stream: Stream, *, keep_bytes: int = sys.maxsize, constants: Sequence[bytes] = ()) -> Work[Value]:
-    """Read the next value. A number, true, false or null is returned whole, whatever ``keep_bytes`` is."""
+    """Read the next value. Numbers, booleans and null are returned in full regardless of ``keep_bytes``."""
     first_byte = yield from _peek(stream)
     if first_byte in (b"{", b"[", b'"'):
         return (yield from _read_enclosed(stream, depth=0, keep_bytes=keep_bytes))
@@ -337,10 +339,10 @@ def _value(stream: Stream, *, keep_bytes: int = sys.maxsize, constants: Sequence
 
 
 def _read_enclosed(stream: Stream, *, depth: int, keep_bytes: int) -> Work[Value]:
-    """Read until ``depth`` open brackets are closed; with 0, read the string, object or array that begins here."""
+    """Read until ``depth`` open brackets are closed. If ``depth`` is 0, read the next string, object or array."""
     kept = bytearray()
     cut_bytes = 0
-    cut_hash = None  # created only for a value that is cut
+    cut_hash = None  # created only if the value is truncated
     in_string = False
     while True:
         start = stream.at
@@ -358,27 +360,27 @@ def _read_enclosed(stream: Stream, *, depth: int, keep_bytes: int) -> Work[Value
         if is_done:
             return Value(bytes(kept), cut_bytes, cut_hash.hexdigest() if cut_hash else "")
         if not (yield from stream.more()):
-            raise ValueError("it ends inside a JSON value")
+            raise ValueError("unexpected end of input inside a JSON value")
 
 
 def _scan(data: bytes, at: int, depth: int, in_string: bool) -> tuple[int, int, bool, bool]:
-    """Count the brackets of one window, from ``at`` until the value or the window ends.
+    """Track bracket depth from ``at`` to the end of the value or window, whichever comes first.
 
     Returns:
-        The new ``at``, ``depth`` and ``in_string``, and whether the value has ended. This is a plain tuple, because
-        it is built for every name and value.
+        The updated ``at``, ``depth`` and ``in_string``, and whether the value is complete. A plain tuple is used for
+        speed, since this function runs for every name and value.
     """
     brackets = 0
     while True:
         if in_string:
             at = _end_of(_TO_QUOTE(data, at))
             if data[at : at + 1] != b'"':
-                # The window ends in the string. If its last byte is a backslash, that stays for the next window.
+                # The window ends inside the string. A trailing backslash is left for the next window.
                 return at, depth, in_string, False
             at += 1
             in_string = False
         else:
-            if depth:  # at depth 0, the value begins here, and a string must not be skipped
+            if depth:  # at depth 0, a string is the value itself and must not be skipped
                 at = _end_of(_TO_BRACKET(data, at))
             if at == len(data):
                 return at, depth, in_string, False
@@ -396,10 +398,10 @@ def _scan(data: bytes, at: int, depth: int, in_string: bool) -> tuple[int, int, 
 
 
 def _skip_pieces(data: bytes, at: int, depth: int) -> tuple[int, int]:
-    """Skip the pieces in which the value does not end. Return the new ``at``, which is in no string, and ``depth``.
+    """Skip chunks that do not contain the end of the value. Return the new ``at`` (never in a string) and ``depth``.
 
-    An attacker can put a text that consists of brackets into an event, to make the sender's request time out. This
-    counts them without a loop in Python, twenty times as fast as :func:`_scan`.
+    An attacker could fill an event with brackets to make the sender's request time out. This function avoids a
+    per-bracket Python loop, which makes it twenty times faster than :func:`_scan`.
     """
     piece_bytes = PIECE_BYTES
     while True:
@@ -417,5 +419,5 @@ def _skip_pieces(data: bytes, at: int, depth: int) -> tuple[int, int]:
 
 
 def _end_of(match: re.Match[bytes] | None) -> int:
-    """Return the end of the match of a pattern that also matches no bytes."""
+    """Return the end position of a match. The pattern must accept empty input, so that it always matches."""
     return match.end() if match else 0

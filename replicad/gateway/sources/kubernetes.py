@@ -1,10 +1,9 @@
-"""The requests of the Kubernetes API server's audit webhook: an EventList of audit.k8s.io/v1.
+"""Parse Kubernetes audit webhook requests, which contain an audit.k8s.io/v1 EventList.
 
-Callers of the Kubernetes API choose much of an event, also its auditID. They must not be able to hide one by its size
-or its depth, so the list has no limits.
+Kubernetes API clients control much of an event, including its auditID. The list has no size or depth limit, so that a
+client cannot hide an event by making it too large or too deeply nested.
 
-An *entry* is one event of the body. Its *key* identifies it at the sender, and entry.py derives the record's id from
-it, so that a retry is not stored twice. The parser yields None to let other requests run, as stream.py explains.
+The parser is a cooperative generator; see stream.py.
 """
 
 from __future__ import annotations
@@ -24,14 +23,14 @@ _SELECTION = Selection(
 
 
 def parse_events(stream: Stream, *, max_bytes: int = KUBERNETES.max_bytes) -> Iterator[Entry | None]:
-    """Yield each event when it has arrived, cut at ``max_bytes``. Raises ValueError."""
+    """Yield events as they arrive, truncated to ``max_bytes``. Raises ValueError."""
     for event in elements_at(stream, ("items",), keep_bytes=max_bytes):
         if event is None:
             yield None
             continue
         entry = yield from _SELECTION.entry(event.content)
         if event.cut_bytes:
-            # stageTimestamp is near the end of an event, and was cut off. The hash of the missing bytes is the key.
+            # Truncation removes stageTimestamp, which is near the end, so use the discarded bytes' hash as the key.
             headers = {**entry.headers, TRUNCATED: str(event.cut_bytes)}
             cut_hash = event.cut_hash[:HASH_CHARS]
             entry = Entry(f"{TRUNCATED}/{cut_hash}", entry.payload, headers, hash_in_key=cut_hash)

@@ -1,6 +1,6 @@
-"""A body as UTF-8, for a parser that must look at bytes before it knows what they are.
+"""A lookahead buffer that presents a request body as UTF-8.
 
-The methods that return ``Work`` pause, as stream.py explains.
+Methods that return ``Work`` are cooperative generators; see stream.py.
 """
 
 from __future__ import annotations
@@ -11,10 +11,10 @@ import sys
 
 from replicad.gateway.sources.stream import WINDOW_BYTES, Stream, Work
 
-MATCH_BYTES = 4096  # the longest text that a pattern sees
+MATCH_BYTES = 4096  # maximum lookahead for a pattern match
 
-#: A byte order mark, or characters of ASCII, in the encodings that programs on Windows write. UTF-32 comes first,
-#: because its mark begins with that of UTF-16.
+#: Matches a byte order mark or ASCII characters in the wide encodings used on Windows. UTF-32 is tested first because
+#: its byte order mark starts with the UTF-16 one.
 _WIDE_ENCODINGS = {
     "utf-32-le": re.compile(rb"\xff\xfe\0\0|(?:[\t-~]\0\0\0){2}"),
     "utf-32-be": re.compile(rb"\0\0\xfe\xff|(?:\0\0\0[\t-~]){2}"),
@@ -24,18 +24,18 @@ _WIDE_ENCODINGS = {
 
 
 class Lookahead:
-    """``data`` has the next bytes of the body, and ``position`` bytes came before them.
+    """Buffers the unconsumed bytes of a body in ``data``, starting at byte offset ``position``.
 
-    No result of a method depends on the parts in which the body arrives.
+    Results do not depend on how the body was split into parts in transit.
     """
 
     def __init__(self, stream: Stream) -> None:
         self.data = bytearray()
         self.position = 0
         self.is_at_line_start = True
-        self.converted_from = ""  # the encoding in which the body was sent; "" for UTF-8
+        self.converted_from = ""  # the body's original encoding, or "" for UTF-8
         self._stream = stream
-        self._has_all = False  # the stream was read to its end
+        self._has_all = False  # the stream has reached EOF
         self._decoder: codecs.IncrementalDecoder | None = None  # None unless the stream must be converted to UTF-8
 
     def detect_encoding(self) -> Work[None]:
@@ -49,23 +49,23 @@ class Lookahead:
                 return
 
     def fill(self, size_bytes: int = sys.maxsize) -> Work[None]:
-        """Read until ``data`` has ``size_bytes``, or the whole rest of the body."""
+        """Read until ``data`` contains at least ``size_bytes`` or the body is exhausted."""
         while len(self.data) < size_bytes and not self._has_all:
             part, part_bytes = yield from self._stream.read(WINDOW_BYTES, keep_bytes=WINDOW_BYTES)
             self._has_all = part_bytes < WINDOW_BYTES
             self.data += self._as_utf8(part)
 
     def match(self, pattern: re.Pattern[bytes], start: int = 0) -> Work[int | None]:
-        """Return where the match that begins at ``start`` ends; None if there is none."""
+        """Match ``pattern`` at ``start`` and return the end position, or None if it does not match."""
         yield from self.fill(start + MATCH_BYTES)
         match = pattern.match(self.data, start, start + MATCH_BYTES)
         return match.end() if match else None
 
     def find(self, pattern: re.Pattern[bytes], start: int, end: int) -> Work[int]:
-        """Return where the first match from ``start`` on begins; ``end`` or the end of the body if that is earlier."""
+        """Return the position of the first match at or after ``start``, capped at ``end`` and the end of the body."""
         while True:
             window_end = min(start + WINDOW_BYTES, end)
-            # A match that begins in this window may reach into the next one.
+            # A match that starts in this window may extend into the next.
             yield from self.fill(window_end + MATCH_BYTES)
             match = pattern.search(self.data, start, window_end + MATCH_BYTES)
             if match and match.start() < window_end:
@@ -76,7 +76,7 @@ class Lookahead:
             yield
 
     def skip(self, size_bytes: int) -> None:
-        """Remove the first bytes of ``data``."""
+        """Consume the first ``size_bytes`` of ``data``."""
         self.is_at_line_start = self.data.endswith(b"\n", 0, size_bytes)
         del self.data[:size_bytes]  # cheap: a bytearray only advances its start
         self.position += size_bytes

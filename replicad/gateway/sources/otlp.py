@@ -1,18 +1,16 @@
-"""OpenTelemetry's ExportLogsServiceRequest, as protobuf or JSON (https://opentelemetry.io/docs/specs/otlp/).
+"""Parse OpenTelemetry's ExportLogsServiceRequest from protobuf or JSON (https://opentelemetry.io/docs/specs/otlp/).
 
 A request has three levels:
 
-    resourceLogs[]        with a resource: the service and host that logged
-        scopeLogs[]       with a scope: the library or logger
+    resourceLogs[]        one per resource: the originating service and host
+        scopeLogs[]       one per scope: the library or logger
             logRecords[]
 
-Each log record becomes one entry. Its payload is JSON, the same for both encodings, and repeats its resource and scope.
+Each log record becomes one entry. The payload is the same JSON for both encodings and includes the record's resource
+and scope.
 
-The request is taken apart down to its log records, and each is decoded alone. So one record that cannot be decoded
-costs no other one, and is itself kept as it was sent. The generators pause, as stream.py explains.
-
-An *entry* is one event of the body. Its *key* identifies it at the sender, and entry.py derives the record's id from
-it, so that a retry is not stored twice.
+Log records are decoded individually, so an invalid record is stored as received without affecting the others. The
+functions are cooperative generators; see stream.py.
 """
 
 from __future__ import annotations
@@ -35,35 +33,35 @@ from replicad.log.parsing import fields_in, parse_request
 from replicad.log.source_ids import HASH_CHARS
 from replicad.wire.v1 import otlp_pb2 as pb
 
-MAX_FIELDS = 50_000  # of a record, a resource or a scope that is decoded: each takes time and memory
-MAX_DEPTH = 24  # of nested values; each takes three of the 100 levels that protobuf libraries allow
-HEADERS = ("service.name", "host.name")  # these attributes of the resource become headers
-UID = "log.record.uid"  # the attribute with which a sender identifies a record
-UNDECODED = "undecoded"  # the field of a payload that has what could not be decoded
+MAX_FIELDS = 50_000  # per decoded record, resource or scope; bounds CPU time and memory
+MAX_DEPTH = 24  # maximum value nesting; each level uses three of the 100 that protobuf libraries allow
+HEADERS = ("service.name", "host.name")  # resource attributes copied into record headers
+UID = "log.record.uid"  # attribute containing the sender's unique ID for a record
+UNDECODED = "undecoded"  # payload field that holds content that could not be decoded
 
 Fields = dict[str, Any]
 
 _FIELD_NUMBERS = {"resourceLogs": 1, "resource": 1, "scopeLogs": 2, "scope": 1, "logRecords": 2, "schemaUrl": 3}
-#: The fields of the request, of resourceLogs and of scopeLogs. The first one leads to the records.
+#: Known fields of the request, resourceLogs and scopeLogs. At each level, the first field contains the next level.
 _LEVELS = (("resourceLogs",), ("scopeLogs", "resource", "schemaUrl"), ("logRecords", "scope", "schemaUrl"))
 _HAS_CONTENT = re.compile(rb"[\[{]\s*[^\s\]}]").match  # a JSON array or object that is not empty
-#: Decoding does not check the types in JSON first, so an invalid record can raise any of these.
+#: JSON types are not validated before decoding, so an invalid record can raise any of these.
 _UNDECODABLE = (ValueError, TypeError, AttributeError, OverflowError, RecursionError, ServiceError)
 
 
 class Encoding(NamedTuple):
-    """How to read a request in protobuf or in JSON. The names of fields are those in JSON."""
+    """Encoding-specific operations for protobuf or JSON requests. Fields are identified by their JSON names."""
 
-    children: Callable[[bytes, str], Iterator[bytes | None]]  # the values of a repeated field, and pauses
-    child: Callable[[bytes, str], Work[bytes]]  # the value of a single field
-    has_only: Callable[[bytes, tuple[str, ...]], Work[bool]]  # whether no other field could contain records
-    decode: Callable[[bytes, str], Fields]  # a resource, a scope or one of the logRecords
-    as_text: Callable[[bytes], str]  # what cannot be decoded
-    response: Callable[[str], bytes]  # an ExportLogsServiceResponse with this warning, if it is not empty
+    children: Callable[[bytes, str], Iterator[bytes | None]]  # yields a repeated field's values, or None to pause
+    child: Callable[[bytes, str], Work[bytes]]  # returns a singular field's value
+    has_only: Callable[[bytes, tuple[str, ...]], Work[bool]]  # checks that no other field could contain records
+    decode: Callable[[bytes, str], Fields]  # decodes a resource, scope or log record
+    as_text: Callable[[bytes], str]  # converts undecodable content to a string
+    response: Callable[[str], bytes]  # builds an ExportLogsServiceResponse with an optional warning
 
 
 def parse_logs(stream: Stream, *, encoding: Encoding) -> Iterator[Entry | None]:
-    """Yield an entry for each log record, with its resource and its scope. Raises ValueError."""
+    """Yield one entry per log record, including its resource and scope. Raises ValueError."""
     content = yield from stream.rest()
     content = content.removeprefix(BOM_UTF8)
     if not content:
@@ -84,18 +82,16 @@ def parse_logs(stream: Stream, *, encoding: Encoding) -> Iterator[Entry | None]:
                 record_count += 1
         may_hide_records = record_count == count_before and b'"body"' in resource_logs
         if may_hide_records and not (yield from _is_empty(resource_logs, encoding, level=1)):
-            # This is JSON with records under other names, as older drafts of OTLP had. Store it as it is.
+            # The JSON holds records under different field names, as in older OTLP drafts. Store it verbatim.
             has_unknown_form = True
             yield _entry({UNDECODED: encoding.as_text(resource_logs)}, request_hash, index=record_count)
     if not record_count and not has_unknown_form and not (yield from _is_empty(content, encoding)):
-        # A success would hide from the sender that nothing was stored.
-        raise ValueError(
-            "it has unknown fields instead of logRecords in resourceLogs and scopeLogs; send OTLP 1.x logs"
-        )
+        # Reporting success would hide the fact that nothing was stored.
+        raise ValueError("found unknown fields instead of logRecords in resourceLogs and scopeLogs; send OTLP 1.x logs")
 
 
 def _is_empty(content: bytes, encoding: Encoding, *, level: int = 0) -> Work[bool]:
-    """Return whether this part of a request has no records, not even in fields that we do not know."""
+    """Return whether this part of a request contains no records, even in unknown fields."""
     if level == len(_LEVELS) or not (yield from encoding.has_only(content, _LEVELS[level])):
         return False
     for child in encoding.children(content, _LEVELS[level][0]):
@@ -106,7 +102,7 @@ def _is_empty(content: bytes, encoding: Encoding, *, level: int = 0) -> Work[boo
 
 
 def _records(resource_logs: bytes, encoding: Encoding) -> Iterator[Fields | None]:
-    """Yield the log records of one resource, each with the resource and its scope, and None for a pause."""
+    """Yield a resource's log records with the resource and scope attached, or None to pause."""
     encoded_resource = yield from encoding.child(resource_logs, "resource")
     resource = _decode_fields(encoded_resource, "resource", encoding)
     for scope_logs in encoding.children(resource_logs, "scopeLogs"):
@@ -124,7 +120,7 @@ def _records(resource_logs: bytes, encoding: Encoding) -> Iterator[Fields | None
 
 
 def _decode_fields(content: bytes, kind: str, encoding: Encoding) -> Fields:
-    """Return the fields of a "resource", a "scope" or one of the "logRecords"; if it is invalid, its bytes as text."""
+    """Decode a resource, scope or log record. Invalid content is returned as a string under UNDECODED."""
     try:
         return encoding.decode(content, kind)
     except _UNDECODABLE:
@@ -132,16 +128,17 @@ def _decode_fields(content: bytes, kind: str, encoding: Encoding) -> Fields:
 
 
 def _entry(record: Fields, request_hash: str, index: int) -> Entry:
-    """Return the entry of a record. ``index`` is its position in the request with that hash."""
+    """Build the entry for the log record at position ``index`` in the request."""
     uid = record.get("attributes", {}).get(UID)
     key = None
     hash_in_key = ""
     if uid != "" and type(uid) in (str, int):  # isinstance() would also accept a bool
         key = short_text(str(uid))
-        # A sender that reads its file again reports a new observed time, which would change the id.
+        # A sender that rereads its file reports a new observed time, which would change the ID.
         record.pop("observed_time", None)
     elif _has_precise_time(record):
-        # An equal request is then a retry. With whole milliseconds, it could as well be a second, equal event.
+        # With sub-millisecond timestamps, an identical request is a retry. At millisecond precision, it could also be a
+        # separate but identical event.
         key = f"{request_hash}/{index:06x}"
         hash_in_key = request_hash
     resource = record.get("resource", {})
@@ -156,15 +153,15 @@ def _entry(record: Fields, request_hash: str, index: int) -> Entry:
 
 
 def _has_precise_time(record: Fields) -> bool:
-    """Return whether one of the record's times has a fraction of a millisecond."""
-    for name in ("time", "observed_time"):  # noqa: SIM110 - runs for each record, and any() needs a generator
+    """Return whether either of the record's timestamps has sub-millisecond precision."""
+    for name in ("time", "observed_time"):  # noqa: SIM110 - avoids creating a generator for every record
         if name in record and not record[name].endswith("000000Z"):
             return True
     return False
 
 
 def _record(*, body: object, time: int, observed_time: int, **others: object) -> Fields:
-    """Return the fields of a log record. Empty ones are left out, but a body such as 0 or "" is a value and stays."""
+    """Return a log record's non-empty fields. A body such as 0 or "" is meaningful and is kept."""
     fields = _without_empty({"time": _time_text(time), "observed_time": _time_text(observed_time), **others})
     return fields if body is None else fields | {"body": body}
 
@@ -174,9 +171,9 @@ def _without_empty(fields: Mapping[str, object]) -> Fields:
 
 
 def _time_text(time_ns: int) -> str:
-    """Return RFC 3339 with nanoseconds, because many programs round so large a number; "" for no time."""
+    """Format a timestamp as RFC 3339, since many programs would round a nanosecond count. Return "" if unset."""
     if not 0 <= time_ns < 1 << 64:
-        raise ValueError("a time is out of range")
+        raise ValueError("timestamp out of range")
     if not time_ns:
         return ""
     seconds, nanoseconds = divmod(time_ns, 10**9)
@@ -185,7 +182,7 @@ def _time_text(time_ns: int) -> str:
 
 
 def _double(value: float) -> float | str:
-    """Return the number; NaN and the infinities as text, because JSON does not have them."""
+    """Return the number, converting NaN and infinities to strings because JSON cannot represent them."""
     return value if math.isfinite(value) else json.dumps(value)
 
 
@@ -200,13 +197,13 @@ def _deeper(depth: int) -> int:
 
 
 def _protobuf_children(content: bytes, name: str) -> Iterator[bytes | None]:
-    """Yield the values of the field with this name, and a pause for each other field."""
+    """Yield each value of the named field, and None (a pause) for every other field."""
     for number, value in fields_in(memoryview(content), "OTLP"):
         yield bytes(value) if number == _FIELD_NUMBERS[name] and value is not None else None
 
 
 def _protobuf_child(content: bytes, name: str) -> Work[bytes]:
-    """Return the value of a single field. If it occurs several times, protobuf merges the values as if joined."""
+    """Return a singular field's value. Multiple occurrences are concatenated, which protobuf treats as a merge."""
     merged = bytearray()
     for value in _protobuf_children(content, name):
         merged += value or b""
@@ -252,7 +249,7 @@ def _protobuf_map(pairs: Iterable[pb.OtlpKeyValue], depth: int = 0) -> Fields:
 
 
 def _protobuf_value(value: pb.OtlpValue, depth: int) -> object:
-    """Return OTLP's AnyValue as a value for JSON; None if it is empty."""
+    """Convert an OTLP AnyValue to a JSON-serializable value, or None if it is empty."""
     kind = value.WhichOneof("value")
     if kind == "array_value":
         return [_protobuf_value(element, _deeper(depth)) for element in value.array_value.values]
@@ -291,8 +288,8 @@ _PROTOBUF_SCALARS: Mapping[str, Callable[[Any], object]] = {
 
 
 def _json_children(content: bytes, name: str) -> Iterator[bytes | None]:
-    """Yield the elements of each array with this name, and pauses. A missing array or null has none."""
-    if name == "resourceLogs":  # the content is the whole request; whatever follows its first value would be lost
+    """Yield the elements of every array called ``name``, or None to pause. A missing or null array is empty."""
+    if name == "resourceLogs":  # top level: reject trailing data, which would otherwise be lost
         yield from check_one_value(content)
     for member in members_of(content):
         yield None
@@ -323,13 +320,13 @@ def _json_has_only(content: bytes, names: tuple[str, ...]) -> Work[bool]:
 
 
 def _json_child(content: bytes, name: str) -> Work[bytes]:
-    """Return the object with this name; an empty one if it is missing or null."""
+    """Return the named object, or an empty object if it is missing or null."""
     child = yield from value_at(content, (name,))
     return b"{}" if child is None or child == b"null" else child
 
 
 def _json_decode(content: bytes, kind: str) -> Fields:
-    # Each value follows a comma or an opening bracket, so their number is an upper bound.
+    # Every value follows a comma or an opening bracket, so counting those gives an upper bound.
     if len(content) > MAX_FIELDS and sum(map(content.count, (b",", b"[", b"{"))) > MAX_FIELDS:
         raise ValueError("too many fields")
     members = _without_null(json.loads(content.decode(errors="replace"), strict=False))
@@ -358,7 +355,7 @@ def _json_decode(content: bytes, kind: str) -> Fields:
 
 
 def _json_severity(value: Any) -> int:
-    """Return the severity as a number from 1. OTLP requires the number, but protobuf's own JSON has the name."""
+    """Return the 1-based severity number. OTLP requires a number, but protobuf's JSON mapping emits the name."""
     return _SEVERITIES.index(value) + 1 if value in _SEVERITIES else int(value)
 
 
@@ -367,7 +364,7 @@ def _json_map(pairs: Iterable[Any], depth: int = 0) -> Fields:
 
 
 def _json_value(value: Any, depth: int) -> object:
-    """Return OTLP's AnyValue, such as {"intValue": "1"}, as a plain value; None if it is empty."""
+    """Convert an OTLP AnyValue such as {"intValue": "1"} to a plain value, or None if it is empty."""
     if not (fields := _without_null(value)):
         return None
     [(kind, content)] = fields.items()  # raises ValueError if the value has several types
@@ -408,7 +405,7 @@ _JSON_SCALARS: Mapping[str, Callable[[Any], object]] = {
     "bytesValue": _string,
 }
 
-#: By Content-Type.
+#: Encodings keyed by Content-Type.
 FORMATS = {
     "application/x-protobuf": Encoding(
         _protobuf_children, _protobuf_child, _protobuf_has_only, _protobuf_decode, _base64, _protobuf_response

@@ -1,10 +1,12 @@
-"""Choose the stream (log/streams.py) of each entry of a request.
+"""Route a request's entries to streams (log/streams.py).
 
-All entries go to the stream that the request names, or else to the only one of its token. A batch can instead select a
-value of each entry, such as a customer, which follows a prefix: ``tenant.`` and ``acme`` give ``tenant.acme``.
+By default, all entries go to the stream specified in the request, or else to the token's only stream. A batch request
+can instead route each entry by appending one of its values, such as a customer name, to a prefix: ``tenant.`` plus
+``acme`` selects ``tenant.acme``.
 
-That value is untrusted, and an entry must not be refused for it: its sender would drop the batch, or repeat it for
-ever. Nor is it mended, because ``Acme`` and ``acme`` may be two customers. The entry goes to ``tenant._unassigned``.
+The value is untrusted, and entries with an invalid value go to ``tenant._unassigned``. Rejecting them would make the
+sender discard the batch or retry forever, and normalizing the value is unsafe because ``Acme`` and ``acme`` may be
+different customers.
 """
 
 from __future__ import annotations
@@ -18,18 +20,19 @@ from replicad.log.streams import ALL_STREAMS, MAX_STREAM_CHARS, Streams
 
 UNASSIGNED = "_unassigned"
 
-# No dot, with which acme.x would be among the streams tenant.acme.* of another. A first "_" is reserved for UNASSIGNED.
+# Dots are not allowed, because acme.x would fall under another tenant's tenant.acme.* streams. A leading "_" is
+# reserved for UNASSIGNED.
 _IS_VALUE = re.compile("[a-z0-9-][a-z0-9_-]*").fullmatch
 
 
 @dataclass(frozen=True, slots=True)
 class Routing:
-    """Where the entries of one request go.
+    """Stream routing for one request.
 
     Attributes:
-        default: The stream of the entries that select none; "" for no stream.
-        prefix: What comes before an entry's value. It ends with a dot; "" if the entries select no streams.
-        allowed: The streams of the token.
+        default: The stream for entries that do not select one, or "" for no stream.
+        prefix: The dot-terminated prefix for selected values, or "" if entries are not routed individually.
+        allowed: The streams that the token can access.
     """
 
     default: str = ""
@@ -37,25 +40,25 @@ class Routing:
     allowed: Streams = ALL_STREAMS
 
     def for_token(self, allowed: Streams) -> Self:
-        """Return the routing for a token with these streams.
+        """Return this routing restricted to a token's streams.
 
         Raises:
-            Forbidden: The token lacks the default stream, even if no entry needs it yet. So the fault shows when the
-                sender is set up, and not when one odd entry blocks it.
+            Forbidden: The token cannot access the default stream. This is checked even if no entry needs that stream
+                yet, so that the error appears during setup rather than when an unusual entry blocks the sender.
         """
         default = self.default or allowed.only_name
         if allowed.includes(default):
             return replace(self, default=default, allowed=allowed)
         if self.prefix:
-            text = f"the token lacks the stream {default}, for entries without a valid one; add it, or {self.prefix}*"
+            text = f"the token cannot access stream {default} (for unroutable entries); grant it or {self.prefix}*"
         elif default:
-            text = f"the token lacks the stream {default}; add it to the token, or correct stream= in the URL"
+            text = f"the token cannot access stream {default}; add it to the token or fix stream= in the URL"
         else:
             text = "the token has several streams; add stream=NAME to the URL, or use a token with one stream"
         raise Forbidden(text, variant=ErrorVariant.LIMITED)
 
     def stream_for(self, value: str) -> str:
-        """Return the stream of an entry with this selected value."""
+        """Return the stream for an entry's selected value."""
         if self.prefix and len(self.prefix) + len(value) <= MAX_STREAM_CHARS and _IS_VALUE(value):
             stream = self.prefix + value
             if self.allowed.includes(stream):

@@ -1,11 +1,11 @@
-"""The input of a parser: a body that arrives in parts.
+"""Parser input: a request body that arrives in parts.
 
-A parser does no I/O, and must not block the event loop. So it is a generator that yields each entry, and None for a
-*pause*. During a pause, its caller (gateway/ingest.py) may let other requests run. If ``Stream.is_waiting``, the caller
-must also add the next part of the body before the parser can go on.
+Parsers perform no I/O and must not block the event loop, so they are cooperative generators that yield either an entry
+or None to *pause*. During a pause, the caller (gateway/ingest.py) can run other requests. If ``Stream.is_waiting`` is
+set, the caller must also supply the next part of the body before the parser can continue.
 
-The functions that a parser calls pause in the same way. Their return type is ``Work[T]``: read ``x = yield from f()``
-like ``x = await f()``, and a bare ``yield`` like ``await asyncio.sleep(0)``.
+Helper functions pause in the same way and return ``Work[T]``. Read ``x = yield from f()`` as ``x = await f()``, and a
+bare ``yield`` as ``await asyncio.sleep(0)``.
 """
 
 from __future__ import annotations
@@ -18,39 +18,39 @@ from replicad.gateway.sources.entry import Entry
 
 T = TypeVar("T")
 
-WINDOW_BYTES = 32 << 10  # about this much is parsed between two pauses
+WINDOW_BYTES = 32 << 10  # approximate amount parsed between pauses
 
-#: Work that pauses, and returns a T.
+#: A computation that can pause and eventually returns a T.
 Work = Generator[None, None, T]
-#: Raises ValueError if the body does not have its format.
+#: A parser raises ValueError if the body is not in the expected format.
 Parser = Callable[["Stream"], Iterator[Entry | None]]
 
 
 class Stream:
-    """A window on a body. ``data[at:]`` is the part of the window that is not parsed yet; parsers advance ``at``.
+    """A sliding window over a request body. ``data[at:]`` is the unparsed input, and parsers advance ``at``.
 
     Args:
         content: The body, or its first part.
-        is_complete: False if more parts follow through :meth:`add`.
+        is_complete: False if more parts will be supplied through :meth:`add`.
     """
 
     def __init__(self, content: bytes = b"", *, is_complete: bool = True) -> None:
         self.data = content[:WINDOW_BYTES]
         self.at = 0
         self.is_complete = is_complete
-        self.is_waiting = False  # the parser cannot go on without the next part
+        self.is_waiting = False  # the parser is blocked until the next part arrives
         self._part = content  # the newest part, which can be larger than a window
-        self._taken_bytes = len(self.data)  # how much of that part was moved into the window
+        self._taken_bytes = len(self.data)  # bytes of that part already copied into the window
 
     def add(self, part: bytes) -> None:
-        """Add the next part of a stream that is new or waiting; b"" at its end."""
+        """Supply the next part, or b"" for EOF. The stream must be new or waiting."""
         self._part = part
         self._taken_bytes = 0
         self.is_complete = not part
         self.is_waiting = False
 
     def more(self) -> Work[bool]:
-        """Pause, drop the parsed bytes of the window, and add new ones. Return False at the end of the body."""
+        """Pause, then discard the parsed bytes and refill the window. Return False at EOF."""
         yield
         while self._taken_bytes == len(self._part) and not self.is_complete:
             self.is_waiting = True
@@ -62,7 +62,7 @@ class Stream:
         return bool(new_bytes)
 
     def read(self, size_bytes: int, *, keep_bytes: int) -> Work[tuple[bytes, int]]:
-        """Read ``size_bytes``, or up to the end. Return the first ``keep_bytes`` of them, and how many were read."""
+        """Consume up to ``size_bytes``. Return the first ``keep_bytes`` and the total number of bytes consumed."""
         kept = bytearray()
         read_bytes = 0
         while True:
@@ -74,6 +74,6 @@ class Stream:
                 return bytes(kept), read_bytes
 
     def rest(self) -> Work[bytes]:
-        """Read up to the end. The caller must limit the size of the body."""
+        """Read to EOF. The caller must limit the body size."""
         content, _ = yield from self.read(sys.maxsize, keep_bytes=sys.maxsize)
         return content

@@ -1,22 +1,22 @@
-// Calls of the gateway. All URLs are relative, so the page also works below a path of a reverse proxy.
+// Gateway API client. All URLs are relative, so the UI also works under a reverse proxy's path prefix.
 
-const RESPONSE_TIMEOUT_MS = 25_000; // the gateway gives up after 20 s
-const COUNT_TIMEOUT_MS = 35_000; // for a count, after 30 s
-const IDLE_TIMEOUT_MS = 15_000; // for a tail; the gateway sends a comment about once a second
-// A browser has six connections to a host. The status, the rows and a record must always find a free one.
+const RESPONSE_TIMEOUT_MS = 25_000; // the gateway times out after 20 s
+const COUNT_TIMEOUT_MS = 35_000; // the gateway allows count queries 30 s
+const IDLE_TIMEOUT_MS = 15_000; // for event streams; the gateway sends a keep-alive about once per second
+// Browsers open at most six connections per host. Leave enough free for status, table and record requests.
 const PARALLEL_COUNTS = 2;
-const WRONG_CLOCK_MS = 5000; // the header Date has whole seconds, and takes time to arrive
+const WRONG_CLOCK_MS = 5000; // tolerance for the Date header's one-second resolution and network latency
 const TOKEN_KEY = `replicad token ${location.pathname}`;
-// In JSON text, a quote inside a string follows a backslash, so this matches only fields.
+// Quotes inside JSON strings are escaped, so this matches only real member names.
 const COUNTS = /([{,]"(?:offset|next_offset|before_offset|begin|size|commit_size|lag|epoch)":)(\d+)/g;
 
 let token = stored((storage) => storage.getItem(TOKEN_KEY));
 let gatewayAheadMs = 0;
-const runningCounts = new Set(); // of promises
+const runningCounts = new Set(); // pending promises
 
 /**
- * An error of a call. `status` is that of the gateway's problem details; 0 if the gateway did not answer.
- * For an invalid query, `position` is that of the fault, in code points from 1.
+ * A failed request. `status` comes from the problem details, or is 0 if the gateway did not respond.
+ * For an invalid query, `position` is the 1-based error position in code points.
  */
 export class Problem extends Error {
   constructor(status, message, position) {
@@ -25,13 +25,13 @@ export class Problem extends Error {
     this.position = position;
   }
 
-  /** Whether the request is invalid or forbidden, so that repeating it would not help. */
-  get isRefusal() {
+  /** Whether the request is invalid or forbidden, so retrying would not help. */
+  get isRejection() {
     return this.status === 400 || this.status === 403;
   }
 }
 
-/** Use the storage of this tab. A browser may forbid that; then the token lasts until the page is loaded again. */
+/** Access sessionStorage. If the browser blocks it, the token lasts only until the page is reloaded. */
 function stored(use) {
   try {
     return use(sessionStorage);
@@ -42,25 +42,25 @@ function stored(use) {
 
 export const hasToken = () => Boolean(token);
 
-/** Return the time by the gateway's clock, in ms since 1970. That of the browser may be wrong. */
+/** Return the gateway's current Unix time in milliseconds, since the browser's clock may be wrong. */
 export const gatewayNow = () => Date.now() + (Math.abs(gatewayAheadMs) > WRONG_CLOCK_MS ? gatewayAheadMs : 0);
 
-/** Use this token from now on; null forgets it. */
+/** Set the token for subsequent requests, or clear it with null. */
 export function setToken(value) {
   token = value;
   stored((storage) => (value ? storage.setItem(TOKEN_KEY, value) : storage.removeItem(TOKEN_KEY)));
 }
 
-/** Parse a response. Offsets and sizes become BigInt: they have 64 bits, and a Number has 53. */
+/** Parse a response, converting 64-bit offsets and sizes to BigInt because a Number holds only 53 bits. */
 export function parse(text) {
   const exact = (_, value) => (Array.isArray(value?.$count) ? BigInt(value.$count[0]) : value);
   return JSON.parse(text.replace(COUNTS, '$1{"$$count":["$2"]}'), exact);
 }
 
-/** Return the JSON of a path. Throws Problem. */
+/** Fetch and parse JSON. Throws Problem. */
 export const get = (path, query, signal) => getText(path, query, signal, parse);
 
-/** The same for counts and fields, which may take longer. Only a few run at a time. */
+/** Like get(), but with the longer timeout and limited concurrency that count and field queries need. */
 export async function getCounted(path, query, signal) {
   while (runningCounts.size >= PARALLEL_COUNTS) await Promise.race(runningCounts).catch(() => {});
   const count = getText(path, query, signal, parse, COUNT_TIMEOUT_MS).finally(() => runningCounts.delete(count));
@@ -68,17 +68,17 @@ export async function getCounted(path, query, signal) {
   return count;
 }
 
-/** Return the streams to which an answer is limited, with commas between them; "" if it covers all records. */
-export const streamsOf = (answer) => answer.explanation?.streams?.join(",") ?? "";
+/** Return the comma-separated streams that a response covers, or "" if it covers all records. */
+export const streamsOf = (response) => response.explanation?.streams?.join(",") ?? "";
 const streamsIn = (headers) => headers.get("Replicad-Streams") ?? "";
 
-/** Return a page of CSV, its streams, and the offset for the next one or null. Throws Problem. */
+/** Fetch a CSV page. Return its text, its streams and the next offset (null on the last page). Throws Problem. */
 export function getCsv(path, query, signal) {
   const pageOf = (text, headers) => ({ text, streams: streamsIn(headers), next: headers.get("Replicad-Next-Offset") });
   return getText(path, query, signal, pageOf);
 }
 
-/** Return the text of a path, after `convert`. Throws Problem. */
+/** Fetch a response body and pass it through `convert`. Throws Problem. */
 export async function getText(path, query, signal, convert = String, timeoutMs = RESPONSE_TIMEOUT_MS) {
   try {
     const response = await call(path, query, AbortSignal.any([signal, AbortSignal.timeout(timeoutMs)]));
@@ -91,8 +91,8 @@ export async function getText(path, query, signal, convert = String, timeoutMs =
 }
 
 /**
- * Yield the records of a query, as lists of JSON texts; about once a second, an empty one. Throws Problem.
- * Before that, call `onOpen` with the streams to which the records are limited.
+ * Yield matching records as arrays of JSON strings, plus an empty array about once per second. Throws Problem.
+ * `onOpen` is called first, with the streams that the response covers.
  */
 export async function* tail(query, signal, onOpen) {
   const end = new AbortController();
@@ -108,7 +108,7 @@ export async function* tail(query, signal, onOpen) {
       const lines = part.value.split("\n");
       lines[0] = rest + lines[0];
       rest = lines.pop();
-      // An event named `problem` ends the tail. The next call gets the same problem as its response.
+      // A `problem` event closes the stream. It can be ignored because reconnecting returns the same error.
       yield lines.filter((line) => line.startsWith('data: {"offset"')).map((line) => line.slice("data: ".length));
     }
   } catch (error) {
@@ -135,9 +135,9 @@ async function call(path, query, signal) {
     throw new Problem(response.status, detail, position);
   }
   if (response.status === 414) throw new Problem(0, "the query is too long for a proxy; shorten it");
-  throw new Problem(0, `a proxy answers with the status ${response.status}`);
+  throw new Problem(0, `a proxy responded with status ${response.status}`);
 }
 
 function problemOf(error) {
-  return error instanceof Problem ? error : new Problem(0, "the gateway does not answer");
+  return error instanceof Problem ? error : new Problem(0, "the gateway is not responding");
 }

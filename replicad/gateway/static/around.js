@@ -1,17 +1,17 @@
-// The records that arrived before and after one record, whatever the query and the time range are.
+// The context view: records that arrived before and after a given record, ignoring the query and time range.
 
-import { droppedNote, showFailure, showNotes, showScope } from "./explanation.js";
+import { retentionText, showFailure, showHints, showScope } from "./explanation.js";
 import { Question } from "./question.js";
 import { minOffsetFor, requireLinkedRecord } from "./record.js";
 import { goTo } from "./state.js";
 import { addRecords, isTableFull } from "./table.js";
 import { $, setText } from "./text.js";
 
-const ROWS = 25; // that are loaded at a time on each side
+const ROWS = 25; // rows per load in each direction
 
 $("around-end").addEventListener("click", () => goTo({ around: "" }));
 
-/** Show the neighbours of the record `state.around`, until the signal ends that. */
+/** Show the records surrounding `state.around` until the signal is aborted. */
 export async function showAround(state, signal) {
   const offset = BigInt(state.around);
   const filters = { q: "", stream: state.stream, system: state.system };
@@ -19,7 +19,7 @@ export async function showAround(state, signal) {
   const older = { button: $("older"), areNewer: false, next: offset + 1n, hasMore: true, isLoading: false };
   const newer = { ...older, button: $("newer"), areNewer: true };
 
-  /** Load more on one side, and return whether that has succeeded. */
+  /** Load more rows in one direction. Return whether the load succeeded. */
   async function load(side, rows) {
     if (side.isLoading) return false;
     side.isLoading = true;
@@ -41,7 +41,7 @@ export async function showAround(state, signal) {
   if (!(await load(older, ROWS + 1)) || !(await load(newer, ROWS))) return;
   const row = $("rows").querySelector("[aria-current]");
   if (row) row.scrollIntoView({ block: "center" });
-  else showNotes("around", [`record ${offset} is not among the records of these streams`]);
+  else showHints("around", [{ text: `record ${offset} is not in the selected streams` }]);
 }
 
 async function loadSide(state, question, side, rows) {
@@ -51,18 +51,18 @@ async function loadSide(state, question, side, rows) {
     const wait = question.size === null ? minOffsetFor(side.next - 1n) : {};
     const page = await question.page({ ...position, ...wait, limit });
     if (page.begin > BigInt(state.around)) {
-      throw new Error(`record ${state.around} has expired; ${droppedNote(page) ?? "look for it in the archive"}`);
+      throw new Error(`record ${state.around} has expired; ${retentionText(page) ?? "look for it in the archive"}`);
     }
     const middle = page.records.find((record) => String(record.offset) === state.around);
     if (middle) requireLinkedRecord(middle, state.around_time);
     addRecords(side.areNewer ? page.records.toReversed() : page.records, { areNewer: side.areNewer });
     showScope(question.streams);
-    showNotes("rows", page.explanation.notes);
+    showHints("rows", page.explanation.hints);
     side.next = page.next_offset;
     side.hasMore = page.has_more;
     limit -= page.records.length;
     if (!side.areNewer && !side.hasMore && page.begin) {
-      setText($("rows-state"), `The log starts here; ${droppedNote(page) ?? "older records were dropped"}.`);
+      setText($("rows-state"), `The log starts here; ${retentionText(page) ?? "older records were deleted"}.`);
     }
   }
   const isAtEnd = !side.hasMore || isTableFull();

@@ -1,19 +1,19 @@
-// What the table shows of a record. Everything in a record is untrusted.
+// Render table cells. All record content is untrusted.
 
 import { excerpt, kindOf } from "./payload.js";
-import { isOwnField, isSystem, messageField, tellingFields } from "./sources.js";
+import { isOwnField, isSystem, messageField, summaryFields } from "./sources.js";
 import { countText, element, withVisibleSpaces } from "./text.js";
 import { timeText } from "./times.js";
 import { remark, shortLine } from "./widgets.js";
 
 const SUMMARY_CHARS = 300;
 
-/** Return what the table keeps of a record: its *entry*. `eventMs` is null if the event has no time. */
+/** Convert a record to a table entry. `eventMs` is null if the record has no event time. */
 export function entryOf(record) {
   const { offset, text, payload } = record;
   const fields = new Map(record.fields);
   const isDated = fields.get("@undated")?.[0] === "false";
-  const padding = payload.slice(-2).split("=").length - 1; // of base64
+  const padding = payload.slice(-2).split("=").length - 1; // base64 padding
   return {
     offset,
     text,
@@ -25,29 +25,29 @@ export function entryOf(record) {
   };
 }
 
-/** Return the cell with the time of an entry. */
+/** Render an entry's timestamp cell. */
 export function timeCell({ arrivalMs, eventMs }, { clock, zone }) {
   const ms = clock === "event" ? eventMs : arrivalMs;
   if (ms !== null) return element("td", "time", timeText(ms, zone));
   const cell = element("td", "time remark", `${timeText(arrivalMs, zone, { withMs: false })}*`);
-  cell.title = "The time of arrival: this event has no time of its own";
+  cell.title = "Arrival time, shown because this event has no timestamp";
   return cell;
 }
 
-/** Return the texts and elements for a field. As in CSV, an object has the fields inside it. */
+/** Render a field as strings and elements. As in CSV, an object expands to its nested fields. */
 export function fieldParts({ fields }, name, marks) {
   const inside = isOwnField(name) ? [] : [...fields.keys()].filter((other) => other.startsWith(`${name}.`));
   const parts = fields.has(name) ? valueParts(fields, name, marks) : [];
   return [...parts, ...pairParts(fields, inside, marks)];
 }
 
-/** Return the texts and elements for what these columns do not show: the message, matches, then other fields. */
+/** Render the content not shown in `columns`: the message, then matching fields, then other fields. */
 export function summaryParts(entry, columns, marks) {
   const { fields } = entry;
   const names = [...fields.keys()].filter((name) => !isOwnField(name));
   const message = messageField(fields);
   const matching = names.filter((name) => marks.isIn(name, fields.get(name).join(", ")));
-  const others = [...new Set([...matching, ...tellingFields(fields)])];
+  const others = [...new Set([...matching, ...summaryFields(fields)])];
   const pairs = pairParts(fields, others.filter((name) => name !== message && !columns.includes(name)), marks);
   const lead = message && !columns.includes(message) ? valueParts(fields, message, marks) : [];
   const hasOnlyHeaders = names.every((name) => fields.has(`@header.${name}`));

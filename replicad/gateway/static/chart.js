@@ -1,28 +1,28 @@
-// The chart of the matches over time. Selecting bars searches only their time.
+// Histogram of matches over time. Selecting bars narrows the search to their time range.
 //
-// A mouse or a finger drags over the bars. For the keyboard and a screen reader, the chart is one slider: the arrows
-// move its *cursor*, with Shift they leave the *anchor* behind, and Enter selects the bars between the two.
+// Mouse and touch users drag across the bars. For keyboard and screen reader users, the chart is a single slider: arrow
+// keys move the cursor, Shift extends the selection from an anchor, and Enter zooms in on the selection.
 
 import { currentState, searchFor } from "./state.js";
 import { $, countText, element, numberText, setText } from "./text.js";
 import { DAY_MS, MINUTE_MS, aheadMs, isoText, timeText, wallText } from "./times.js";
 
-const BAR_PX = 7; // the least width
+const BAR_PX = 7; // minimum bar width
 const MIN_BARS = 24;
 const MAX_BARS = 200;
-const TICK_PX = 100; // the least distance of two labels
-const DAY_TICK_PX = 80; // the same if they have no time of day
-const END_MS = Date.UTC(10_000); // the gateway reads no later time, but a forged one can be just before it
-// Each is a multiple of the one before, and beyond a day they double, as in gateway/buckets.py.
+const TICK_PX = 100; // minimum label spacing
+const DAY_TICK_PX = 80; // minimum spacing for date-only labels
+const END_MS = Date.UTC(10_000); // the gateway's upper time limit, which a forged timestamp can come close to
+// As in gateway/buckets.py, each width is a multiple of the previous one, and widths beyond a day double.
 const WIDTHS_MS = [1, 5, 15, 30, 60, 300, 900, 1800, 3600, 10_800, 21_600, 43_200, 86_400].map((s) => 1000 * s);
 const UNITS = [["day", DAY_MS], ["hour", 60 * MINUTE_MS], ["minute", MINUTE_MS], ["second", 1000]];
 const DAY_FORMAT = new Intl.DateTimeFormat("en-US", { month: "short", day: "numeric", timeZone: "UTC" });
 
 const plot = $("bars");
-let bars = []; // each is { startMs, sinceMs, untilMs, count }; the range can cut the first and the last one
+let bars = []; // { startMs, sinceMs, untilMs, count }; the time range may clip the first and last bar
 let everyMs = 0;
 let countedMs = 0;
-let cursor = null; // the index of a bar
+let cursor = null; // bar index
 let anchor = null;
 let isDragging = false;
 
@@ -45,7 +45,7 @@ plot.addEventListener("focus", () => {
   if (cursor === null) select(0);
 });
 plot.addEventListener("keydown", (event) => {
-  if (event.altKey || event.metaKey) return; // with an arrow, this is the browser's Back
+  if (event.altKey || event.metaKey) return; // leave the browser's Back and Forward shortcuts alone
   const next = { ArrowLeft: cursor - 1, ArrowRight: cursor + 1, Home: 0, End: bars.length - 1 }[event.key];
   if (next !== undefined) select(next, { extend: event.shiftKey });
   else if (event.key === "Enter" && cursor !== null) zoom();
@@ -55,11 +55,11 @@ plot.addEventListener("keydown", (event) => {
 });
 addEventListener("resize", drawChart);
 
-/** Show the buckets of a count that was asked at this time; null removes the chart. */
-export function setChart(answer, askedMs = 0) {
+/** Plot a count result that was requested at `requestedMs`, or clear the chart with null. */
+export function setChart(response, requestedMs = 0) {
   bars = [];
-  countedMs = askedMs;
-  if (answer?.rows.length) fillBars(answer);
+  countedMs = requestedMs;
+  if (response?.rows.length) fillBars(response);
   const most = Math.max(...bars.map((bar) => bar.count));
   plot.replaceChildren(...bars.map(({ count }) => barElement(count, most)));
   plot.hidden = !bars.length;
@@ -70,30 +70,30 @@ export function setChart(answer, askedMs = 0) {
   drawChart();
 }
 
-/** Draw the parts that depend on the zone and on the width. */
+/** Redraw the parts that depend on the time zone or chart width. */
 export function drawChart() {
   $("ticks").replaceChildren(...(bars.length ? ticks(currentState().zone) : []));
   showSelection();
 }
 
-/** Make bars for the whole range; without one, from the first match to the last. */
-function fillBars(answer) {
-  const sinceMs = answer.since ? Date.parse(answer.since) : 0;
-  const untilMs = answer.until ? Date.parse(answer.until) : Infinity;
-  let lastMs = Date.parse(answer.rows.at(-1).time);
-  if (answer.until) lastMs = untilMs - 1;
-  else if (answer.since) lastMs = Math.max(lastMs, countedMs);
-  const paddedMs = Math.max(0, lastMs - (MIN_BARS - 1) * answer.every_ms);
-  const firstMs = sinceMs || Math.min(Date.parse(answer.rows[0].time), paddedMs);
+/** Create bars covering the time range or, if none is set, the span from the first match to the last. */
+function fillBars(response) {
+  const sinceMs = response.since ? Date.parse(response.since) : 0;
+  const untilMs = response.until ? Date.parse(response.until) : Infinity;
+  let lastMs = Date.parse(response.rows.at(-1).time);
+  if (response.until) lastMs = untilMs - 1;
+  else if (response.since) lastMs = Math.max(lastMs, countedMs);
+  const paddedMs = Math.max(0, lastMs - (MIN_BARS - 1) * response.every_ms);
+  const firstMs = sinceMs || Math.min(Date.parse(response.rows[0].time), paddedMs);
 
   const indexOf = (ms) => Math.floor(ms / everyMs) - Math.floor(firstMs / everyMs);
-  everyMs = answer.every_ms;
+  everyMs = response.every_ms;
   while (indexOf(lastMs) >= mostBars()) everyMs = widerThan(everyMs);
   for (let startMs = Math.floor(firstMs / everyMs) * everyMs; startMs <= lastMs; startMs += everyMs) {
     const endMs = startMs + everyMs;
     bars.push({ startMs, sinceMs: Math.max(startMs, sinceMs), untilMs: Math.min(endMs, untilMs), count: 0 });
   }
-  for (const row of answer.rows) bars[indexOf(Date.parse(row.time))].count += row.count;
+  for (const row of response.rows) bars[indexOf(Date.parse(row.time))].count += row.count;
 }
 
 function barElement(count, most) {
@@ -102,7 +102,7 @@ function barElement(count, most) {
   return bar;
 }
 
-/** Return labels at round times of the zone. */
+/** Return axis labels at round times in the given zone. */
 function ticks(zone) {
   const { startMs } = bars[0];
   const spanMs = bars.length * everyMs;
@@ -111,7 +111,7 @@ function ticks(zone) {
   while ((widthPx * stepMs) / spanMs < (stepMs < DAY_MS ? TICK_PX : DAY_TICK_PX)) stepMs = widerThan(stepMs);
   const labels = [];
   const firstWallMs = Math.ceil((startMs + aheadMs(startMs, zone)) / stepMs) * stepMs;
-  // Steps below an hour pass evenly through a change of the clocks. Longer ones must stay at midnight.
+  // Steps of up to an hour stay evenly spaced across DST changes. Longer steps must stay aligned to midnight.
   const aheadAt = (wallMs) => aheadMs(stepMs > 60 * MINUTE_MS ? wallMs - aheadMs(wallMs, zone) : startMs, zone);
   for (let wallMs = firstWallMs; wallMs <= firstWallMs + spanMs; wallMs += stepMs) {
     const ms = wallMs - aheadAt(wallMs);
@@ -175,7 +175,7 @@ function selectionText(selected, zone) {
 function captionText(zone) {
   const [unit, unitMs] = UNITS.find(([, ms]) => everyMs >= ms);
   const counted = timeText(countedMs, zone, { withMs: false });
-  return `Drag to zoom · ${countText(everyMs / unitMs, unit)} a bar ·\nas of ${counted}`;
+  return `Drag to zoom · ${countText(everyMs / unitMs, unit)} per bar ·\nas of ${counted}`;
 }
 
 function zoom() {

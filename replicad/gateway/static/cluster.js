@@ -4,17 +4,17 @@ import { $, countText, durationText, numberText, setText, visible } from "./text
 
 const MARKS = { ok: "✓", warning: "!", critical: "✕", unknown: "?" };
 
-let last = null; // of the latest status: { committed, atMs, time }
+let last = null; // latest status: { committed, atMs, time }
 
 /** Return the highest commit size that a node reports. */
 function committedOf(nodes) {
   return nodes.reduce((most, { commit_size: size }) => (size > most ? size : most), 0n);
 }
 
-/** Return the size of the log in the latest status. */
+/** Return the commit size from the latest status. */
 export const lastCommitted = () => last?.committed ?? 0n;
 
-/** Return the offset from which on all nodes have the records. */
+/** Return the oldest offset that all nodes retain. */
 export function beginOf(nodes) {
   return nodes.reduce((most, { begin }) => (begin > most ? begin : most), 0n);
 }
@@ -34,12 +34,12 @@ export function showStatus(status) {
   status.nodes.forEach((node, index) => showNode(list.children[index], node));
 }
 
-/** Show that there is no current status. The last one stays, without its colours. */
+/** Report that the status is unavailable, and gray out the last known status. */
 export function showNoStatus(condition, headline, reason, remedy = "") {
   showVerdict(condition, headline, reason, remedy);
   $("facts").hidden = !last;
   $("facts").classList.add("stale");
-  setText($("as-of"), last ? `Last known state, from ${last.time} UTC. This page keeps trying.` : "");
+  setText($("as-of"), last ? `Last known state, as of ${last.time} UTC. Retrying automatically.` : "");
   setText($("rate"), "");
   setText($("reachable"), "");
   for (const card of $("nodes").children) {
@@ -71,7 +71,7 @@ function showFigures({ nodes, spare, failover }) {
   const now = { committed: committedOf(nodes), atMs: performance.now(), time: new Date().toISOString().slice(11, 19) };
   const rate = last ? (1000 * Number(now.committed - last.committed)) / (now.atMs - last.atMs) : 0;
   setText($("committed"), numberText(now.committed));
-  setText($("rate"), `${countText(Math.max(0, Math.round(rate)), "record")} a second`);
+  setText($("rate"), `${countText(Math.max(0, Math.round(rate)), "record")} per second`);
   last = now;
 }
 

@@ -1,6 +1,6 @@
-// Complete names and values in the query's box: a combobox, as in https://www.w3.org/WAI/ARIA/apg/patterns/combobox/.
+// Autocomplete for field names and values, following https://www.w3.org/WAI/ARIA/apg/patterns/combobox/.
 //
-// It offers what earlier answers had. Typing sends no request, because the nodes may record each one.
+// Suggestions come from earlier responses. Typing never sends a request, because the nodes may audit every read.
 
 import { quotedName, quotedValue, unquoted } from "./query.js";
 import { $, element } from "./text.js";
@@ -8,29 +8,29 @@ import { shortLine } from "./widgets.js";
 
 const OFFERS = 10;
 const MAX_FIELDS = 5000;
-const MAX_VALUES = 50; // of a field
+const MAX_VALUES = 50; // per field
 const MAX_VALUE_CHARS = 100;
-const OWN_FIELDS = ["@author", "@id", "@stream", "@time", "@event_time"];
+const BUILTIN_FIELDS = ["@author", "@id", "@stream", "@time", "@event_time"];
 const FLAGS = ["@system", "@encrypted", "@unparsed", "@undated"];
-const TERM = /(?:"(?:[^"\\]|\\.)*"?|\\.|[^\s()"\\])+/gs; // its last quote may still be open
+const TERM = /(?:"(?:[^"\\]|\\.)*"?|\\.|[^\s()"\\])+/gs; // the last quote may be unclosed
 const PARTS = /^(?<minus>-?)(?<name>(?:\\.|[^\\":])*)(?::(?<value>.*))?$/s;
 const OPERATOR = /^(?:AND|OR|NOT|TO)$/;
-const LINE_BREAK = /[\r\n]/; // an input drops it
+const LINE_BREAK = /[\r\n]/; // <input> strips line breaks
 
 const box = $("query");
 const valuesByField = new Map();
-let offers = []; // each is { label, hint, text, start, end }: `text` replaces that part of the query
+let offers = []; // { label, hint, text, start, end }; `text` replaces the query from `start` to `end`
 let chosen = -1;
 
-for (const name of OWN_FIELDS) rememberField(name, []);
+for (const name of BUILTIN_FIELDS) rememberField(name, []);
 for (const name of FLAGS) rememberField(name, ["true", "false"]);
 box.addEventListener("input", () => show(offersAtCursor()));
 box.addEventListener("keydown", onKey);
 for (const name of ["blur", "click"]) box.addEventListener(name, () => show([]));
 addEventListener("hashchange", () => show([]));
-$("offers").addEventListener("mousedown", (event) => event.preventDefault()); // the box keeps the focus
+$("offers").addEventListener("mousedown", (event) => event.preventDefault()); // keep focus in the query box
 
-/** Offer this field and these values from now on. */
+/** Add a field and its values to future suggestions. */
 export function rememberField(name, values) {
   if (!name || LINE_BREAK.test(name)) return;
   if (!valuesByField.has(name) && valuesByField.size >= MAX_FIELDS) return;
@@ -46,7 +46,7 @@ function onKey(event) {
   if (event.isComposing) return;
   if (event.key === "ArrowDown" || event.key === "ArrowUp") {
     event.preventDefault();
-    if (!offers.length) show(offersAtCursor({ isAskedFor: true }));
+    if (!offers.length) show(offersAtCursor({ isExplicit: true }));
     const next = event.key === "ArrowDown" ? chosen + 1 : Math.max(chosen, 0) - 1;
     if (offers.length) choose((next + offers.length) % offers.length);
   } else if (["Enter", "Tab"].includes(event.key) && chosen >= 0) {
@@ -57,16 +57,16 @@ function onKey(event) {
   }
 }
 
-/** Return the offers for the term that ends at the cursor. Between terms, there are some only on request. */
-function offersAtCursor({ isAskedFor = false } = {}) {
+/** Return suggestions for the term ending at the cursor. Between terms, suggest only on explicit request. */
+function offersAtCursor({ isExplicit = false } = {}) {
   const end = box.selectionStart;
   const term = [...box.value.matchAll(TERM)].find((match) => match.index <= end && end <= endOf(match));
-  if (term ? endOf(term) !== end : !isAskedFor) return [];
+  if (term ? endOf(term) !== end : !isExplicit) return [];
   const parts = (term?.[0] ?? "").match(PARTS)?.groups;
   if (!parts || OPERATOR.test(parts.name)) return [];
   const name = unquoted(parts.name);
   if (parts.value === undefined) {
-    // A header is also a field without this prefix.
+    // Headers can also be queried without the @header. prefix.
     const names = [...valuesByField.keys()].filter((field) => name.startsWith("@") || !field.startsWith("@header."));
     return bestOf(names, name).map((field) => {
       const hint = [...valuesByField.get(field)].slice(0, 3).join(", ");
@@ -82,7 +82,7 @@ function endOf(match) {
   return match.index + match[0].length;
 }
 
-/** Return the texts that contain what is typed. Those that begin with it come first, and replicad's fields last. */
+/** Return the candidates that contain the typed text, with prefix matches first and built-in fields last. */
 function bestOf(texts, typed) {
   const place = (text) => text.toLowerCase().indexOf(typed.toLowerCase());
   const rank = (text) => Math.sign(place(text)) + (text.startsWith("@") ? 2 : 0);

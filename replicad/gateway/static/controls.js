@@ -1,4 +1,4 @@
-// The bar above the records: the query, the menus for time and streams, and the switch for live records.
+// The search toolbar: query box, time and stream menus, and live toggle.
 
 import { currentState, goTo, searchFor } from "./state.js";
 import { $, oneLine, setText } from "./text.js";
@@ -15,7 +15,7 @@ const PRESETS = new Map([
   ["365d", "Last 365 days"],
   ["", "All time"],
 ]);
-// A chosen value can have line breaks, which an input drops. It shows these symbols instead.
+// A selected value can contain line breaks, which <input> strips, so these symbols are displayed instead.
 const BREAK_SYMBOLS = [["\n", "␊"], ["\r", "␍"]];
 
 const menus = [...document.querySelectorAll(".menu")];
@@ -37,12 +37,12 @@ document.addEventListener("keydown", (event) => {
   }
 });
 
-/** Put a query into its box. */
+/** Fill in the query box. */
 export function showQuery(query) {
   $("query").value = BREAK_SYMBOLS.reduce((text, [character, symbol]) => text.replaceAll(character, symbol), query);
 }
 
-/** Show a state in all controls but the query's box, where the reader may be typing. */
+/** Update all controls from the state, except the query box, where the user may be typing. */
 export function showControls(state) {
   for (const name of ["since", "until"]) {
     const isBeingTyped = $("time-menu").open && $(name).value !== $(name).defaultValue;
@@ -80,7 +80,7 @@ function typedQuery() {
   return query.trim() ? query : "";
 }
 
-/** Search in the typed times. The URL gets them in UTC, so that a link means the same in each zone. */
+/** Search the entered time range. The URL stores UTC so that links do not depend on the time zone. */
 function submitRange() {
   const { zone } = currentState();
   const range = {};
@@ -88,8 +88,8 @@ function submitRange() {
     const text = $(name).value.trim();
     const ms = parseTime(text, zone);
     if (text && ms === null && ageMs(text) === null) {
-      const remedy = "Write 2027-01-31 12:00, or an age such as 2h or 7d.";
-      setText($("range-fault"), `“${oneLine(text)}” is not a time in ${zoneName(zone)}. ${remedy}`);
+      const remedy = "Enter a time such as 2027-01-31 12:00, or an age such as 2h or 7d.";
+      setText($("range-fault"), `“${oneLine(text)}” is not a valid time in ${zoneName(zone)}. ${remedy}`);
       $(name).focus();
       return;
     }
@@ -98,7 +98,7 @@ function submitRange() {
   submit(range);
 }
 
-/** Close the menus, except the one that has this element. */
+/** Close all menus except the one that contains `used`. */
 function closeMenus(used = null) {
   for (const menu of menus) {
     if (!menu.open || menu.contains(used)) continue;

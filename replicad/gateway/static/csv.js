@@ -1,4 +1,4 @@
-// Save all matches, not only the loaded ones, with the columns of the table. The gateway writes the cells.
+// Export all matches, not just the loaded rows, using the table's columns. The gateway formats the CSV.
 
 import { currentState } from "./state.js";
 import { currentColumns } from "./table.js";
@@ -7,12 +7,12 @@ import { $, countText, numberText, save, setText, visible } from "./text.js";
 const MAX_CHARS = 100 << 20; // the whole file is in memory
 const BYTE_ORDER_MARK = "\ufeff";
 
-let offered = null; // the question
+let offered = null; // the Question to export
 let downloading = null; // an AbortController
 
 $("csv").addEventListener("click", () => (downloading ? downloading.abort() : download(offered)));
 
-/** Let the button save the matches of this question; null disables it. */
+/** Set the search that the download button exports, or disable the button with null. */
 export function offerCsv(question) {
   offered = question;
   $("csv").disabled = !question;
@@ -22,7 +22,7 @@ export function offerCsv(question) {
 async function download(question) {
   downloading = new AbortController();
   const signal = question.signalWith(downloading.signal);
-  // An undated event has the time of its arrival. The table marks that, and so must the file.
+  // Undated events fall back to their arrival time. The table flags them, so the export must too.
   const times = currentState().clock === "event" ? ["@event_time", "@undated"] : ["@time"];
   const columns = ["@offset", ...times, ...currentColumns()];
   const parts = [];
@@ -35,14 +35,14 @@ async function download(question) {
       setText($("csv"), `Stop (${numberText(count)})`);
       const page = await question.csv({ field: columns, before }, signal);
       const lines = page.text.slice(page.text.indexOf("\n") + 1);
-      parts.push(parts.length ? lines : BYTE_ORDER_MARK + page.text); // reading has removed the mark
+      parts.push(parts.length ? lines : BYTE_ORDER_MARK + page.text); // decoding stripped the original mark
       before = page.next;
       chars += lines.length;
       count += lines.split("\n").length - 1;
     }
     let rest = "";
-    if (before !== null) rest = ", only the newest. For the others, choose shorter time ranges";
-    else if (count < (question.total ?? 0)) rest = ". The log has dropped the other matches since the search";
+    if (before !== null) rest = " (newest only). To export the rest, use shorter time ranges";
+    else if (count < (question.total ?? 0)) rest = ". Retention has deleted the other matches since the search";
     const name = rest ? "records-incomplete.csv" : "records.csv";
     save(name, parts);
     setText($("csv-state"), `Saved ${name} with ${countText(count, "record")}${rest}.`);

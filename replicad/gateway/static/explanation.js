@@ -1,30 +1,33 @@
-// How the node has understood a search, or why it has not. These texts can quote what writers have sent.
+// Show how the node interpreted a search, or why it failed. These messages can quote untrusted record content.
 
 import { goTo, searchFor } from "./state.js";
 import { $, element, oneLine, setText, visible } from "./text.js";
 import { button } from "./widgets.js";
 
-const CONTEXT_CHARS = 60; // of a query, on each side of its fault
+const CONTEXT_CHARS = 60; // query characters shown on each side of an error
 // For author=x the node suggests author:x, which would match a payload field that the sender controls.
 const METADATA_TERM = /(?:^|\s)(?:author|id)=/;
-const METADATA_TERM_REMEDY = ". For the record's own author or id, write @author: or @id:";
+const METADATA_TERM_REMEDY = ". To match the record's author or ID, use @author: or @id:";
 
-// A note on a field that the newest records lack (client/hints.py). Each answer may have checked more of them.
-const DOUBT = /^the field .*? (?:has no value|is compared as .*?) in the newest /;
-const OTHER_CLOCK = /^there are matches .* use the clock '(event|arrival)'$/;
+const hintsBySource = new Map();
 
-// The rows and the count each have a note on retention (gateway/search_results.py).
-const DROPPED = /^older records were dropped/;
+// These hints are based on the newest records only, so another page of results can refute them.
+const isTentative = ({ code }) => code === "unknown_field" || code === "wrong_type";
 
-const subjectOf = (note) => (note.match(DOUBT) ?? note.match(DROPPED))?.[0] ?? note;
-const notesBySource = new Map();
+/** Return a key that identifies a hint, ignoring details that vary between responses. */
+function subjectOf(hint) {
+  if (isTentative(hint)) return JSON.stringify([hint.code, hint.values.field, hint.values.type]);
+  return hint.code === "records_deleted" ? hint.code : hint.text;
+}
 
-/** Return a page's note on the date from which records are kept, if it has one. */
-export const droppedNote = (page) => page.explanation?.notes.find((note) => DROPPED.test(note));
+const distinct = (hints) => [...new Map(hints.map((hint) => [subjectOf(hint), hint])).values()];
 
-/** Remove the explanation and the fault of the search before. */
+/** Return the text of a page's hint about deleted records, if any. */
+export const retentionText = (page) => page.explanation?.hints.find(({ code }) => code === "records_deleted")?.text;
+
+/** Clear the previous search's explanation and errors. */
 export function clearExplanation() {
-  notesBySource.clear();
+  hintsBySource.clear();
   $("notes").replaceChildren();
   setText($("failure"), "");
   showScope("");
@@ -33,46 +36,48 @@ export function clearExplanation() {
   $("query").ariaInvalid = null;
 }
 
-/** Show the canonical query of an answer. */
-export function showUnderstood(query) {
+/** Show the canonical form of the query. */
+export function showCanonicalQuery(query) {
   setText($("canonical"), oneLine(query));
   $("explanation").hidden = !query;
 }
 
-/** Say to which streams the shown records and counts are limited; see streamsOf() in api.js. */
+/** Show which streams the records and counts cover; see streamsOf() in api.js. */
 export function showScope(streams) {
   const noun = /[,*]/.test(streams) ? "streams" : "stream";
   const names = oneLine(streams.replaceAll(",", ", "));
-  setText($("scope"), streams && `Only records of the ${noun} ${names} are shown and counted.`);
+  setText($("scope"), streams && `Only records in ${noun} ${names} are shown and counted.`);
 }
 
-/** Join the notes of two pages. A doubt on a field stays only if both have it: the other page may show the field. */
-export function joinedNotes(earlier, later) {
+/** Merge the hints of two pages. A tentative hint is kept only if both pages report it. */
+export function mergeHints(earlier, later) {
   const subjects = new Set(later.map(subjectOf));
-  const kept = earlier.filter((note) => !DOUBT.test(note) || subjects.has(subjectOf(note)));
-  return [...new Set([...kept, ...later.filter((note) => !DOUBT.test(note))])];
+  const hasUncoded = later.some(({ code }) => !code); // a 0.5 node sends wrong_type without its code
+  const mayBeRepeated = (hint) => subjects.has(subjectOf(hint)) || (hasUncoded && hint.code === "wrong_type");
+  const kept = earlier.filter((hint) => !isTentative(hint) || mayBeRepeated(hint));
+  return distinct([...kept, ...later.filter((hint) => !isTentative(hint))]);
 }
 
-/** Replace the notes of one source, such as "rows" or "chart". A note of several sources is shown once. */
-export function showNotes(source, notes) {
-  notesBySource.set(source, notes);
-  const different = new Map([...notesBySource.values()].flat().map((note) => [subjectOf(note), note]));
-  const texts = [...different.values()].map(oneLine);
+/** Replace the hints from one source, such as "rows" or "chart". A hint reported by several sources is shown once. */
+export function showHints(source, hints) {
+  hintsBySource.set(source, hints);
+  const all = distinct([...hintsBySource.values()].flat());
+  const texts = all.map(({ text }) => oneLine(text));
   const shown = [...$("notes").children].map((item) => item.firstChild.textContent);
-  if (texts.join("\n") !== shown.join("\n")) $("notes").replaceChildren(...texts.map(noteItem));
+  if (texts.join("\n") !== shown.join("\n")) $("notes").replaceChildren(...all.map(hintItem));
 }
 
-function noteItem(note) {
-  const item = element("li", "", note);
-  const clock = note.match(OTHER_CLOCK)?.[1];
+function hintItem({ code, text, values }) {
+  const item = element("li", "", oneLine(text));
+  const clock = code === "other_clock" && values.clock;
   if (clock) item.append(" ", button("link", () => searchFor({ clock }), "Switch the clock"));
   return item;
 }
 
-/** Show why the records for this query and these streams could not be read. */
+/** Show why a search failed. */
 export function showFailure(error, { q, stream }) {
   if (error.status === 403 && !q && !stream) {
-    // Nothing but its role can keep a token from reading its own streams.
+    // With no query or stream filter, a 403 can only mean that the token does not have the required role.
     $("reading").hidden = true;
     $("no-records").hidden = false;
     goTo({ tab: "cluster" }, { replace: true });
@@ -84,9 +89,9 @@ export function showFailure(error, { q, stream }) {
   }
 }
 
-/** Show why a query is invalid, mark the place, and select it in the box. */
+/** Show a query error, highlight its position and select it in the query box. */
 function showFault(query, { message, position }) {
-  const characters = [...query]; // the position counts code points, and a string counts units of UTF-16
+  const characters = [...query]; // `position` counts code points, whereas strings are indexed by UTF-16 unit
   const index = position - 1;
   const part = (start, end) => characters.slice(Math.max(0, start), end).join("");
   setText($("fault-text"), oneLine(message) + (METADATA_TERM.test(query) ? METADATA_TERM_REMEDY : ""));
@@ -99,7 +104,7 @@ function showFault(query, { message, position }) {
   );
   $("query-fault").hidden = false;
   const box = $("query");
-  if (box.value !== query) return; // the reader is typing already
+  if (box.value !== query) return; // the user has already edited the query
   const cursor = part(0, index).length;
   box.ariaInvalid = true;
   box.focus();

@@ -1,9 +1,9 @@
-// The list of fields. An open one shows its most frequent or its rarest values among all matches.
+// The field sidebar. Expanding a field shows its most or least frequent values across all matches.
 //
 // Names and values are untrusted.
 
 import { rememberField } from "./completion.js";
-import { showNotes } from "./explanation.js";
+import { showHints } from "./explanation.js";
 import { filterButtons, narrowed, quotedName } from "./query.js";
 import { SUMMARY, isOwnField } from "./sources.js";
 import { currentState, goTo, toggled } from "./state.js";
@@ -12,14 +12,14 @@ import { $, countText, element, numberText, setText, visible } from "./text.js";
 import { button, keepingFocus, remark, shortLine } from "./widgets.js";
 
 const VALUES = 10;
-const SAMPLE = 500; // the fields of this many of the newest matches are listed, and those of the rows
+const SAMPLE = 500; // recent matches to sample for field names, in addition to the loaded rows
 const MAX_LISTED = 200; // a longer list makes the page slow
 const ALWAYS_LISTED = ["@author", "@stream"];
 
 let question = null;
 let sampled = [];
-let limitation = ""; // why the matches may have fields that are not listed
-let drawn = ""; // what the list shows; drawing it again would drop a click that has begun
+let limitation = ""; // explains why the list may be incomplete
+let drawn = ""; // last rendered content; a needless redraw would cancel a click in progress
 const panels = new Map(); // for each open field: { element, isRare, counting }
 
 $("skip-fields").addEventListener("click", () => ($("rows").querySelector("button") ?? $("scroller")).focus());
@@ -32,7 +32,7 @@ $("fields-toggle").addEventListener("click", () => {
   $("fields-toggle").ariaExpanded = $("fields").classList.toggle("is-expanded");
 });
 
-/** Count the values for this question from now on; null removes the numbers of the one before. */
+/** Set the search whose values are counted, or clear the previous counts with null. */
 export function setFieldsQuestion(newQuestion) {
   question = newQuestion;
   limitation = "";
@@ -40,24 +40,24 @@ export function setFieldsQuestion(newQuestion) {
   showFields();
 }
 
-/** List the fields of the matches, after their first rows. Without a match, the old list stays for the next attempt. */
+/** Load the field list after the first rows arrive. If nothing matched, keep the old list for the next search. */
 export async function listFields({ hasMore }) {
   if (!tableEntries().length) return;
   const { signal } = question;
   try {
-    const fields = hasMore ? await question.fields(SAMPLE) : []; // otherwise the rows have them all
+    const fields = hasMore ? await question.fields(SAMPLE) : []; // otherwise all matches are already loaded
     sampled = fields.map((field) => field.name);
     for (const name of sampled) rememberField(name, []);
-    if (hasMore) limitation = `These are the fields of the newest ${SAMPLE} matches. For another, search for NAME:*`;
+    if (hasMore) limitation = `Showing fields from the newest ${SAMPLE} matches. To find others, search for NAME:*`;
   } catch (error) {
     if (signal.aborted) return;
     sampled = [];
-    limitation = `Only the fields of the rows are listed: ${visible(error.message)}.`;
+    limitation = `Showing only fields from the loaded rows: ${visible(error.message)}.`;
   }
   showFields();
 }
 
-/** Follow the state and the table. */
+/** Update the sidebar from the state and the table. */
 export function showFields() {
   const state = currentState();
   updatePanels(state);
@@ -67,7 +67,7 @@ export function showFields() {
   const others = knownFields(state).filter((name) => !columns.includes(name) && isWanted(name));
   const listed = others.filter((name, index) => index < MAX_LISTED || state.by.includes(name));
   const unlisted = others.length - listed.length;
-  setText($("fields-state"), unlisted ? `${countText(unlisted, "more field")}: type a part of the name.` : limitation);
+  setText($("fields-state"), unlisted ? `${countText(unlisted, "more field")}: type to filter by name.` : limitation);
   $("reset-columns").hidden = !state.column.length;
   const content = JSON.stringify([columns, listed, state.by]);
   if (content === drawn) return;
@@ -110,7 +110,7 @@ function updatePanels({ by, rare }) {
 function closePanel(name) {
   panels.get(name).counting.abort();
   panels.delete(name);
-  showNotes(`values of ${name}`, []);
+  showHints(`values of ${name}`, []);
   drawn = "";
 }
 
@@ -126,42 +126,42 @@ async function openPanel(name, isRare) {
   drawn = "";
   const signal = question.signalWith(counting.signal);
   try {
-    // One of the rows can be that of the records without a value.
-    const answer = await question.count({ by: name, [isRare ? "rarest" : "top"]: VALUES + 1 }, signal);
-    const rows = answer.rows.filter((row) => row.values[0] !== null).slice(0, VALUES);
-    const distinct = answer.distinct - (answer.missing ? 1 : 0);
+    // Request one extra row, because one may represent records without a value.
+    const response = await question.count({ by: name, [isRare ? "rarest" : "top"]: VALUES + 1 }, signal);
+    const rows = response.rows.filter((row) => row.values[0] !== null).slice(0, VALUES);
+    const distinct = response.distinct - (response.missing ? 1 : 0);
     const end = isRare ? "Rarest" : "Top";
     setText(state, (rows.length < distinct ? `${end} ${VALUES} of ` : "") + countText(distinct, "value"));
     for (const { values: [value], count } of rows) {
       const label = value ? shortLine(value) : remark("empty");
-      list.append(valueItem(label, count, answer.total, filterButtons(name, value, coversSystem(answer))));
+      list.append(valueItem(label, count, response.total, filterButtons(name, value, coversSystem(response))));
     }
     rememberField(name, rows.map((row) => row.values[0]));
-    showNotes(`values of ${name}`, answer.explanation.notes);
-    if (answer.missing) await listMissing(list, name, answer, signal);
+    showHints(`values of ${name}`, response.explanation.hints);
+    if (response.missing) await listMissing(list, name, response, signal);
   } catch (error) {
     if (!signal.aborted) setText(state, `Not counted: ${visible(error.message)}.`);
   }
 }
 
 /**
- * List the records without a value. They lack the field or have an object in it, and a query can find only the former.
- * So the buttons come after a second count, which tells the two apart.
+ * Show the count of records without a value. In these, the field is either absent or an object, and a query can match
+ * only the former. Filter buttons are therefore added only after a second count has separated the two cases.
  */
-async function listMissing(list, name, answer, signal) {
-  const { missing, total } = answer;
+async function listMissing(list, name, response, signal) {
+  const { missing, total } = response;
   const both = valueItem(remark("no value"), missing, total);
   list.append(both);
   const q = narrowed(currentState().q, `NOT ${quotedName(name)}:*`);
   const absent = await question.count({ q }, signal).catch(() => null);
   if (!absent) return;
-  const buttons = filterButtons(name, null, coversSystem(answer));
+  const buttons = filterButtons(name, null, coversSystem(response));
   if (absent.total) list.append(valueItem(remark("absent"), absent.total, total, buttons));
   if (absent.total < missing) list.append(valueItem(remark("an object"), missing - absent.total, total));
   both.remove();
 }
 
-/** Return whether an answer covers replicad's own records. A query can ask for them, as @stream:replicad does. */
+/** Return whether a response includes system records, which a query such as @stream:replicad can select. */
 function coversSystem({ explanation }) {
   return !explanation.query.includes("@system:false");
 }
@@ -169,7 +169,7 @@ function coversSystem({ explanation }) {
 function valueItem(content, count, total, buttons = []) {
   const label = element("bdi", "value", content);
   const share = element("span", "share", label, " ", element("span", "", numberText(count)));
-  share.title = `${label.textContent}: ${((100 * count) / total).toPrecision(3)} % of the matches`;
+  share.title = `${label.textContent}: ${((100 * count) / total).toPrecision(3)}% of matches`;
   share.style.setProperty("--part", count / total);
   return element("li", "", share, ...buttons);
 }

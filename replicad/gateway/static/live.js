@@ -1,11 +1,11 @@
-// The latest matches, as they arrive. This view has no counts: they would be out of date at once.
+// The live view shows new matches as they arrive. It omits counts, which would be stale immediately.
 //
-// A tail has all matches, which may be far more than anybody can read. So it ends when it exceeds a budget. After the
-// next status, a search finds the latest matches, and a new tail begins at the end of the log. This bounds the work of
-// both the browser and the gateway.
+// An event stream delivers every match, possibly far more than anyone can read, so it is closed when it exceeds a
+// budget. After the next status poll, a search fetches the latest matches and a new stream starts at the end of the
+// log. This bounds the load on both the browser and the gateway.
 
 import { parse, tail } from "./api.js";
-import { showFailure, showNotes, showScope } from "./explanation.js";
+import { showFailure, showHints, showScope } from "./explanation.js";
 import { marksOf } from "./marks.js";
 import { Question } from "./question.js";
 import { goTo } from "./state.js";
@@ -13,15 +13,15 @@ import { addRecords, setMarks } from "./table.js";
 import { $, setText, visible } from "./text.js";
 
 const ROWS = 25;
-const BUDGET_RECORDS = 200; // between two statuses, which are a second apart
-const BUDGET_CHARS = 4 << 20; // of JSON, in the same time
+const BUDGET_RECORDS = 200; // per status poll interval (one second)
+const BUDGET_CHARS = 4 << 20; // JSON characters per status poll interval
 const DRAW_MS = 200;
 
 let view = null; // null while another view is shown
 
 $("pause").addEventListener("click", () => view.togglePause());
 
-/** Show the live matches of a state, until the signal ends that. */
+/** Show live matches until the signal is aborted. */
 export function showLive(state, signal) {
   view = new LiveView(state, signal);
   const timer = setInterval(() => view.draw(), DRAW_MS);
@@ -33,24 +33,24 @@ export function showLive(state, signal) {
   view.renew(0n);
 }
 
-/** Renew the budget, and open a tail if there is none. `begin` is the oldest offset that the log keeps. */
+/** Reset the budget and open an event stream if none is open. `begin` is the log's start offset. */
 export const followLog = (begin) => view?.renew(begin);
 
-/** Close the tail, and show why. */
+/** Close the event stream and display the reason. */
 export const stopFollowing = (why) => view?.stop(why);
 
 class LiveView {
   #state;
   #signal;
-  #streams = null; // to which the table is limited
-  #next = 0n; // the offset from which on no record was read
+  #streams = null; // the streams that the table covers
+  #next = 0n; // first unread offset
   #waiting = []; // records that are not in the table yet, newest first
-  #hasGap = false; // there may be matches between these and the table
+  #hasGap = false; // matches may have been skipped between #waiting and the table
   #spent = { records: 0, chars: 0 };
-  #following = null; // the AbortController of the open tail
+  #following = null; // AbortController for the open event stream
   #problem = "Connecting…";
   #isPaused = false;
-  #isRefused = false; // the nodes may record each refusal, so the page does not ask again
+  #isRejected = false; // rejected requests are not retried, because the nodes may audit each denial
 
   constructor(state, signal) {
     this.#state = state;
@@ -64,15 +64,15 @@ class LiveView {
 
   renew(begin) {
     this.#spent = { records: 0, chars: 0 };
-    // A hidden tab closes its tail: a browser has only six connections to one host.
+    // Close the stream while the tab is hidden, since browsers allow only six connections per host.
     if (document.hidden || $("records").hidden) this.stop("Connecting…");
-    else if (!this.#following && !this.#isRefused) this.#follow(begin);
+    else if (!this.#following && !this.#isRejected) this.#follow(begin);
   }
 
   stop(why) {
     this.#following?.abort();
     this.#following = null;
-    if (!this.#isRefused) this.#problem = why;
+    if (!this.#isRejected) this.#problem = why;
     this.draw();
   }
 
@@ -83,8 +83,8 @@ class LiveView {
       this.#waiting = [];
       this.#hasGap = false;
     }
-    const why = this.#isPaused ? "Paused" : "Held while you are in the list";
-    const held = this.#waiting.length ? `${why}: there are new records` : why;
+    const why = this.#isPaused ? "Paused" : "On hold while you browse the list";
+    const held = this.#waiting.length ? `${why}: new records available` : why;
     setText($("live-state"), this.#problem || (isHeld ? held : "Live, newest first"));
     $("live-state").classList.toggle("is-live", !this.#problem && !isHeld);
     setText($("pause"), this.#isPaused ? "Resume" : "Pause");
@@ -99,14 +99,14 @@ class LiveView {
       await this.#readTail(question);
     } catch (error) {
       if (question.signal.aborted) return;
-      this.#isRefused = error.isRefusal;
-      this.#problem = error.isRefusal ? "Not live" : `Not live: ${visible(error.message)}`;
-      if (error.isRefusal) showFailure(error, this.#state);
+      this.#isRejected = error.isRejection;
+      this.#problem = error.isRejection ? "Not live" : `Not live: ${visible(error.message)}`;
+      if (error.isRejection) showFailure(error, this.#state);
     }
     if (this.#following === controller) this.#following = null;
   }
 
-  /** Find the latest matches that were not read yet. */
+  /** Fetch the most recent unread matches. */
   async #catchUp(question, begin) {
     const from = this.#next > begin ? this.#next : null;
     const records = [];
@@ -119,7 +119,7 @@ class LiveView {
     }
     this.#checkStreams(question.streams);
     setMarks(marksOf(page.explanation.query));
-    showNotes("rows", page.explanation.notes);
+    showHints("rows", page.explanation.hints);
     if (page.has_more) {
       this.#waiting = [];
       this.#hasGap = true;
@@ -146,7 +146,7 @@ class LiveView {
     this.#waiting = [...records, ...this.#waiting].slice(0, ROWS);
   }
 
-  /** If the streams of the token have changed, begin a new view, and throw. */
+  /** Restart the view and throw if the token's streams have changed. */
   #checkStreams(streams) {
     this.#streams ??= streams;
     if (streams !== this.#streams) goTo({}, { isNewSearch: true });
@@ -155,7 +155,7 @@ class LiveView {
   }
 }
 
-/** Return whether somebody is reading the rows: they have the focus, the mouse or a selection, or one is open. */
+/** Return whether the user is interacting with the rows through focus, hover, a selection or an open record. */
 function isTableInUse() {
   const body = $("rows");
   const selection = getSelection();

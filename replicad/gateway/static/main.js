@@ -1,4 +1,4 @@
-// Sign in and out, and ask for the status once a second. To learn how the page works, read state.js and records.js.
+// Sign-in, sign-out and status polling. For an overview of the web UI, start with state.js and records.js.
 
 import { get, hasToken, setToken } from "./api.js";
 import { beginOf, showNoStatus, showStatus } from "./cluster.js";
@@ -10,68 +10,70 @@ import { showTab } from "./tabs.js";
 import { $, setText } from "./text.js";
 
 const POLL_MS = 1000;
-const STALE_MS = 5000; // if a request for the status takes longer, the page marks the last status as stale
-const STATUS_MS = 15_000; // the refusal of a wrong token may be delayed by 10 s
-const REFUSALS = {
-  401: "The cluster does not accept this token. Check that it is complete, and not expired or revoked.",
-  403: "This token may not see the status. Use one with the role monitor, reader or admin.",
+const STALE_MS = 5000; // the last status is marked stale if a poll takes longer than this
+const STATUS_MS = 15_000; // rejecting an invalid token can take 10 s
+const SIGN_IN_ERRORS = {
+  401: "The cluster rejected this token. Check that it is complete and has not expired or been revoked.",
+  403: "This token cannot view the status. Use a token with the monitor, reader or admin role.",
 };
 const OTHER_LOG =
-  "The log was restored or replaced while this page was open. Records that you saw before may be missing now.";
+  "The log was restored or replaced while this page was open. Records that you saw earlier may no longer exist.";
 
 let isSignedIn = false;
 let logId = null;
-let answeredMs = 0;
-let hasProblem = false; // the page shows why there is no status
+let respondedMs = 0;
+let hasProblem = false; // a status error is being displayed
 
 $("sign-in").addEventListener("submit", (event) => {
   event.preventDefault();
   const token = $("token").value.trim();
-  if (hasToken()) return; // the last one is still being checked
-  if (!/^[!-~]{1,4096}$/.test(token)) return setText($("refusal"), "A token has only ASCII characters, and no spaces.");
+  if (hasToken()) return; // the previous token is still being verified
+  if (!/^[!-~]{1,4096}$/.test(token)) return setText($("refusal"), "A token must be ASCII text without spaces.");
   setText($("refusal"), "");
   setText($("submit"), "Checking…");
   setToken(token);
   watch();
 });
 $("sign-out").addEventListener("click", () => signOut(""));
-// A browser slows the timers of a hidden tab down, or stops them.
+// Browsers throttle or suspend timers in hidden tabs.
 document.addEventListener("visibilitychange", () => {
-  if (isSignedIn && Date.now() - answeredMs > STALE_MS) showWaiting();
+  if (isSignedIn && Date.now() - respondedMs > STALE_MS) showWaiting();
 });
 
 $("loading").remove();
 if (hasToken()) watch();
-else askForToken(REFUSALS[history.state?.refused] ?? "");
+else promptForToken(SIGN_IN_ERRORS[history.state?.refused] ?? "");
 history.replaceState(null, "");
 
-/** Show the status, until the token is refused or forgotten. */
+/** Poll and display the status until the token is rejected or cleared. */
 async function watch() {
   while (hasToken()) {
     const stale = setTimeout(showWaiting, STALE_MS);
-    const answer = await get("v1/status", {}, AbortSignal.timeout(STATUS_MS)).catch((problem) => problem);
+    const response = await get("v1/status", {}, AbortSignal.timeout(STATUS_MS)).catch((problem) => problem);
     clearTimeout(stale);
-    answeredMs = Date.now();
-    if (answer.status in REFUSALS) return isSignedIn ? signOut(answer.status) : askForToken(REFUSALS[answer.status]);
-    hasProblem = answer instanceof Error;
+    respondedMs = Date.now();
+    if (response.status in SIGN_IN_ERRORS) {
+      return isSignedIn ? signOut(response.status) : promptForToken(SIGN_IN_ERRORS[response.status]);
+    }
+    hasProblem = response instanceof Error;
     if (hasProblem) {
-      showProblem(answer);
+      showProblem(response);
     } else {
-      showStatus(answer);
-      noteLog(answer.log_id);
-      followLog(beginOf(answer.nodes));
+      showStatus(response);
+      trackLogId(response.log_id);
+      followLog(beginOf(response.nodes));
     }
     showBoard();
     await new Promise((resolve) => setTimeout(resolve, POLL_MS));
   }
 }
 
-/** Search again if the cluster has another log, as after a restore: offsets then mean other records. */
-function noteLog(id) {
+/** Rerun the search if the log ID changes, as after a restore, because offsets may now refer to other records. */
+function trackLogId(id) {
   if (!id) return;
   if (logId && id !== logId) {
     forgetLog();
-    setText($("other-log"), OTHER_LOG); // it stays until the page is loaded again
+    setText($("other-log"), OTHER_LOG); // remains until the page is reloaded
     goTo({ record: "", around: "" }, { replace: true, isNewSearch: true });
   }
   logId = id;
@@ -86,16 +88,16 @@ function showWaiting() {
 
 function showProblem({ status, message }) {
   if (status === 503) {
-    const reason = message.replace(/^no node answers: /, "");
-    const remedy = "check that the nodes run, and that the gateway can reach them";
-    showNoStatus("critical", "No node answers the gateway", reason, remedy);
+    const reason = message.replace(/^no node is responding: /, "");
+    const remedy = "check that the nodes are running and reachable from the gateway";
+    showNoStatus("critical", "No node is responding to the gateway", reason, remedy);
   } else if (status) {
     showNoStatus("unknown", "The gateway reports an error", message);
   } else {
-    const remedy = "check your network, and that replicad-gateway runs";
+    const remedy = "check your network connection and that replicad-gateway is running";
     showNoStatus("unknown", "No connection to the gateway", "the state of the cluster is unknown", remedy);
   }
-  stopFollowing(`Not live: ${status === 503 ? "no node answers" : "there is no status"}`);
+  stopFollowing(`Not live: ${status === 503 ? "no node is responding" : "status unavailable"}`);
 }
 
 function showBoard() {
@@ -112,7 +114,7 @@ function showBoard() {
   });
 }
 
-function askForToken(refusal) {
+function promptForToken(refusal) {
   setToken(null);
   $("sign-in").hidden = false;
   setText($("refusal"), refusal);
@@ -121,10 +123,10 @@ function askForToken(refusal) {
   $("token").select();
 }
 
-/** Forget the token. Loading the page again also forgets all that was read with it. */
+/** Clear the token and reload the page to discard everything that was read with it. */
 function signOut(refused) {
   setToken(null);
   $("board").hidden = true;
-  history.replaceState({ refused }, "", refused ? null : location.pathname); // the next person must not see the search
+  history.replaceState({ refused }, "", refused ? null : location.pathname); // hide the search from the next user
   location.reload();
 }

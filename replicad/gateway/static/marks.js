@@ -1,4 +1,4 @@
-// What to mark in the results. The marks only help the eye: the node decides which records match.
+// Search term highlighting. This is purely visual; the node decides which records match.
 
 import { tokensOf, unquoted } from "./query.js";
 import { isOwnField } from "./sources.js";
@@ -11,13 +11,13 @@ const WORD_START = String.raw`(?:(?<=^|\\[nrt]|\[[\d;]*m|[^\p{L}\p{N}])|${AT_UNS
 const WORD_END = String.raw`(?:(?![\p{L}\p{N}])|${AT_UNSPACED})`;
 const TERM = /^(?:(?<field>(?:\\.|[^\\":])+):)?(?<value>.*)$/s;
 const MAX_TERMS = 16; // a larger pattern makes the page slow
-const MAX_WORDS = 32; // of a term
+const MAX_WORDS = 32; // per term
 const RANGE = /^[<>[]/;
 
-/** Return the terms of a canonical query that are not negated, as { field, value }, with their quotes. */
+/** Return a canonical query's non-negated terms as { field, value }, with quotes preserved. */
 function wantedTerms(query) {
   const terms = [];
-  const negated = [false]; // for each open parenthesis. In this form, NOT applies until the next one closes.
+  const negated = [false]; // one per open parenthesis; in canonical form, NOT extends to the closing parenthesis
   for (const token of tokensOf(query)) {
     if (token === "(") negated.push(negated.at(-1));
     else if (token === ")") negated.pop();
@@ -27,7 +27,7 @@ function wantedTerms(query) {
   return terms;
 }
 
-/** Return the pattern for the words of a term; "" if there is nothing to mark. */
+/** Return a pattern that matches a term's words, or "" if there is nothing to highlight. */
 function patternOf({ value }) {
   const words = value.match(WORD)?.slice(0, MAX_WORDS);
   if (!words || RANGE.test(value)) return "";
@@ -41,7 +41,7 @@ function patternOfAll(terms) {
   return pattern ? new RegExp(pattern, "giu") : null;
 }
 
-/** Return the marks for a canonical query. A word is marked everywhere, and a value only in its field. */
+/** Build the highlighter for a canonical query. Words match anywhere, and field values only in their field. */
 export function marksOf(query) {
   const terms = wantedTerms(query);
   const fieldOf = (term) => term.field && unquoted(term.field).replace(/^@header\./, "");
@@ -52,11 +52,11 @@ export function marksOf(query) {
     byField.set(name, patternOfAll([...terms.filter((term) => fieldOf(term) === name), ...words]));
   }
   return {
-    /** Return the pattern for the values of a field, or without one for a payload; null if nothing is marked. */
+    /** Return the pattern for a field, or for the payload if no name is passed. null means no highlighting. */
     patternFor(name = "") {
       return isOwnField(name) ? null : (byField.get(name) ?? ofWords);
     },
-    /** Return whether the query names this field, or one of its words is in the field's text. */
+    /** Return whether the query references this field or a search word occurs in its text. */
     isIn: (name, text) => byField.has(name) || (ofWords !== null && text.search(ofWords) >= 0),
   };
 }

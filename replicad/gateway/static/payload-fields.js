@@ -1,11 +1,12 @@
-// Find the fields of a payload, so that a proof also covers the fields that the gateway has sent with it.
+// Extract fields from a payload, so that verification also covers the fields reported by the gateway.
 //
-// For each field that replicad/query/event.py finds, this must find the same values in the same order. It may find more
-// fields only in a payload that is @unparsed. tests/integration/web_ui/test_proof_in_browser.py compares the two.
+// For every field that replicad/query/event.py extracts, this module must produce the same values in the same order. It
+// may find additional fields only in @unparsed payloads. tests/integration/web_ui/test_proof_in_browser.py compares the
+// two implementations.
 
-// event.py has the reasons for these.
+// See event.py for the rationale behind these constants.
 const MAX_JSON_BYTES = 1 << 20;
-const MAX_NAME_UNITS = 2 * 256; // a character has up to two units of UTF-16
+const MAX_NAME_UNITS = 2 * 256; // up to two UTF-16 code units per character
 const WIDE_OBJECT_KEYS = 128;
 const BEFORE_OBJECT = /^(?:[ \t-\r\x1e]+(?![ \t-\r\x1e])|\ufeff|@cee:){0,8}(?=\{)/;
 const JOURNAL_BYTES = /"([A-Z0-9_]+)": ?\[\s*[0-9]/g;
@@ -16,7 +17,7 @@ const TOKEN = /[\s,:]*("[^"\\]*(?:\\.[^"\\]*)*"|[[\]{}]|[\w.+-]+)/gy;
 
 const decoded = (bytes) => new TextDecoder("utf-8", { ignoreBOM: true }).decode(bytes);
 
-/** Return a Map from the names of the fields in these bytes to the Sets of their values. */
+/** Return a Map from each field name in the payload to a Set of its values. */
 export function payloadFields(payload) {
   const text = payload.length > MAX_JSON_BYTES ? "" : decoded(payload);
   const before = BEFORE_OBJECT.exec(text);
@@ -25,11 +26,11 @@ export function payloadFields(payload) {
     const { members } = parseJson(text.slice(before[0].length));
     return fieldsOf(text.includes('"__CURSOR":') ? withJournalTexts(members, text) : members);
   } catch {
-    return new Map(); // it is no JSON, or too deep
+    return new Map(); // invalid or too deeply nested JSON
   }
 }
 
-/** Parse JSON. Unlike in JSON.parse(), numbers stay as they are written, and `members` has each pair of an object. */
+/** Parse JSON. Unlike JSON.parse(), this keeps numbers as strings and preserves duplicate keys in `members`. */
 function parseJson(text) {
   const tokens = text.matchAll(TOKEN);
   function next() {
@@ -51,13 +52,13 @@ function parseJson(text) {
   return parseValue(next());
 }
 
-/** Parse a string of JSON, in which a logger may have left control characters unescaped. */
+/** Parse a JSON string, tolerating control characters that a logger left unescaped. */
 function parseString(token) {
   const escaped = token.replace(/[\0-\x1f]/g, (control) => JSON.stringify(control).slice(1, -1));
   return JSON.parse(escaped).toWellFormed();
 }
 
-/** Return the members with a text in place of each array of bytes that journalctl has written. */
+/** Return the members with journalctl's byte arrays decoded to strings. */
 function withJournalTexts(members, json) {
   const binaryKeys = new Set(Array.from(json.matchAll(JOURNAL_BYTES), (match) => match[1]));
   return members.map(([key, value]) => {
@@ -69,7 +70,7 @@ function withJournalTexts(members, json) {
 
 function fieldsOf(topMembers) {
   const fields = new Map();
-  const waiting = [["", topMembers]]; // wide objects join this list, and so come last
+  const waiting = [["", topMembers]]; // wide objects are queued here and processed last
   function addMembers(prefix, members) {
     for (const [key, value] of members) add(prefix + key, value);
   }

@@ -1,21 +1,21 @@
-// Make the text of a payload readable. Everything in it is untrusted.
+// Format payloads for display. All payload content is untrusted.
 
 import { element, visible } from "./text.js";
 
 const PREVIEW_CHARS = 240;
-const LEAD_CHARS = 40; // of a preview, before a match that would be out of sight
-const JSON_CHARS = 256 << 10; // a longer payload is shown as it is
+const LEAD_CHARS = 40; // context shown before a match that would otherwise be out of view
+const JSON_CHARS = 256 << 10; // longer payloads are not pretty-printed
 const MAX_INDENT = 16;
 const MAX_MARKS = 500;
 const TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|[[{]\s*[\]}]|[[\]{},:]|[^\s"[\]{},:]+/g;
 
-/** Return what the payload of a record is: "encrypted", "binary" or "text". */
+/** Classify a record's payload as "encrypted", "binary" or "text". */
 export function kindOf(record) {
   if (record.encrypted) return "encrypted";
   return record.text === undefined ? "binary" : "text";
 }
 
-/** Return the tokens of a JSON object or array; null for any other text. Unlike JSON.parse, this rounds no number. */
+/** Tokenize a JSON object or array, or return null for other input. Unlike JSON.parse(), never rounds numbers. */
 function tokensOf(text) {
   if (text.length > JSON_CHARS || !/^\s*[[{]/.test(text)) return null;
   try {
@@ -26,7 +26,7 @@ function tokensOf(text) {
   }
 }
 
-/** Return JSON with a line for each value; null for any other text. */
+/** Pretty-print JSON with one value per line, or return null for other input. */
 export function indented(text) {
   let depth = 0;
   const line = () => `\n${"  ".repeat(Math.min(depth, MAX_INDENT))}`;
@@ -42,7 +42,7 @@ export function indented(text) {
   return tokensOf(text)?.map(spaced).join("") ?? null;
 }
 
-/** Return texts and elements that show a text, with the matches of `words` marked. */
+/** Render `text` as strings and elements, highlighting matches of `words`. */
 export function marked(text, words) {
   const parts = [];
   let at = 0;
@@ -54,7 +54,7 @@ export function marked(text, words) {
   return [...parts, visible(text.slice(at))];
 }
 
-/** The same for the beginning of a text, or for the part with its first match. */
+/** Like marked(), but render only an excerpt from the start or around the first match. */
 export function excerpt(text, words) {
   const first = words ? text.search(words) : -1;
   const start = first > 2 * LEAD_CHARS ? first - LEAD_CHARS : 0;

@@ -1,37 +1,37 @@
-// Policies: the keys that a verifier trusts, and how many cosignatures it requires. There are four kinds of lines:
+// A policy lists the keys that a verifier trusts and the cosignatures that it requires. There are four line types:
 //
-//   log KEY                  a key that may sign checkpoints in the name of the log
-//   witness NAME KEY         a key that may cosign; the witness is met if it has
-//   group NAME K NAME...     is met if K of these witnesses or groups are; K may be "any" or "all"
-//   quorum NAME              the witness or group that must be met, or "none"
+//   log KEY                  a key that may sign checkpoints on behalf of the log
+//   witness NAME KEY         a key that may cosign; satisfied by a valid cosignature
+//   group NAME K NAME...     satisfied if K of the listed witnesses or groups are; K may be "any" or "all"
+//   quorum NAME              the witness or group that must be satisfied, or "none"
 //
-// This must accept exactly what replicad/log/policy.py accepts. Sources: C2SP tlog-policy and tlog-cosignature.
+// Must accept exactly the same input as replicad/log/policy.py. See C2SP tlog-policy and tlog-cosignature.
 
 import { areEqual, fromBase64, hasByteOrderMark, isSigned, sha256, toBigInt, toHex, toUtf8 } from "./bytes.js";
-import { KEY_ID_BYTES, MAX_TEXT_BYTES, OTHER_ENCODING, Refusal, splitOnce } from "./checkpoint.js";
+import { KEY_ID_BYTES, MAX_TEXT_BYTES, OTHER_ENCODING, VerificationError, splitOnce } from "./checkpoint.js";
 
 export const MAX_TIME_S = 253_402_300_799n; // the end of the year 9999
 
 const NO_QUORUM = "none";
-const MAX_LINES = 1000; // with keys and groups
+const MAX_LINES = 1000; // maximum number of key and group lines
 const MAX_KEY_CHARS = 512;
 const KEY_BYTES = 32;
 const LOG_KEY_TYPE = 0x01;
 const WITNESS_KEY_TYPE = 0x04;
-const TIME_BYTES = 8; // at the start of a cosignature
+const TIME_BYTES = 8; // timestamp prefix of a cosignature
 const FIELD_PRIME = 2n ** 255n - 19n;
-const WORD = /[^\p{White_Space}\x1c-\x1f]+/gu; // as Python's str.split() finds it
+const WORD = /[^\p{White_Space}\x1c-\x1f]+/gu; // splits like Python's str.split()
 const PRINTABLE = /^[^\p{C}\p{Z}]+$/u;
 
-/** A policy cannot be used. That says nothing about a receipt. */
+/** The policy is unusable, which implies nothing about the receipt's validity. */
 export class InvalidPolicy extends Error {}
 
-/** Signatures of the policy's keys are missing, and not wrong. */
-export class MissingSignatures extends Refusal {}
+/** Signatures that the policy requires are missing, as opposed to invalid. */
+export class MissingSignatures extends VerificationError {}
 
-/** Parse the bytes of a policy. Throws InvalidPolicy, which never quotes them: they may be a private key. */
+/** Parse a policy. Throws InvalidPolicy, which never quotes the input in case it is a private key. */
 export async function parsePolicy(bytes) {
-  if (bytes.length > MAX_TEXT_BYTES) throw new InvalidPolicy(`the policy has more than ${MAX_TEXT_BYTES} bytes`);
+  if (bytes.length > MAX_TEXT_BYTES) throw new InvalidPolicy(`the policy is larger than ${MAX_TEXT_BYTES} bytes`);
   if (hasByteOrderMark(bytes)) throw new InvalidPolicy(`the policy is invalid: ${OTHER_ENCODING}`);
   const lines = new TextDecoder("utf-8", { ignoreBOM: true }).decode(bytes).split("\n");
   const policy = { logs: [], witnesses: new Map(), groups: new Map(), members: new Set(), quorum: "" };
@@ -45,7 +45,7 @@ export async function parsePolicy(bytes) {
       throw new InvalidPolicy(`line ${index + 1} of the policy is invalid: ${error.message}`);
     }
   }
-  if (!policy.logs.length || !policy.quorum) throw new InvalidPolicy("the policy lacks a log or a quorum");
+  if (!policy.logs.length || !policy.quorum) throw new InvalidPolicy("the policy has no log or quorum line");
   return policy;
 }
 
@@ -69,7 +69,7 @@ async function addLine(policy, [kind, ...words]) {
     if (name !== NO_QUORUM) requireDefined(policy, name);
     policy.quorum = name;
   } else {
-    throw new InvalidPolicy("expected a log, a witness, a group or one quorum");
+    throw new InvalidPolicy("expected a log, witness or group line, or a single quorum line");
   }
 }
 
@@ -78,7 +78,7 @@ function addGroup(policy, [name, count, ...members]) {
   for (const member of members) {
     requireDefined(policy, member); // so groups cannot form a cycle
     // A member that occurred twice would let one cosignature count twice.
-    if (policy.members.has(member)) throw new InvalidPolicy("a name may be a member of one group only, and only once");
+    if (policy.members.has(member)) throw new InvalidPolicy("a name may be listed as a group member only once");
     policy.members.add(member);
   }
   let needed = 0;
@@ -94,14 +94,14 @@ function addGroup(policy, [name, count, ...members]) {
 const isDefined = (policy, name) => policy.witnesses.has(name) || policy.groups.has(name);
 
 function requireUnused(policy, name) {
-  if (name === NO_QUORUM || isDefined(policy, name)) throw new InvalidPolicy("its name is already defined");
+  if (name === NO_QUORUM || isDefined(policy, name)) throw new InvalidPolicy("the name is already defined");
 }
 
 function requireDefined(policy, name) {
-  if (!isDefined(policy, name)) throw new InvalidPolicy("it uses a name that no earlier line defines");
+  if (!isDefined(policy, name)) throw new InvalidPolicy("a name is used before it is defined");
 }
 
-/** Parse NAME+ID+BASE64(type || key). The key must be none of the others, under whatever name. */
+/** Parse NAME+ID+BASE64(type || key), rejecting a key that appears in `others` under any name. */
 async function parseKey(word, type, others) {
   const [name, rest] = splitOnce(word, "+");
   const [statedId, encoded] = splitOnce(rest, "+");
@@ -114,9 +114,9 @@ async function parseKey(word, type, others) {
   const keyId = hash.subarray(0, KEY_ID_BYTES);
   if (toHex(keyId) !== statedId) throw new InvalidPolicy("a character of the key is missing or wrong");
   const publicKey = typedKey.subarray(1);
-  if (hasSmallOrder(publicKey)) throw new InvalidPolicy("the key is weak: anybody can sign with it");
+  if (hasSmallOrder(publicKey)) throw new InvalidPolicy("the key is weak: anyone can forge its signatures");
   if (others.some((other) => areEqual(other.publicKey, publicKey))) {
-    throw new InvalidPolicy("an earlier line has the same public key");
+    throw new InvalidPolicy("the same public key appears on an earlier line");
   }
   return { name, keyId, publicKey };
 }
@@ -129,9 +129,9 @@ function hasSmallOrder(publicKey) {
 }
 
 /**
- * Check the signatures of a checkpoint. Lines of unknown keys are ignored; a wrong line of a known key is an error.
- * Return `cosigners`, a Map from nodes to their times in seconds since 1970, and the number of the policy's `nodes`.
- * Throws Refusal.
+ * Verify a checkpoint's signatures. Unknown keys are ignored, but an invalid signature from a known key is an error.
+ * Return `cosigners`, a Map from node name to Unix time in seconds, and `nodes`, the number of nodes in the policy.
+ * Throws VerificationError.
  */
 export async function verifyCheckpoint(checkpoint, policy) {
   await checkLogSignature(checkpoint, policy);
@@ -148,8 +148,8 @@ export async function verifyCheckpoint(checkpoint, policy) {
   }
   if (policy.quorum !== NO_QUORUM && !met.has(policy.quorum)) {
     const names = [...cosigners.keys()].join(", ") || "none";
-    const remedy = "use the policy from the time when the receipt was made, or a receipt that more nodes have signed";
-    throw new MissingSignatures("quorum", `too few nodes of the policy have signed (${names}); ${remedy}`);
+    const remedy = "use the policy that was in effect when the receipt was issued, or a receipt signed by more nodes";
+    throw new MissingSignatures("quorum", `too few of the policy's nodes have signed (found: ${names}); ${remedy}`);
   }
   const nodes = new Set([...policy.witnesses.values()].map(nodeOf));
   return { cosigners, nodes: nodes.size };
@@ -158,38 +158,39 @@ export async function verifyCheckpoint(checkpoint, policy) {
 async function checkLogSignature(checkpoint, policy) {
   const keys = policy.logs.filter((key) => key.name === checkpoint.origin);
   if (!keys.length) {
-    throw new Refusal("origin", "the receipt and the policy are of different logs; a restore also begins a new log");
+    const message = "the receipt and policy are for different logs; a restore starts a new log";
+    throw new VerificationError("origin", message);
   }
   if (!keys.some((key) => signaturesBy(key, checkpoint).length > 0)) {
-    const remedy = "if keys changed, use the policy from the time when the receipt was made";
-    throw new MissingSignatures("signature", `no key of the policy has signed; ${remedy}`);
+    const remedy = "if keys have changed, use the policy that was in effect when the receipt was issued";
+    throw new MissingSignatures("signature", `the receipt is not signed by any key in the policy; ${remedy}`);
   }
   for (const key of keys) {
     for (const signature of signaturesBy(key, checkpoint)) {
       const isValid = await isSigned(checkpoint.text, { publicKey: key.publicKey, signature });
-      if (!isValid) throw new Refusal("signature", "the log's signature is wrong: the receipt was changed");
+      if (!isValid) throw new VerificationError("signature", "invalid log signature: the receipt was modified");
     }
   }
 }
 
-/** Check a cosignature, and return its time. Throws Refusal. */
+/** Verify a cosignature and return its timestamp. Throws VerificationError. */
 async function verifiedTime(checkpoint, { name, publicKey }, cosignature) {
   const timeS = toBigInt(cosignature.subarray(0, TIME_BYTES));
   const signature = cosignature.subarray(TIME_BYTES);
   const isValid = await isSigned(`cosignature/v1\ntime ${timeS}\n${checkpoint.text}`, { publicKey, signature });
   if (!isValid || timeS > MAX_TIME_S) {
-    throw new Refusal("cosignature", `the cosignature of ${name} is wrong: the receipt was changed`);
+    throw new VerificationError("cosignature", `invalid cosignature from ${name}: the receipt was modified`);
   }
   return timeS;
 }
 
-/** Return the signatures whose lines name this key. That does not show that they are valid. */
+/** Return the signatures attributed to this key, without verifying them. */
 function signaturesBy(key, checkpoint) {
   const lines = checkpoint.signatures.filter(({ name, keyId }) => name === key.name && areEqual(keyId, key.keyId));
   return lines.map((line) => line.value);
 }
 
-/** Return the node of a key with the name replicad/CLUSTER/NODE; for another witness, the key's whole name. */
+/** Return NODE for a key named replicad/CLUSTER/NODE, or the full key name for other witnesses. */
 function nodeOf({ name }) {
   return name.startsWith("replicad/") ? name.split("/").at(-1) : name;
 }

@@ -1,23 +1,23 @@
-// What the record's view and verify.html share: the verdict, what is proved, and the choice of a file.
+// Components shared by the record dialog and verify.html: the verification result and file pickers.
 
 import { sha256, toHex } from "./bytes.js";
-import { Refusal } from "./checkpoint.js";
+import { VerificationError } from "./checkpoint.js";
 import { ENCRYPTION_HEADER, isoTime } from "./receipt.js";
 import { element, oneLine } from "./text.js";
 
 const HEADLINES = {
-  waiting: "Nothing is checked yet",
+  waiting: "Nothing verified yet",
   checking: "Checking…",
-  proved: "Proved",
-  partly: "Proved only in part",
-  refused: "NOT proved",
+  proved: "Verified",
+  partly: "Partially verified",
+  refused: "NOT verified",
   unchecked: "Could not check",
 };
 
-/** Return an element with untrusted text, which cannot pass for the page's own words or reorder them. */
+/** Wrap untrusted text so that it cannot be mistaken for UI text or reorder the text around it. */
 export const quoted = (text) => element("bdi", "proof-value", oneLine(text));
 
-/** The outcome of a check, and its details. Each call replaces all that was shown before. */
+/** Displays a verification result and its details. Each call replaces the previous content. */
 export class Verdict {
   #banner = element("div", "proof-verdict");
   #details = element("div", "proof-details");
@@ -27,7 +27,7 @@ export class Verdict {
     this.#banner.setAttribute("role", "status");
   }
 
-  /** Show an outcome of HEADLINES. */
+  /** Show an outcome, which must be a key of HEADLINES. */
   show(outcome, sentence, ...details) {
     const symbol = element("span", "proof-symbol");
     symbol.setAttribute("aria-hidden", "true");
@@ -36,18 +36,18 @@ export class Verdict {
     this.#details.replaceChildren(...details);
   }
 
-  /** Show why there is no proof. Only a Refusal says something about the receipt. */
+  /** Show why verification did not succeed. Only a VerificationError implies anything about the receipt. */
   showError(error) {
     const reason = oneLine(error.message).replace(/^[a-z]+ /, capitalized).replace(/\.?$/, ".");
-    if (error instanceof Refusal) {
-      this.show("refused", reason, element("p", "proof-note", "The check that failed: ", quoted(error.check)));
+    if (error instanceof VerificationError) {
+      this.show("refused", reason, element("p", "proof-note", "Failed check: ", quoted(error.check)));
     } else {
-      this.show("unchecked", reason, element("p", "proof-note", "This says nothing for or against the record."));
+      this.show("unchecked", reason, element("p", "proof-note", "This does not show whether the record is genuine."));
     }
   }
 
-  /** Show a result of verifyReceipt(), with more rows of facts by their names. */
-  showProved(verified, sentence, moreFacts = {}) {
+  /** Show a verifyReceipt() result. `moreFacts` contains additional rows, keyed by label. */
+  showVerified(verified, sentence, moreFacts = {}) {
     const facts = element("dl", "proof-facts");
     for (const [name, parts] of Object.entries({ ...factsOf(verified), ...moreFacts })) {
       facts.append(element("dt", "", name), element("dd", "", ...parts));
@@ -55,11 +55,11 @@ export class Verdict {
     const limits = element(
       "p",
       "proof-note",
-      "A receipt does not prove that the content is true, that the log has all events, or that the record is kept. ",
-      "Author and time of arrival are as the cluster has recorded them.",
+      "A receipt does not prove that the content is true, that every event was logged, or that the record is still ",
+      "retained. The author and arrival time are as recorded by the cluster.",
     );
     if (verified.headers?.[ENCRYPTION_HEADER] !== undefined) {
-      limits.append(" The payload is encrypted, and its plain text is not proved.");
+      limits.append(" The payload is encrypted, so its plaintext is not verified.");
     }
     const isComplete = verified.payload !== null && verified.headers !== null;
     this.show(isComplete ? "proved" : "partly", sentence, facts, limits);
@@ -68,7 +68,7 @@ export class Verdict {
 
 const capitalized = (word) => word[0].toUpperCase() + word.slice(1);
 
-/** Return a time of isoTime() for people. */
+/** Format an isoTime() string for display. */
 export const utcText = (time) => time.replace("T", " ").replace("Z", " UTC");
 
 function factsOf({ origin, offset, cosigners, nodes }) {
@@ -81,11 +81,11 @@ function factsOf({ origin, offset, cosigners, nodes }) {
   return { "In the log": [quoted(origin), ` at offset ${offset}`], "Stored on": onDisk };
 }
 
-/** Return the texts and elements that show a policy's fingerprint. It is in groups, so that one can read it aloud. */
+/** Render a policy's fingerprint, with the digits grouped so that they are easy to read aloud. */
 export async function fingerprintOf(policy) {
   const digits = toHex(await sha256(policy));
   const groups = digits.match(/.{8}/g).map((group) => element("span", "", group));
-  return ["The policy's fingerprint (SHA-256): ", element("span", "proof-fingerprint", ...groups)];
+  return ["Policy fingerprint (SHA-256): ", element("span", "proof-fingerprint", ...groups)];
 }
 
 export function actionButton(label, action) {
@@ -95,7 +95,7 @@ export function actionButton(label, action) {
   return button;
 }
 
-/** Return a button that lets the reader choose files, the arguments of `use`, and its hidden input. */
+/** Return a file picker button and its hidden input. The selected files are passed to `use`. */
 export function fileChooser(label, use, { multiple = false } = {}) {
   const input = element("input", "");
   input.type = "file";
@@ -103,17 +103,17 @@ export function fileChooser(label, use, { multiple = false } = {}) {
   input.hidden = true;
   input.addEventListener("change", () => {
     const files = [...input.files];
-    input.value = ""; // or the browser would not report it if the reader edits the file and chooses it again
+    input.value = ""; // otherwise, reselecting the same file after editing it would not fire an event
     if (files.length) use(...files);
   });
-  // A dialog around the input must not take this event for its own.
+  // Prevent an enclosing dialog from treating this as its own cancel event.
   input.addEventListener("cancel", (event) => event.stopPropagation());
   return [actionButton(label, () => input.click()), input];
 }
 
 /**
- * Begin to read a file. Return its `name`, and a promise of its `bytes`.
- * A file above `maxBytes` is cut one byte after that, so that the caller can see that it is too long.
+ * Start reading a file. Return its `name` and a promise for its `bytes`.
+ * At most `maxBytes` + 1 bytes are read, which is enough for the caller to detect an oversized file.
  */
 export function readFile(file, maxBytes) {
   async function read() {
@@ -121,10 +121,10 @@ export function readFile(file, maxBytes) {
       const part = file.size > maxBytes ? file.slice(0, maxBytes + 1) : file;
       return new Uint8Array(await part.arrayBuffer());
     } catch {
-      throw new Error("the browser cannot read a file that you chose; choose it again");
+      throw new Error("the browser cannot read a selected file; select it again");
     }
   }
   const bytes = read();
-  bytes.catch(() => {}); // the check that needs the file reports the error
+  bytes.catch(() => {}); // reported later, when verification awaits the file
   return { name: file.name, bytes };
 }

@@ -1,8 +1,8 @@
-// The proof in a record's view: get the receipt, check it against the record that is shown, and offer the files.
+// The record dialog's proof section: fetch the receipt, verify the displayed record and offer the files for download.
 
 import { Problem, getText } from "./api.js";
 import { areEqual, fromBase64, fromUtf8, requireCryptography, toUtf8 } from "./bytes.js";
-import { MAX_TEXT_BYTES, Refusal } from "./checkpoint.js";
+import { MAX_TEXT_BYTES, VerificationError } from "./checkpoint.js";
 import { payloadFields } from "./payload-fields.js";
 import { MissingSignatures } from "./policy.js";
 import { Verdict, actionButton, fileChooser, fingerprintOf, quoted, readFile } from "./proof-view.js";
@@ -13,14 +13,14 @@ import { element, save } from "./text.js";
 const HEADER_PREFIX = "@header.";
 const STREAM_OF_ID = /^[a-z0-9._-]{1,64}(?=:)/;
 const REASONS = new Map([
-  [403, "your token may not get this receipt"],
-  [410, "the log has dropped this record, so only an archive can give its receipt"],
-  [503, "a receipt needs the master and a majority of the nodes"],
+  [403, "your token is not allowed to fetch this receipt"],
+  [410, "retention has deleted this record, so its receipt is available only from an archive"],
+  [503, "issuing a receipt requires the master and a majority of the nodes"],
 ]);
 
-let ownPolicy = null; // the file that the reader has chosen; it applies to all records until the page is loaded again
+let ownPolicy = null; // user-selected policy file; applies to all records until the page is reloaded
 
-/** Fill a container with the proof of a record from /v1/records. `signal` ends its requests. */
+/** Render the proof for a /v1/records record into `container`. `signal` aborts the requests. */
 export function showProof(container, record, signal) {
   const view = new ProofView(record, signal);
   container.replaceChildren(view.element);
@@ -67,23 +67,23 @@ class ProofView {
       element(
         "p",
         "proof-note",
-        "Anyone can check these files with verify.html, without a network. ",
-        "They must get the policy and verify.html from somebody whom they trust.",
+        "Anyone can verify these files offline with verify.html. ",
+        "They must obtain the policy and verify.html from a source they trust.",
       ),
     );
   }
 
-  /** Check the record, and show the outcome unless a newer check has begun. */
+  /** Verify the record and show the result, unless a newer check has superseded this one. */
   async check() {
     this.#checking.abort();
     this.#checking = new AbortController();
     const signal = AbortSignal.any([this.#closed, this.#checking.signal]);
-    this.#verdict.show("checking", "The nodes sign a receipt for this record.");
+    this.#verdict.show("checking", "Requesting a signed receipt for this record.");
     this.#trust.replaceChildren(...trustText());
     this.#fingerprint.replaceChildren();
     this.#forget.hidden = ownPolicy === null;
     try {
-      // The files come first: a browser that cannot check them can still save them.
+      // Fetch the files first, so that they can be saved even if this browser cannot verify them.
       const evidence = await this.#collect(signal);
       await requireCryptography();
       const fingerprint = await fingerprintOf(evidence.policy);
@@ -93,14 +93,14 @@ class ProofView {
       requireSameRecord(this.#record, verified);
       signal.throwIfAborted();
       const policy = ownPolicy ? "your policy" : "the gateway's policy";
-      const parts = "this id, author, time of arrival and payload, and these headers and fields";
-      this.#verdict.showProved(verified, `By ${policy}, the log has this record with exactly ${parts}.`);
+      const parts = "the ID, author, arrival time, payload, headers and fields shown";
+      this.#verdict.showVerified(verified, `Under ${policy}, the log contains this record with exactly ${parts}.`);
     } catch (error) {
       if (!signal.aborted) this.#verdict.showError(explained(error));
     }
   }
 
-  /** Verify the receipt. As for the command line, a policy that is only outdated or too strict refutes nothing. */
+  /** Verify the receipt. As in the CLI, an outdated or overly strict policy is inconclusive rather than a failure. */
   async #verify(evidence, signal) {
     try {
       return await verifyReceipt(evidence);
@@ -109,8 +109,8 @@ class ProofView {
       const policy = toUtf8(await getText("v1/policy", {}, signal));
       requireSameRecord(this.#record, await verifyReceipt({ ...evidence, policy }));
       throw new Error(
-        "the receipt lacks signatures that your policy requires. A node may be down, the cluster's keys or nodes may " +
-          "have changed, or the receipt is forged. Take a newer policy only from somebody whom you trust",
+        "the receipt is missing signatures that your policy requires. A node may be down, the cluster's keys or " +
+          "nodes may have changed, or the receipt may be forged. Accept a newer policy only from someone you trust",
       );
     }
   }
@@ -124,14 +124,14 @@ class ProofView {
   async #collect(signal) {
     const { offset, headers } = this.#record;
     const payload = fromBase64(this.#record.payload);
-    // verifyReceipt() would take null for "do not check".
-    if (payload === null || !headers) throw new Refusal("record", "the gateway has sent a malformed record");
+    // verifyReceipt() would interpret null as "do not check".
+    if (payload === null || !headers) throw new VerificationError("record", "the gateway returned a malformed record");
     this.#downloads.payload.offer(payload);
     this.#downloads.headers.offer(`${JSON.stringify(headers, null, 2)}\n`);
     this.#downloads.receipt.offer(null);
     this.#downloads.policy.offer(null);
     const [receipt, policy] = await Promise.all([
-      // With all voters, it also meets a stricter policy. The master waits at most two seconds for one that is down.
+      // all_voters also satisfies stricter policies. The master waits at most two seconds for an unavailable voter.
       getText("v1/receipts", { offset, all_voters: true }, signal).then(toUtf8),
       ownPolicy?.bytes ?? getText("v1/policy", {}, signal).then(toUtf8),
     ]);
@@ -142,7 +142,7 @@ class ProofView {
   }
 }
 
-/** A button that saves a file, and is disabled while there is none. */
+/** A download button that is disabled until its content is available. */
 class Download {
   #content;
 
@@ -158,10 +158,10 @@ class Download {
   }
 }
 
-/** Throw Refusal unless the receipt is that of this record. A true receipt of another one proves nothing here. */
+/** Throw VerificationError unless the receipt matches this record. A valid receipt for another is not enough. */
 function requireSameRecord(record, { offset, epoch, id, author, time, headers, payload }) {
   const encrypted = Object.hasOwn(headers, ENCRYPTION_HEADER);
-  // The gateway derives these fields, and the view shows its `text` in place of the payload.
+  // Check the fields that the gateway derives too, since the dialog displays `text` instead of the payload.
   const text = encrypted ? null : fromUtf8(payload);
   const stream = STREAM_OF_ID.exec(id)?.[0] ?? "";
   for (const [field, proved] of Object.entries({ offset, epoch, id, author, time, stream, encrypted, text })) {
@@ -174,13 +174,13 @@ function requireSameRecord(record, { offset, epoch, id, author, time, headers, p
   requireSameClaims(record, encrypted ? new Map() : payloadFields(payload));
 }
 
-/** The same for the copies of a proved record's id, author, stream and headers in its `fields`. */
+/** Check that the ID, author, stream and headers repeated in `fields` match the verified record. */
 function requireSameOwnFields({ id, author, stream, headers, fields }) {
   const shown = new Map(fields);
   const proved = new Map(Object.entries({ "@id": [id], "@author": [author], "@stream": stream ? [stream] : [] }));
   for (const [key, value] of Object.entries(headers)) {
     proved.set(HEADER_PREFIX + key, [value]);
-    // A header is also a field without the prefix, to which the payload can add values.
+    // Each header also appears as an unprefixed field, to which the payload can add values.
     if (!isOwnField(key) && !shown.get(key)?.includes(value)) throw differsIn(HEADER_PREFIX + key);
   }
   const shownHeaders = [...shown.keys()].filter((name) => name.startsWith(HEADER_PREFIX));
@@ -189,10 +189,10 @@ function requireSameOwnFields({ id, author, stream, headers, fields }) {
   }
 }
 
-/** The same for its other fields, which must be those of its headers and of payloadFields(). */
+/** Check that the remaining fields match the record's headers and the payloadFields() result. */
 export function requireSameClaims({ headers, fields }, inPayload) {
   const shown = new Map(fields);
-  const mayLackFields = shown.get("@unparsed")?.[0] === "true"; // the view says so
+  const mayLackFields = shown.get("@unparsed")?.[0] === "true"; // the dialog warns about this
   for (const name of new Set([...shown.keys(), ...inPayload.keys()])) {
     if (isOwnField(name)) continue;
     const values = shown.get(name) ?? [];
@@ -205,23 +205,23 @@ export function requireSameClaims({ headers, fields }, inPayload) {
 }
 
 function differsIn(field) {
-  return new Refusal("record", `the record that is shown differs from its receipt in ${JSON.stringify(field)}`);
+  return new VerificationError("record", `the displayed record differs from its receipt in ${JSON.stringify(field)}`);
 }
 
 function trustText() {
   if (ownPolicy) {
     return [
-      element("strong", "", "The policy is your file ", quoted(ownPolicy.name), ". "),
-      "This page still comes from the gateway. To rule out its operator, use a verify.html that you trust.",
+      element("strong", "", "Using your policy file ", quoted(ownPolicy.name), ". "),
+      "This page still comes from the gateway. To rule out tampering by its operator, use a trusted verify.html.",
     ];
   }
   return [
-    element("strong", "", "This check proves nothing against the gateway's operator. "),
-    "The policy, which lists the keys to trust, comes from the same gateway as the record, and so does this page.",
+    element("strong", "", "This check cannot detect tampering by the gateway's operator. "),
+    "The record, this page and the policy that lists the trusted keys all come from the same gateway.",
   ];
 }
 
-/** Return an error that says what a failed request means for the proof. */
+/** Add an explanation of why a failed request prevents verification. */
 function explained(error) {
   const reason = error instanceof Problem && REASONS.get(error.status);
   return reason ? new Error(`${reason} (${error.message})`) : error;

@@ -1,26 +1,26 @@
-// Write conditions, and add them to the query. Only a node parses a query.
+// Build filter conditions and append them to the query. Full query parsing is left to the nodes.
 
 import { currentState, searchFor } from "./state.js";
 import { iconButton, shortLine } from "./widgets.js";
 
-// query/canonical.py quotes in the same way.
+// Same quoting rules as query/canonical.py.
 const SPECIAL_IN_NAME = /^[0-9/.-]|^_(?=exists_$)|[^\p{L}\p{N}_@./-]/gu;
 const SPECIAL_IN_QUOTES = /["\\*]/g;
 const TOKEN = /[()]|(?:"(?:[^"\\]|\\.)*"|\\.|\[[^\]]*\]|[^\s()"\\])+/gs;
-const OR = /(?:^|["\]])OR(?:$|")/; // beside a quote or a range, it needs no space
-const MAX_VALUE_CHARS = 2000; // a query has at most 4,096 characters
+const OR = /(?:^|["\]])OR(?:$|")/; // no space is required next to a quote or range
+const MAX_VALUE_CHARS = 2000; // queries are limited to 4,096 characters
 
 export const quotedName = (field) => field.replace(SPECIAL_IN_NAME, "\\$&");
 export const quotedValue = (value) => `"${value.replace(SPECIAL_IN_QUOTES, "\\$&")}"`;
 export const unquoted = (text) => text.replace(/\\(.)|"/gs, "$1");
 
-/** Return the parentheses of a valid query, and the terms and operators between them. */
+/** Split a valid query into parentheses, terms and operators. */
 export const tokensOf = (query) => query.match(TOKEN) ?? [];
 
 /**
- * Return the buttons that include the records with this value, exclude them, and search for nothing else.
- * null stands for the records without the field. There are no buttons if no query can name the value.
- * `isOfSystem` says that it may be from replicad's own records, which a search otherwise leaves out.
+ * Return the include, exclude and new-search buttons for a value, or none if it cannot be expressed in a query.
+ * A null value selects records without the field.
+ * Set `isOfSystem` if the value may come from system records, which searches exclude by default.
  */
 export function filterButtons(field, value, isOfSystem = false) {
   if (!field || value?.length > MAX_VALUE_CHARS) return [];
@@ -43,7 +43,7 @@ function narrow(condition, scope = {}) {
   searchFor({ q: narrowed(currentState().q, condition), ...scope });
 }
 
-/** Return a query for those matches of another one that meet a condition. */
+/** Combine a query and a condition with AND. */
 export function narrowed(query, condition) {
   const before = hasOuterOr(query) ? `(${query})` : query;
   return before ? `${before} ${condition}` : condition;

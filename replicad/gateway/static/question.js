@@ -1,15 +1,15 @@
-// One question to the log, which takes many requests: for rows, the chart, the values of fields, and CSV.
+// A single search, which spans many requests: table rows, the chart, field values and CSV export.
 //
-// Their answers agree because:
-// 1. An age such as "24h" becomes a time once.
-// 2. The first page fixes the end of the log. Later requests end there, and wait until their node has all of it.
-// 3. An answer for other streams than the first one is an error.
-// 4. All requests share one signal, so the next question ends them all.
+// The results are consistent with each other because:
+// 1. Relative times such as "24h" are resolved only once.
+// 2. The first page pins the log size. Later requests wait for their node to reach that size and read no further.
+// 3. A response that covers different streams than the first one is an error.
+// 4. All requests share one abort signal, so starting a new search cancels them all.
 
 import { Problem, gatewayNow, get, getCounted, getCsv, streamsOf } from "./api.js";
 import { resolved } from "./times.js";
 
-/** Return the parameters in an object as pairs, without those that are null or "". A list repeats its parameter. */
+/** Convert an object to query parameter pairs, omitting null and "". Arrays become repeated parameters. */
 function pairsOf(parameters) {
   return Object.entries(parameters)
     .flatMap(([name, values]) => [values].flat().map((value) => [name, value]))
@@ -17,32 +17,32 @@ function pairsOf(parameters) {
 }
 
 export class Question {
-  askedMs = gatewayNow();
-  size = null; // of the log; null before the first page
-  total = null; // of the matches, once they are counted
-  streams = null; // to which the answers are limited; see streamsOf()
+  requestedMs = gatewayNow();
+  size = null; // pinned log size; null before the first page
+  total = null; // number of matches, once counted
+  streams = null; // the streams that the responses cover; see streamsOf()
   #filters;
 
-  /** Take the filters from these parts of a state. */
+  /** Build the filters from the UI state. */
   constructor({ q = "", stream, system, since = "", until = "", clock = "" }, signal) {
     this.signal = signal;
     this.hasRange = Boolean(since || until);
     this.#filters = {
       q,
       stream: stream.split(/[\s,]+/),
-      since: resolved(since, this.askedMs),
-      until: resolved(until, this.askedMs),
+      since: resolved(since, this.requestedMs),
+      until: resolved(until, this.requestedMs),
       clock,
       include_system: system,
     };
   }
 
-  /** Return the filters and these further parameters, for a request. */
+  /** Return the query parameters for the filters, merged with `further`. */
   parameters(further) {
     return pairsOf({ ...this.#filters, ...further });
   }
 
-  /** Return a page of records with their fields, by default the newest. Throws Problem, as the next three do. */
+  /** Fetch a page of records with their fields, newest first by default. All fetch methods throw Problem. */
   async page(further, signal = this.signal) {
     const page = await get("v1/records", this.#pinned({ newest_first: true, with_fields: true, ...further }), signal);
     this.#checkStreams(streamsOf(page));
@@ -59,18 +59,18 @@ export class Question {
 
   /** Return a count of the matches. */
   async count(further, signal = this.signal) {
-    const answer = await getCounted("v1/count", this.#pinned(further), signal);
-    this.#checkStreams(streamsOf(answer));
-    return answer;
+    const response = await getCounted("v1/count", this.#pinned(further), signal);
+    this.#checkStreams(streamsOf(response));
+    return response;
   }
 
   /** Return the fields of the newest matches. */
   async fields(limit) {
-    const answer = await getCounted("v1/fields", this.#pinned({ limit, before: null }), this.signal);
-    return answer.fields;
+    const response = await getCounted("v1/fields", this.#pinned({ limit, before: null }), this.signal);
+    return response.fields;
   }
 
-  /** Return a signal that ends with this question, or with the other signal. */
+  /** Return a signal that is aborted when either this search or `other` is. */
   signalWith(other) {
     return AbortSignal.any([this.signal, other]);
   }
@@ -81,6 +81,6 @@ export class Question {
 
   #checkStreams(streams) {
     this.streams ??= streams;
-    if (streams !== this.streams) throw new Problem(0, "the streams of the token have changed; search again");
+    if (streams !== this.streams) throw new Problem(0, "the token's streams have changed; search again");
   }
 }

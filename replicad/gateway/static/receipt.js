@@ -1,13 +1,15 @@
-// Receipts: the proof that one record is in a log (docs/understand/formats.md).
+// Verify receipts, which prove that a record is in a log (docs/understand/formats.md).
 //
-// The policy's keys have signed a checkpoint, which has the root of a Merkle tree. The receipt's hashes lead to that
-// root from the record's leaf. The leaf has the record's id, author and time, and digests of its payload and headers.
+// The policy's keys sign a checkpoint that contains a Merkle root. The receipt's inclusion proof links the record's
+// leaf to that root, and the leaf contains the record's ID, author, timestamp, and payload and header digests.
 //
-// This must decide exactly as replicad/log/receipt.py does: tests/integration/web_ui/test_browser_verifier.py compares them.
-// Numbers of 64 bits are BigInt. Sources: C2SP tlog-proof, and RFC 9162 for the tree.
+// Results must match replicad/log/receipt.py exactly; see tests/integration/web_ui/test_browser_verifier.py. 64-bit
+// integers are represented as BigInt. The formats are defined in C2SP tlog-proof and RFC 9162.
 
 import { areEqual, fromBase64, fromUtf8, joined, sha256, toBigInt, toHex, toUtf8 } from "./bytes.js";
-import { Refusal, checkedText, malformed, parseCheckpoint, parseHash, parseNumber, splitOnce } from "./checkpoint.js";
+import {
+  VerificationError, checkedText, malformed, parseCheckpoint, parseHash, parseNumber, splitOnce,
+} from "./checkpoint.js";
 import { MAX_TIME_S, parsePolicy, verifyCheckpoint } from "./policy.js";
 
 export const ENCRYPTION_HEADER = "replicad:encrypted";
@@ -22,28 +24,29 @@ const LEAF_PREFIX = [0x00];
 const NODE_PREFIX = [0x01];
 
 /**
- * Verify a receipt, and return what it proves. Throws Refusal or InvalidPolicy.
+ * Verify a receipt, and return what it proves. Throws VerificationError or InvalidPolicy.
  *
- * `receipt`, `policy` and `payload` are bytes, and `headers` is an object with all headers of the record.
- * The last two are optional. The result has them only if they are proved, and null otherwise.
+ * `receipt`, `policy` and `payload` are byte arrays, and `headers` is an object containing all the record's headers.
+ * `payload` and `headers` are optional, and are null in the result unless they were verified.
  */
 export async function verifyReceipt({ receipt, policy, payload = null, headers = null }) {
   const trusted = await parsePolicy(policy);
   const { leaf, salt, index, hashes, checkpoint } = parseReceipt(receipt);
   const { cosigners, nodes } = await verifyCheckpoint(checkpoint, trusted);
   if (!(await isIncluded(leaf.bytes, index, hashes, checkpoint))) {
-    throw new Refusal("inclusion", `the receipt does not show this record at offset ${index} of the signed log`);
+    const message = `the inclusion proof for offset ${index} does not match the checkpoint`;
+    throw new VerificationError("inclusion", message);
   }
   if (leaf.offset !== index) {
-    throw new Refusal("offset", `the record at offset ${index} claims the offset ${leaf.offset}`);
+    throw new VerificationError("offset", `the record at offset ${index} claims to be at offset ${leaf.offset}`);
   }
   const hasSaltedHeaders = headers !== null && Object.keys(headers).length > 0 && leaf.version > 1;
   if (!salt.length && (payload !== null || hasSaltedHeaders)) {
-    throw new Refusal("salt", "a bare receipt cannot prove payload or headers; get one that is not bare");
+    throw new VerificationError("salt", "a bare receipt cannot prove the payload or headers; request a full receipt");
   }
   if (payload !== null) await checkPayload(leaf, salt, payload);
   if (headers !== null && !(await hasHeaders(leaf, salt, headers))) {
-    throw new Refusal("headers", "these are not the headers of the record, or not all of them");
+    throw new VerificationError("headers", "the headers do not match the record or are incomplete");
   }
   const hasNoHeaders = await hasHeaders(leaf, salt, {});
   return {
@@ -61,7 +64,7 @@ export async function verifyReceipt({ receipt, policy, payload = null, headers =
   };
 }
 
-/** Return a BigInt of ms since 1970 as the gateway and the command line write it. */
+/** Format a Unix time in milliseconds (a BigInt) in the same way as the gateway and the CLI. */
 export function isoTime(timeMs) {
   return timeMs / 1000n > MAX_TIME_S ? `${timeMs}ms` : new Date(Number(timeMs)).toISOString();
 }
@@ -70,14 +73,14 @@ function parseReceipt(bytes) {
   const [head, note] = splitOnce(checkedText(bytes), "\n\n");
   const [first, extra, index, ...hashes] = head.split("\n");
   if (first !== FIRST_LINE || !extra?.startsWith("extra ") || !index?.startsWith("index ")) {
-    throw malformed(`it must begin with the lines ${FIRST_LINE}, extra and index`);
+    throw malformed(`it must start with the lines ${FIRST_LINE}, extra and index`);
   }
   const leafAndSalt = fromBase64(extra.slice("extra ".length));
-  if (leafAndSalt === null) throw malformed("its line extra is not base64");
+  if (leafAndSalt === null) throw malformed('its "extra" line is not base64');
   const leaf = parseLeaf(leafAndSalt);
   const salt = leafAndSalt.subarray(leaf.bytes.length);
-  // With a salt of any length, a forger could move the first bytes of the payload into it.
-  if (![0, SALT_BYTES].includes(salt.length)) throw malformed(`its salt does not have ${SALT_BYTES} bytes`);
+  // A variable-length salt would let a forger move the payload's leading bytes into the salt.
+  if (![0, SALT_BYTES].includes(salt.length)) throw malformed(`its salt is not ${SALT_BYTES} bytes long`);
   return {
     leaf,
     salt,
@@ -87,7 +90,7 @@ function parseReceipt(bytes) {
   };
 }
 
-/** Parse the leaf with which these bytes begin. Throws Refusal. */
+/** Parse the leaf at the start of `bytes`. Throws VerificationError. */
 function parseLeaf(bytes) {
   let end = 0;
   function take(length) {
@@ -96,7 +99,7 @@ function parseLeaf(bytes) {
     return bytes.subarray(end - length, end);
   }
   const [version] = take(1);
-  if (!LEAF_VERSIONS.includes(version)) throw malformed(`this verifier does not know leaves of version ${version}`);
+  if (!LEAF_VERSIONS.includes(version)) throw malformed(`this verifier does not support leaf version ${version}`);
   const head = {
     epoch: toBigInt(take(8)),
     offset: toBigInt(take(8)),
@@ -108,12 +111,12 @@ function parseLeaf(bytes) {
   const [idLength, authorLength] = take(2);
   const id = fromUtf8(take(idLength));
   const author = fromUtf8(take(authorLength));
-  if (id === null || /\P{ASCII}/u.test(id)) throw malformed("the record's id is not ASCII");
+  if (id === null || /\P{ASCII}/u.test(id)) throw malformed("the record's ID is not ASCII");
   if (author === null) throw malformed("the record's author is not UTF-8");
   return { version, ...head, id, author, bytes: bytes.subarray(0, end) };
 }
 
-/** Return whether the hashes lead from the leaf at `index` to the root of a tree of this size. */
+/** Return whether the inclusion proof links the leaf at `index` to the checkpoint's root. */
 async function isIncluded(leaf, index, hashes, { size, root }) {
   const sides = siblingSides(index, size);
   if (index >= size || hashes.length !== sides.length) return false;
@@ -125,21 +128,21 @@ async function isIncluded(leaf, index, hashes, { size, root }) {
   return areEqual(node, root);
 }
 
-/** Return on which side each sibling is, along the path from a leaf up to the root. */
+/** Return "left" or "right" for each sibling on the path from a leaf to the root. */
 function siblingSides(index, size) {
   const sides = [];
   let position = index;
   for (let last = size - 1n; last > 0n; last /= 2n) {
     if (position % 2n === 1n) sides.push("left");
-    else if (position < last) sides.push("right"); // otherwise it ends its level, and moves up without a sibling
+    else if (position < last) sides.push("right"); // otherwise the node is last in its level and has no sibling
     position /= 2n;
   }
   return sides;
 }
 
 async function checkPayload(leaf, salt, payload) {
-  const wrong = (why) => new Refusal("payload", `this is not the payload of the record: ${why}`);
-  if (payload.length !== leaf.payloadLength) throw wrong(`it does not have ${leaf.payloadLength} bytes`);
+  const wrong = (why) => new VerificationError("payload", `the payload does not match the record: ${why}`);
+  if (payload.length !== leaf.payloadLength) throw wrong(`expected ${leaf.payloadLength} bytes`);
   if (!areEqual(await sha256(salt, payload), leaf.payloadDigest)) throw wrong("its content differs");
 }
 
@@ -150,14 +153,14 @@ async function hasHeaders(leaf, salt, headers) {
   return areEqual(await sha256(isSalted ? salt : [], encoded), leaf.headersDigest);
 }
 
-/** Return the canonical encoding of headers; null if no record can have them. */
+/** Return the canonical header encoding, or null if the headers are not valid for a record. */
 function encodeHeaders(headers) {
-  // toUtf8() would turn a number or half a surrogate pair into the bytes of another text.
+  // toUtf8() would coerce a number or lone surrogate to the encoding of a different string.
   const isText = (value) => typeof value === "string" && value.isWellFormed();
   const entries = Object.entries(headers);
   if (entries.length > MAX_HEADERS || !entries.flat().every(isText)) return null;
   const pairs = entries.map((entry) => entry.map(toUtf8));
-  // By their bytes: JavaScript compares strings in UTF-16, which has another order.
+  // Sort by UTF-8 bytes, because JavaScript's UTF-16 string order is different.
   pairs.sort(([left], [right]) => (toHex(left) < toHex(right) ? -1 : 1));
   const parts = [];
   for (const [key, value] of pairs) {

@@ -1,4 +1,4 @@
-// One record in full, with its proof. Everything in a record is untrusted.
+// The record dialog, which shows a complete record and its proof. All record content is untrusted.
 
 import { Problem, get } from "./api.js";
 import { toUtf8 } from "./bytes.js";
@@ -9,27 +9,27 @@ import { indented, kindOf, marked } from "./payload.js";
 import { showProof } from "./proof.js";
 import { filterButtons } from "./query.js";
 import { isOwnField, isSystem } from "./sources.js";
-import { currentState, goTo, noteRecordTime, urlOf } from "./state.js";
+import { currentState, goTo, saveRecordTime, urlOf } from "./state.js";
 import { columnButton, focusRow, tableEntries, tableMarks } from "./table.js";
 import { $, countText, element, hexDump, oneLine, setText, visible, withVisibleEnds } from "./text.js";
 import { timeText } from "./times.js";
 import { keepingFocus, remark } from "./widgets.js";
 
-// The layout of 1 MiB takes seconds. So a payload is shown in parts, and the list of fields has limits.
+// Laying out 1 MiB of text takes seconds, so payloads are shown incrementally and the field list is capped.
 const FIRST_PART = 4096; // characters or bytes
 const MAX_FIELDS = 200;
-const MAX_VALUES = 10; // of a field
+const MAX_VALUES = 10; // per field
 const VALUE_CHARS = 1000;
 
 const dialog = $("record");
 let loading = new AbortController();
 let openOffset = "";
-let linkedTime = ""; // when the record arrived, if its link says so
+let linkedTime = ""; // the record's arrival time, if the link specifies one
 let shown = null; // the record, once it is loaded
-let seenEnd = 0n; // the offset after the newest record that was open
+let seenEnd = 0n; // one past the highest offset opened so far
 
 dialog.addEventListener("close", () => {
-  if (dialog.open || !openOffset) return; // the state has closed it, and not the reader
+  if (dialog.open || !openOffset) return; // closed by a state change, not by the user
   focusRow(openOffset);
   goTo({ record: "" });
 });
@@ -47,31 +47,31 @@ $("record-proof").addEventListener("click", () => {
   $("proof").focus();
 });
 $("record-link").addEventListener("click", copyLink);
-// After a link, the rows can come later than the record.
+// When a link is opened, the rows may load after the record.
 new MutationObserver(() => {
   showSteps();
   compareWithRow();
 }).observe($("rows"), { childList: true });
 
-/** Return the parameter that makes a node wait for a record; none if the log may not have it, as in a wrong link. */
+/** Return the parameter that makes a node wait for a record, unless it may not exist (as with a bad link). */
 export function minOffsetFor(offset) {
   const exists = offset < lastCommitted() || offset < seenEnd || offset <= tableEntries()[0]?.offset;
   return exists ? { min_offset: offset } : {};
 }
 
-/** Forget how long the log was. A restored one is shorter, and a node would wait in vain for its former records. */
+/** Reset the known log size. A restored log is shorter, so nodes would wait for records that no longer exist. */
 export function forgetLog() {
   seenEnd = 0n;
 }
 
-/** Throw Problem if a link has a time of arrival, and the record at its offset has another one. */
+/** Throw Problem if the link specifies an arrival time that does not match the record at its offset. */
 export function requireLinkedRecord(record, time) {
   if (!time || record.time === time) return;
-  const cause = "The log may have been restored from a backup, or the link was changed";
-  throw new Problem(0, `offset ${record.offset} has another record than the one of this link. ${cause}`);
+  const cause = "The log may have been restored from a backup, or the link may have been modified";
+  throw new Problem(0, `the record at offset ${record.offset} does not match this link. ${cause}`);
 }
 
-/** Follow the state: open, change or close the record. */
+/** Open, update or close the dialog to match the state. */
 export function showOpenRecord(state) {
   const offset = state.tab ? "" : state.record;
   const isSameTime = state.record_time === linkedTime || state.record_time === shown?.time;
@@ -90,18 +90,18 @@ export function showOpenRecord(state) {
 
 function showSteps() {
   // Unlike `disabled`, this lets a button keep the focus.
-  $("record-newer").ariaDisabled = !neighbour(-1);
-  $("record-older").ariaDisabled = !neighbour(1);
+  $("record-newer").ariaDisabled = !neighbor(-1);
+  $("record-older").ariaDisabled = !neighbor(1);
 }
 
-/** Return the entry that is so many rows below the open record, if the table has both. */
-function neighbour(rows) {
+/** Return the entry `rows` rows below the open record, if both are in the table. */
+function neighbor(rows) {
   const index = tableEntries().findIndex((entry) => String(entry.offset) === openOffset);
   return index < 0 ? undefined : tableEntries()[index + rows];
 }
 
 function step(rows) {
-  const entry = neighbour(rows);
+  const entry = neighbor(rows);
   if (entry) goTo({ record: String(entry.offset) }, { replace: true });
 }
 
@@ -110,9 +110,9 @@ async function copyLink(event) {
   const { href } = $("record-link");
   try {
     await navigator.clipboard.writeText(href);
-    setText($("record-state"), "The link is copied.");
+    setText($("record-state"), "Link copied.");
   } catch {
-    setText($("record-state"), `Copy this link: ${href}`); // without HTTPS, a page has no clipboard
+    setText($("record-state"), `Copy this link: ${href}`); // the Clipboard API requires HTTPS
   }
 }
 
@@ -127,9 +127,9 @@ async function load(offset) {
   try {
     const range = { from: offset, before: offset + 1n, ...minOffsetFor(offset) };
     const page = await get("v1/records", { ...range, limit: 1, include_system: true, with_fields: true }, signal);
-    if (!page.records.length) throw new Problem(0, "the node does not have it, or the token may not read its stream");
-    // Its proof would appear under the title of this offset.
-    if (page.records[0].offset !== offset) throw new Problem(0, "the gateway has sent another record");
+    if (!page.records.length) throw new Problem(0, "it was not found on the node, or the token cannot read its stream");
+    // Otherwise, another record's proof would appear under this offset's title.
+    if (page.records[0].offset !== offset) throw new Problem(0, "the gateway returned a different record");
     requireLinkedRecord(page.records[0], linkedTime);
     if (offset >= seenEnd) seenEnd = offset + 1n;
     showRecord(page.records[0], signal);
@@ -140,15 +140,15 @@ async function load(offset) {
 
 function showRecord(record, signal) {
   shown = record;
-  noteRecordTime(record);
+  saveRecordTime(record);
   $("record-link").href = urlOf({ record: openOffset, record_time: record.time });
   showFacts(record);
   const json = record.text ? indented(record.text) : null;
   const bytes = Uint8Array.from(atob(record.payload), (character) => character.charCodeAt(0));
-  setText($("payload-kind"), `${json ? "JSON, indented here" : kindOf(record)}, ${countText(bytes.length, "byte")}`);
-  setText($("record-state"), record.encrypted ? "The writer has encrypted the payload; the gateway has no keys." : "");
+  setText($("payload-kind"), `${json ? "JSON, pretty-printed" : kindOf(record)}, ${countText(bytes.length, "byte")}`);
+  setText($("record-state"), record.encrypted ? "The payload is encrypted, and the gateway cannot decrypt it." : "");
   showPayload(json ?? record.text, bytes, FIRST_PART);
-  // The fields already show what is in JSON. Any other payload is the first thing to read.
+  // The field list already shows the content of JSON payloads, so only other payloads go at the top.
   if (json) $("proof").after($("record-payload"));
   else $("record-facts").after($("record-payload"));
   $("record-around").disabled = false;
@@ -157,23 +157,23 @@ function showRecord(record, signal) {
   compareWithRow();
 }
 
-/** Withdraw the record and its proof if its row says something else. The row is from another answer. */
+/** Hide the record and its proof if it differs from its table row, which came from a separate response. */
 function compareWithRow() {
   const row = shown && tableEntries().find((entry) => entry.offset === shown.offset);
   if (!row || contentOf(row) === contentOf(entryOf(shown))) return;
   loading.abort();
   $("record-body").hidden = true;
-  const remedy = "Search again. If they still differ, a node or the gateway gives false answers.";
-  setText($("record-state"), `NOT proved: this record differs from its row in the table. ${remedy}`);
+  const remedy = "Search again. If they still differ, a node or the gateway is returning incorrect data.";
+  setText($("record-state"), `NOT verified: this record differs from its row in the table. ${remedy}`);
 }
 
-/** Return a text with all of an entry on which honest nodes agree. The time of an event depends on their settings. */
+/** Serialize the parts of an entry that honest nodes agree on, excluding the config-dependent event time. */
 function contentOf({ text, fields, kind, bytes, arrivalMs }) {
   const fixedFields = [...fields].filter(([name]) => name !== "@event_time" && name !== "@undated");
   return JSON.stringify([text, fixedFields, kind, bytes, arrivalMs]);
 }
 
-/** Show what the node knows about a record apart from what its sender claims. */
+/** Show the metadata recorded by the cluster separately from the fields supplied by the sender. */
 function showFacts(record) {
   const { fields, arrivalMs, eventMs } = entryOf(record);
   const { zone } = currentState();
@@ -181,20 +181,20 @@ function showFacts(record) {
   const facts = [
     plainLine("Arrived", `${time(arrivalMs)}, in epoch ${record.epoch}`),
     fieldLine("@author", fields, "Author"),
-    fieldLine("@id", fields, "Id"),
+    fieldLine("@id", fields, "ID"),
     record.stream ? fieldLine("@stream", fields, "Stream") : "",
   ];
-  // A header is also a field without the prefix. It needs two lines only if the payload has other values.
+  // Each header also appears as an unprefixed field. List both only if the payload adds other values.
   const isOnlyHeader = (name) => fields.has(`@header.${name}`) && fields.get(name).length === 1;
   const isRepeated = (key) => !isOwnField(key) && isOnlyHeader(key);
   const headers = Object.keys(record.headers).filter((key) => !isRepeated(key)).map((key) => `@header.${key}`);
   const names = [...headers, ...[...fields.keys()].filter((name) => !isOwnField(name))];
   const claims = names.slice(0, MAX_FIELDS).map((name) => fieldLine(name, fields, name, isOnlyHeader(name)));
-  if (eventMs !== null) claims.unshift(plainLine("Happened", time(eventMs), remark(" (not proved)")));
+  if (eventMs !== null) claims.unshift(plainLine("Happened", time(eventMs), remark(" (not verified)")));
   const unlisted = names.length - MAX_FIELDS;
   if (unlisted > 0) claims.push(plainLine("…", remark(countText(unlisted, "more field"))));
   if (fields.get("@unparsed")[0] === "true") claims.push(plainLine("…", remark("the payload may have more fields")));
-  if (hasReservedKey(record)) claims.push(plainLine("…", remark("keys such as @id are no fields; see the payload")));
+  if (hasReservedKey(record)) claims.push(plainLine("…", remark("see the payload for reserved keys like @id")));
   $("record-claims").hidden = !claims.length;
   keepingFocus(dialog, () => {
     $("record-facts").replaceChildren(...facts);
@@ -202,7 +202,7 @@ function showFacts(record) {
   });
 }
 
-/** Return whether the payload has a key with the name of one of the node's own fields. */
+/** Return whether a payload key collides with a built-in field name. */
 function hasReservedKey({ text }) {
   return [...payloadFields(toUtf8(text ?? "")).keys()].some(isOwnField);
 }

@@ -1,4 +1,4 @@
-// The tab with the records. It has one of three views: the matches, the live records, or the neighbours of a record.
+// The Records tab, which shows one of three views: search results, live records, or the records around an offset.
 
 import { showAround } from "./around.js";
 import { drawChart } from "./chart.js";
@@ -12,22 +12,22 @@ import { clearTable, showTable } from "./table.js";
 import { $, setText } from "./text.js";
 
 const VIEWS = { matches: showMatches, live: showLive, around: showAround };
-// A change of any other part of the state needs no new rows.
-const ASKED = ["q", "stream", "system", "since", "until", "clock", "live", "around", "around_time"];
+// The state keys that require reloading the rows when they change.
+const SEARCH_KEYS = ["q", "stream", "system", "since", "until", "clock", "live", "around", "around_time"];
 
-let asked = null; // the state with which the view began
-let running = new AbortController(); // for all its requests
+let viewState = null; // the state from which the current view was started
+let running = new AbortController(); // aborts the current view's requests
 
-/** Follow the state. While the other tab is shown, nothing is read. */
+/** Update the tab from the state. No records are fetched while the Cluster tab is active. */
 export function showRecords(state, isNewSearch) {
-  if (isNewSearch || ASKED.some((name) => state[name] !== asked?.[name])) {
+  if (isNewSearch || SEARCH_KEYS.some((name) => state[name] !== viewState?.[name])) {
     running.abort();
-    if (isNewSearch || state.q !== asked?.q) showQuery(state.q);
-    asked = null;
+    if (isNewSearch || state.q !== viewState?.q) showQuery(state.q);
+    viewState = null;
   }
   showOpenRecord(state);
   if (state.tab) return;
-  if (!asked) begin(state);
+  if (!viewState) begin(state);
   showControls(state);
   showTable();
   showFields();
@@ -40,7 +40,7 @@ function viewOf(state) {
 }
 
 function begin(state) {
-  asked = state;
+  viewState = state;
   running = new AbortController();
   const view = viewOf(state);
   const focused = document.activeElement;
@@ -53,6 +53,6 @@ function begin(state) {
   clearTable();
   VIEWS[view](state, running.signal);
   if (!focused.checkVisibility() && document.activeElement.matches("body, [hidden], [hidden] *")) {
-    $("scroller").focus({ preventScroll: true }); // the keyboard must not lose its place
+    $("scroller").focus({ preventScroll: true }); // keep keyboard focus in the results
   }
 }

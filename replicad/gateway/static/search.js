@@ -1,10 +1,10 @@
-// The matches of a search, newest first. A node does a bounded amount of work for one request, so this takes several.
+// Search results, newest first. Nodes limit the work done per request, so a search can take several requests.
 //
-// The counts begin after the first page, which fixes the end of the log for them. The rows never wait for a count.
+// Counting starts once the first page has pinned the log size, and never delays the rows.
 
 import { entryOf } from "./cells.js";
 import { offerCsv } from "./csv.js";
-import { joinedNotes, showFailure, showNotes, showScope, showUnderstood } from "./explanation.js";
+import { mergeHints, showFailure, showHints, showScope, showCanonicalQuery } from "./explanation.js";
 import { listFields, setFieldsQuestion, showFields } from "./fields.js";
 import { marksOf } from "./marks.js";
 import { Question } from "./question.js";
@@ -14,11 +14,11 @@ import { $, countText, numberText, setText } from "./text.js";
 import { MINUTE_MS } from "./times.js";
 import { countMatches, showNoTotal } from "./total.js";
 
-const ROWS = 50; // that are loaded at a time
+const ROWS = 50; // rows per load
 const LATE_MS = 10 * MINUTE_MS;
 const LATE_PART = 0.25;
 
-/** Show the matches of a state, until the signal ends that. */
+/** Show search results until the signal is aborted. */
 export function showMatches(state, signal) {
   showNoTotal("Searching…");
   setFieldsQuestion(null);
@@ -29,7 +29,7 @@ export function showMatches(state, signal) {
   search.loadOrStop();
 }
 
-/** Return whether many of these events arrived long after they happened. Their arrival then tells little. */
+/** Return whether many events arrived long after they occurred, which makes arrival times uninformative. */
 function areImported(records) {
   const late = records.map(entryOf).filter(({ arrivalMs, eventMs }) => eventMs && arrivalMs - eventMs > LATE_MS);
   return late.length > LATE_PART * records.length;
@@ -39,9 +39,9 @@ class Search {
   #state;
   #question;
   #last = null; // the latest page
-  #notes = []; // of all pages
-  #loading = null; // the AbortController with which the reader stops it
-  #isStopped = false; // by the reader or an error; scrolling then loads nothing
+  #hints = []; // merged across all pages
+  #loading = null; // AbortController for the Stop button
+  #isStopped = false; // stopped by the user or an error; disables loading on scroll
 
   constructor(state, signal) {
     this.#state = state;
@@ -62,7 +62,7 @@ class Search {
     if (isInSight && !this.#loading && !this.#isStopped) this.#load();
   }
 
-  /** Continue until ROWS more are found, the log ends, or the reader stops it. */
+  /** Load until ROWS more matches are found, the log is exhausted or the user cancels. */
   async #load() {
     this.#loading = new AbortController();
     const signal = this.#question.signalWith(this.#loading.signal);
@@ -83,11 +83,11 @@ class Search {
     this.#isStopped = signal.aborted || failure !== null;
     if (!this.#last) showNoTotal("Not searched");
     if (failure) {
-      showState("", failure.isRefusal ? "" : "Try again");
+      showState("", failure.isRejection ? "" : "Try again");
       showFailure(failure, this.#state);
     } else {
       showState(this.#resultText(), this.#hasMore && !isTableFull() ? "Load more" : "");
-      // Not earlier: with few matches, the node would search the whole log once more for their fields.
+      // Deferred until now because, with few matches, the node would search the whole log again for their fields.
       if (wanted === ROWS && !this.#isStopped) listFields({ hasMore: this.#hasMore });
       this.loadIfInSight();
     }
@@ -96,20 +96,20 @@ class Search {
   #take(page) {
     const question = this.#question;
     const isFirst = !this.#last;
-    // Without a range, both clocks have the same matches. So a sender who forges a time hides nothing by this choice.
+    // Without a time range, both clocks match the same records, so forged timestamps cannot hide anything here.
     if (isFirst && !this.#state.clock && !question.hasRange && areImported(page.records)) {
       goTo({ clock: "event" }, { replace: true });
       return;
     }
     this.#last = page;
-    const { query, notes } = page.explanation;
-    this.#notes = isFirst ? notes : joinedNotes(this.#notes, notes);
-    showNotes("rows", this.#notes);
+    const { query, hints } = page.explanation;
+    this.#hints = isFirst ? hints : mergeHints(this.#hints, hints);
+    showHints("rows", this.#hints);
     setMarks(marksOf(query));
     addRecords(page.records);
     if (isFirst) {
       showScope(question.streams);
-      if (this.#state.q) showUnderstood(query);
+      if (this.#state.q) showCanonicalQuery(query);
       countMatches(question);
       setFieldsQuestion(question);
       offerCsv(question);
@@ -117,20 +117,20 @@ class Search {
     showFields();
     if (page.next_offset < question.size) {
       const percent = ((question.size - page.next_offset) * 100n) / question.size;
-      setText($("rows-progress"), `${percent} % of the log is searched.`);
+      setText($("rows-progress"), `Searched ${percent}% of the log.`);
     }
   }
 
   #resultText() {
     const count = tableEntries().length;
     const sentences = [];
-    if (!count) sentences.push(this.#hasMore ? "No match yet." : "No record matches.");
-    else if (this.#hasMore) sentences.push(`The ${numberText(count)} matches that arrived last.`);
+    if (!count) sentences.push(this.#hasMore ? "No matches yet." : "No matching records.");
+    else if (this.#hasMore) sentences.push(`Showing the latest ${numberText(count)} matches by arrival time.`);
     else sentences.push(`Found ${countText(count, "record")}, latest arrival first.`);
-    if (this.#hasMore && isTableFull()) sentences.push("For older ones, narrow the search or download them all.");
+    if (this.#hasMore && isTableFull()) sentences.push("To see older matches, narrow the search or download the CSV.");
     if (this.#last?.stale) sentences.push("The node is not in sync, so newer records may be missing.");
     if (!this.#hasMore && this.#last.begin) {
-      sentences.push(`Records below offset ${this.#last.begin} were dropped, and are not searched.`);
+      sentences.push(`Records below offset ${this.#last.begin} have been deleted and were not searched.`);
     }
     return sentences.join(" ");
   }

@@ -1,15 +1,15 @@
-// Which fields tell the most about a record: the default columns, and the order in its summary.
+// Heuristics that pick a record's most informative fields for the default columns and the summary.
 //
-// `fields` is a Map from each name to its values. The gateway supplies it, so the page and a query see the same.
-// Any writer can make a record look like one of a source. That only changes which of its fields come first.
+// `fields` maps each name to its values. It comes from the gateway, so the UI and queries see the same fields. Any
+// writer can make a record resemble a known source, but that only affects which fields are shown first.
 
-export const SUMMARY = "@payload"; // the column with what the others do not show; in CSV it has the whole payload
+export const SUMMARY = "@payload"; // column for content not shown elsewhere; in CSV, the whole payload
 
-const MOST = 0.6; // this part of the records must have a source or a field for it to get columns
-const MIN_COLUMNS = 4; // for unknown JSON, if it has so many fields
+const MOST = 0.6; // fraction of records that must share a source or field for it to determine columns
+const MIN_COLUMNS = 4; // for unrecognized JSON with enough fields
 const MAX_COLUMNS = 6;
-const CELL_CHARS = 60; // a longer value needs the room of the summary
-const MESSAGES = ["MESSAGE", "message", "body", "msg"]; // of journald, syslog-ng, OpenTelemetry and many loggers
+const CELL_CHARS = 60; // longer values are left to the summary column
+const MESSAGES = ["MESSAGE", "message", "body", "msg"]; // used by journald, syslog-ng, OpenTelemetry and many loggers
 
 export const isSystem = (fields) => fields.get("@system")[0] === "true";
 const hasAll = (...names) => (fields) => names.every((name) => fields.has(name));
@@ -61,7 +61,7 @@ const SOURCES = [
 ];
 const UNKNOWN = { columns: [], details: /^/ };
 
-// What an audit asks of an event. These match the end of a name, in lower case and with spaces between its words.
+// Typical audit attributes. Each pattern matches the end of a field name converted to lowercase, space-separated words.
 const WHO = /\b(?:user|username|actor|principal|account|subject|who)(?: name| id| email)?$/;
 const WHAT = /\b(?:action|event|verb|operation|op|method|activity)(?: name| type)?$|^(?:type|kind)$/;
 const RESULT = /\b(?:outcome|result|status|success|succeeded|ok|failed|allowed|decision|error)(?: code)?$/;
@@ -75,16 +75,16 @@ const FAILURE = /^(?:fail|failed|failure|error|deny|denied|forbidden|rejected)$|
 const BOOKKEEPING = /\b(?:time|timestamp|ts|uuid)$|^(?:event |request |trace |span )?id$/;
 const OWN_FIELD = /^@(?:header\.|(?:author|id|stream|time|event_time|system|encrypted|unparsed|undated)$)/;
 
-/** Return whether the node has set this field. */
+/** Return whether this is a built-in field set by the node. */
 export const isOwnField = (name) => OWN_FIELD.test(name);
 
-/** Return whether a value says that something has failed. */
+/** Return whether a value indicates a failure. */
 export const isFailure = (value) => FAILURE.test(value);
 
-/** Return whether a field can be a column. In CSV, two names mean something else. */
+/** Return whether a field can be a column. @offset and @payload have special meanings in CSV. */
 export const canBeColumn = (name) => !["", "@offset", SUMMARY].includes(name);
 
-/** Return the name of the field with a record's message, if it has one. */
+/** Return the name of the record's message field, if any. */
 export const messageField = (fields) => MESSAGES.find((name) => fields.get(name)?.[0]);
 
 const sourceOf = (fields) => SOURCES.find((source) => source.fits(fields)) ?? UNKNOWN;
@@ -96,8 +96,8 @@ function roleOf(name, values) {
   return role ?? (values.some((value) => SUCCESS.test(value) || isFailure(value)) ? RESULT : null);
 }
 
-/** Return the names for a record's summary, the most telling first. */
-export function tellingFields(fields) {
+/** Return the field names for a record's summary, most informative first. */
+export function summaryFields(fields) {
   const source = sourceOf(fields);
   const details = [...fields.keys()].filter((name) => !isOwnField(name) && source.details.test(name));
   const roles = new Map(details.map((name) => [name, roleOf(name, fields.get(name))]));
@@ -115,7 +115,7 @@ export function defaultColumns(sample) {
   return [...(streams.size > 1 ? ["@stream"] : []), ...(columns.length ? columns : ["@author"]), SUMMARY];
 }
 
-/** Return a field for each of the ROLES. If that is not enough, add those that divide the records into few groups. */
+/** Pick one field for each of the ROLES, then fill the remaining columns with low-cardinality fields. */
 function guessedColumns(sample) {
   const candidates = commonFields(sample).sort((first, second) => first.groups - second.groups);
   const chosen = ROLES.map((role) => candidates.find((field) => field.role === role)).filter(Boolean);
@@ -140,7 +140,7 @@ function commonFields(sample) {
     const role = roleOf(name, values);
     if (isOwnField(name) || !canBeColumn(name) || MESSAGES.includes(name) || role === BOOKKEEPING) continue;
     const different = new Set(values).size;
-    common.push({ name, role, groups: different > 1 ? different : sample.length + 1 }); // a constant tells the least
+    common.push({ name, role, groups: different > 1 ? different : sample.length + 1 }); // constant fields rank last
   }
   return common;
 }

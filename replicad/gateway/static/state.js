@@ -1,14 +1,14 @@
-// All that the page shows is one object, the *state*, and the URL is its only store.
+// The UI is rendered from a single state object, which is stored only in the URL.
 //
-// A control never changes the view itself: it calls goTo(), and each view follows the new state. So links and the
-// browser's back button need no code of their own. The URL has the state after "#", which a browser sends to no server.
-// It never has the token. Anybody can write a link, so the state is untrusted.
+// Controls never modify views directly. They call goTo(), and each view updates itself from the new state, so links and
+// the Back button need no special handling. The state lives in the URL fragment, which browsers do not send to servers,
+// and never includes the token. It is untrusted because anyone can craft a link.
 
 export const MAX_COLUMNS = 32;
-const MAX_OPEN_FIELDS = 8; // each costs a count for each search
+const MAX_OPEN_FIELDS = 8; // each open field adds a count query to every search
 const OFFSET = /^(?:0|[1-9]\d{0,18})$/;
 
-/** Return the state. A part that the URL does not have is "", false or an empty list. */
+/** Parse the state from the URL. Missing values default to "", false or an empty array. */
 export function currentState() {
   const given = new URLSearchParams(location.hash.slice(1));
   const text = (name) => given.get(name) ?? "";
@@ -18,24 +18,25 @@ export function currentState() {
     tab: valid("tab", /^cluster$/),
     q: text("q"),
     stream: list("stream").join(" "),
-    system: text("system") === "true", // also replicad's own records
-    since: text("since"), // an age, or a time; without a zone it is in UTC
+    system: text("system") === "true", // include system records
+    since: text("since"), // an age or a timestamp, in UTC by default
     until: text("until"),
     clock: valid("clock", /^(?:arrival|event)$/),
     zone: valid("zone", /^local$/),
-    column: list("column").slice(0, MAX_COLUMNS), // without any, the page chooses them
+    column: list("column").slice(0, MAX_COLUMNS), // chosen automatically if empty
     by: list("by").slice(-MAX_OPEN_FIELDS), // the fields whose values are shown
-    rare: list("rare"), // those of them whose rarest values are shown
-    live: text("live") === "true" && !text("until"), // a range with an end would hide each new record
-    around: valid("around", OFFSET), // the record whose neighbours are shown instead of the matches
+    rare: list("rare"), // the subset of `by` that shows the rarest values
+    live: text("live") === "true" && !text("until"), // an end time would hide every new record
+    around: valid("around", OFFSET), // show the records around this offset instead of search results
     record: valid("record", OFFSET), // the record that is open
-    // When these two arrived. An offset alone names no record for ever: after a restore, a new record can get it.
+    // Arrival times of those two records. An offset alone is not a permanent reference, since it can be reused after a
+    // restore.
     around_time: text("around_time"),
     record_time: text("record_time"),
   };
 }
 
-/** Return the URL of a state, or of some parts of one. */
+/** Return the URL for a full or partial state. */
 export function urlOf(state) {
   const pairs = Object.entries(state).flatMap(([name, values]) => [values].flat().map((value) => [name, value]));
   const url = new URL(location.href);
@@ -43,7 +44,7 @@ export function urlOf(state) {
   return url.href;
 }
 
-/** Change parts of the state. With `replace`, the back button skips the old one. `isNewSearch` repeats an equal one. */
+/** Update the state. `replace` overwrites the history entry, and `isNewSearch` reruns even an unchanged search. */
 export function goTo(changes, { replace = false, isNewSearch = false } = {}) {
   const kept = currentState();
   if ("around" in changes) kept.around_time = "";
@@ -54,24 +55,24 @@ export function goTo(changes, { replace = false, isNewSearch = false } = {}) {
   dispatchEvent(new CustomEvent("hashchange", { detail: { isNewSearch } }));
 }
 
-/** Add the open record's time of arrival to the URL. No view needs to follow that. */
-export function noteRecordTime({ offset, time }) {
+/** Add the open record's arrival time to the URL without notifying the views. */
+export function saveRecordTime({ offset, time }) {
   const state = currentState();
   if (state.record !== String(offset) || state.record_time) return;
   history.replaceState(null, "", urlOf({ ...state, record_time: time }));
 }
 
-/** Change parts of the search, and show its matches. */
+/** Update the search parameters and run the search. */
 export function searchFor(changes) {
   const live = currentState().live && !changes.since && !changes.until;
   goTo({ record: "", around: "", live, ...changes }, { isNewSearch: true });
 }
 
-/** Call `show(state, isNewSearch)` now, and after each change. */
+/** Call `show(state, isNewSearch)` immediately and on every state change. */
 export function followState(show) {
   addEventListener("hashchange", (event) => show(currentState(), Boolean(event.detail?.isNewSearch)));
   show(currentState(), false);
 }
 
-/** Return a list without this item if it has it, and otherwise with it. */
+/** Return a copy of the list with the item removed if present, or appended otherwise. */
 export const toggled = (list, item) => (list.includes(item) ? list.filter((other) => other !== item) : [...list, item]);

@@ -1,4 +1,4 @@
-// The table of records, newest first. The matches, the live records and the neighbours of a record all use it.
+// The record table, newest first. Shared by the search, live and context views.
 
 import { entryOf, fieldParts, summaryParts, timeCell } from "./cells.js";
 import { rememberField } from "./completion.js";
@@ -9,12 +9,12 @@ import { MAX_COLUMNS, currentState, goTo } from "./state.js";
 import { $, element } from "./text.js";
 import { button, iconButton, keepingFocus, shortLine } from "./widgets.js";
 
-const SAMPLE = 50; // the first entries decide on the default columns; later ones must not move what is being read
+const SAMPLE = 50; // only the first entries determine the default columns, so the layout does not shift later
 const MAX_ROWS = 2000; // a longer table makes the page slow
-const MAX_BYTES = 64 << 20; // of the payloads in it
+const MAX_BYTES = 64 << 20; // total payload size
 
 const body = $("rows");
-const cellActions = element("span", "actions"); // in the cell under the mouse; the opened record has them for all
+const cellActions = element("span", "actions"); // filter buttons for the hovered cell; also in the record dialog
 let entries = [];
 let defaults = defaultColumns([]);
 let marks = NO_MARKS;
@@ -42,13 +42,13 @@ export function isTableFull() {
   return entries.length >= MAX_ROWS || entries.reduce((sum, entry) => sum + entry.bytes, 0) >= MAX_BYTES;
 }
 
-/** Return the columns after the offset and the time. */
+/** Return the columns that follow the offset and time columns. */
 export function currentColumns() {
   const chosen = currentState().column.filter((name) => name === SUMMARY || canBeColumn(name));
   return chosen.length ? chosen : defaults;
 }
 
-/** Return the button that adds or removes the column of a field; "" if it cannot have one. */
+/** Return a button that toggles a field's column, or "" if the field cannot be a column. */
 export function columnButton(name) {
   if (!canBeColumn(name)) return "";
   const control = iconButton("column", `Column ${shortLine(name)}`, () => toggleColumn(name));
@@ -62,15 +62,15 @@ export function clearTable() {
   keepingFocus($("scroller"), () => body.replaceChildren());
 }
 
-/** Put the focus on the row of a record, if the table has it. */
+/** Focus a record's row, if it is in the table. */
 export const focusRow = (offset) => body.querySelector(`[data-offset="${offset}"] button`)?.focus();
 
-/** Mark these matches in the rows that are added from now on. */
+/** Set the highlighter for rows added from now on. */
 export function setMarks(newMarks) {
   marks = newMarks;
 }
 
-/** Add records, given newest first, below the others or else above them. Only the first `keep` rows stay. */
+/** Append records (newest first), or prepend them if `areNewer`. Only the first `keep` rows are retained. */
 export function addRecords(records, { areNewer = false, keep = Infinity } = {}) {
   if (!records.length) return;
   const added = records.map(entryOf);
@@ -84,7 +84,7 @@ export function addRecords(records, { areNewer = false, keep = Infinity } = {}) 
   while (body.rows.length > keep) body.lastElementChild.remove();
 }
 
-/** Follow the state: draw the table again if its columns or its times have changed, and mark the open record. */
+/** Redraw the table if the columns or time settings have changed, and highlight the open record. */
 export function showTable() {
   const state = currentState();
   if (layout() !== drawnLayout) {
@@ -105,7 +105,7 @@ function layout() {
   return JSON.stringify([clock, zone, column, currentColumns(), areTimesUnsorted()]);
 }
 
-/** Return whether the rows show the times of events that have arrived in another order than they happened. */
+/** Return whether the table shows event times and the events arrived out of order. */
 function areTimesUnsorted() {
   const times = entries.map((entry) => entry.eventMs ?? entry.arrivalMs);
   return currentState().clock === "event" && times.some((ms, index) => ms < times[index + 1]);
@@ -128,7 +128,7 @@ function titleCell(name, index, columns) {
   const actions = element("span", "actions");
   if (index > 0) actions.append(iconButton("left", `Move ${title} to the left`, moveLeft));
   actions.append(iconButton("remove", `Remove the column ${title}`, () => toggleColumn(name)));
-  // A path takes two lines, which leaves more room for the summary.
+  // Split dotted names across two lines to leave more room for the summary.
   const lastKey = title.lastIndexOf(".") + 1;
   const label = element("bdi", "", element("span", "path", title.slice(0, lastKey)), title.slice(lastKey));
   return element("th", name === SUMMARY ? "summary" : "field", label, actions);
@@ -148,14 +148,14 @@ function rowsOf(someEntries) {
   });
 }
 
-/** Return the cells of an entry. If it is from another source, its summary takes the room of the fields. */
+/** Render an entry's cells. If it comes from a different source, its summary spans the field columns. */
 function cellsOf(entry, columns) {
   const ofSenders = columns.filter((name) => name !== SUMMARY && !isOwnField(name));
   const present = ofSenders.filter((name) => entry.fields.has(name));
   const isForeign = columns === defaults && present.length < ofSenders.length / 2;
   const shown = isForeign ? columns.filter((name) => !ofSenders.includes(name)) : columns;
   const cells = shown.map((name) => cellOf(entry, name, shown));
-  if (isForeign) cells.at(-1).colSpan = ofSenders.length + 1; // the styles label it, so it cannot pose as fields
+  if (isForeign) cells.at(-1).colSpan = ofSenders.length + 1; // labeled by CSS so that it cannot spoof field values
   return cells;
 }
 
@@ -164,7 +164,7 @@ function cellOf(entry, name, columns) {
   const cell = element("td", "field", ...fieldParts(entry, name, marks));
   cell.classList.toggle("error", isFailure(cell.textContent));
   cell.dataset.field = name;
-  cell.dataset.title = shortLine(name); // a phone has no row of titles
+  cell.dataset.title = shortLine(name); // the phone layout has no header row
   return cell;
 }
 

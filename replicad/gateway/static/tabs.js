@@ -1,4 +1,4 @@
-// The two tabs, as in https://www.w3.org/WAI/ARIA/apg/patterns/tabs/.
+// Tab navigation, following https://www.w3.org/WAI/ARIA/apg/patterns/tabs/.
 
 import { goTo } from "./state.js";
 import { $ } from "./text.js";
@@ -15,7 +15,7 @@ $("tabs").addEventListener("keydown", (event) => {
   next.click();
 });
 
-/** Show the tab of a state. */
+/** Activate the tab selected in the state. */
 export function showTab(state) {
   for (const tab of tabs) {
     const isSelected = tab.dataset.tab === state.tab;

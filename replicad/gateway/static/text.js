@@ -1,7 +1,7 @@
-// Turn values into text, and put it on the page. The page never interprets text as HTML.
+// Text formatting and DOM helpers. The UI never interprets strings as HTML.
 
-// Characters that are invisible, look like a space, or reorder or break the text around them. Not among them are tab,
-// newline, the space, the wide space of East Asia, and the selector that gives an emoji its colours.
+// Characters that are invisible, resemble a space, or reorder or break the surrounding text. Tab, newline, space, the
+// ideographic space and the emoji variation selector are exempt.
 const HARMLESS = /[\t\n \u3000]|(?<=\p{Extended_Pictographic})\ufe0f/u;
 const UNSEEN = /[\p{Cc}\p{Cf}\p{Cs}\p{Z}\p{Default_Ignorable_Code_Point}\u2800]/u;
 const HIDDEN = new RegExp(`(?!${HARMLESS.source})${UNSEEN.source}`, "gu");
@@ -10,12 +10,12 @@ const NUMBERS = new Intl.NumberFormat("en-US");
 
 export const $ = (id) => document.getElementById(id);
 
-/** Set the text of an element if it differs: a change ends a selection, and a screen reader may announce it. */
+/** Set an element's text only if it changed, since updates clear the selection and may trigger screen readers. */
 export function setText(target, text) {
   if (target.textContent !== text) target.textContent = text;
 }
 
-/** Return a new element with these texts and elements in it. */
+/** Create an element with the given class and children. */
 export function element(tag, className, ...children) {
   const made = document.createElement(tag);
   if (className) made.className = className;
@@ -26,18 +26,18 @@ export function element(tag, className, ...children) {
 const hex = (value, digits) => value.toString(16).padStart(digits, "0");
 const codePoint = (character) => `‹U+${hex(character.codePointAt(0), 4).toUpperCase()}›`;
 
-/** Return untrusted text with the code points of its hidden characters in their place. */
+/** Replace hidden characters in untrusted text with their code points. */
 export const visible = (text) => text.replace(HIDDEN, codePoint);
 
-/** The same, for text that must stay on one line. */
+/** Like visible(), but also escape tabs and newlines. */
 export const oneLine = (text) => visible(text).replace(/[\t\n]/g, codePoint);
 
 const spaceSign = (character) => (character === " " ? "␣" : codePoint(character));
 
-/** Return a value with a sign for white space at its ends. Otherwise "admin " could pose as "admin". */
+/** Make leading and trailing whitespace visible, so that "admin " cannot pose as "admin". */
 export const withVisibleEnds = (value) => value.replace(/^\s|\s$/g, spaceSign);
 
-/** The same for a value on one line, where a browser shows any run of white space as one space. */
+/** Like withVisibleEnds(), but also reveal inner whitespace that the browser would collapse. */
 export const withVisibleSpaces = (value) => withVisibleEnds(value).replace(/[\t\n]|(?<= ) /g, spaceSign);
 
 export const numberText = (value) => (value === null ? "–" : NUMBERS.format(value));
@@ -50,7 +50,7 @@ export function durationText(ms) {
   return `${Math.floor(ms / unitMs)} ${unit}`;
 }
 
-/** Return bytes as lines with their position, their values, and those that are printable ASCII. */
+/** Format bytes as a hex dump with offsets and an ASCII column. */
 export function hexDump(bytes, width) {
   const lines = [];
   for (let start = 0; start < bytes.length; start += width) {
@@ -61,7 +61,7 @@ export function hexDump(bytes, width) {
   return lines.join("\n");
 }
 
-/** Let the browser save a file with these parts. */
+/** Download the concatenated parts as a file. */
 export function save(name, parts) {
   const href = URL.createObjectURL(new Blob(parts, { type: "application/octet-stream" }));
   Object.assign(element("a", ""), { href, download: name }).click();

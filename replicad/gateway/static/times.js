@@ -1,4 +1,4 @@
-// Read and write times. A `zone` is "local" for that of the browser, or "" for UTC.
+// Time parsing and formatting. `zone` is "local" for the browser's time zone, or "" for UTC.
 
 export const MINUTE_MS = 60_000;
 export const DAY_MS = 86_400_000;
@@ -8,31 +8,31 @@ const TIME = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d)(:\d\d(?:\.\d{1,3})?)?)? ?(Z|[
 
 export const zoneName = (zone) => (zone ? Intl.DateTimeFormat().resolvedOptions().timeZone : "UTC");
 
-/** Return a time as the URL and the gateway have it. */
+/** Format a time for URLs and gateway requests. */
 export const isoText = (ms) => new Date(ms).toISOString().replace(".000Z", "Z");
 
-/** Return by how much the clocks of a zone are ahead of UTC at this time. */
+/** Return the zone's UTC offset at the given time. */
 export const aheadMs = (ms, zone) => (zone ? -new Date(ms).getTimezoneOffset() * MINUTE_MS : 0);
 
-/** Return what a calendar and a clock in the zone show, as "2027-01-31 12:00:00.000". */
+/** Format the wall-clock time in the zone, as in "2027-01-31 12:00:00.000". */
 export const wallText = (ms, zone) => new Date(ms + aheadMs(ms, zone)).toISOString().replace("T", " ").slice(0, -1);
 
-/** Return a time for people. A local one has its offset, because an hour occurs twice when summer time ends. */
+/** Format a time for display. Local times include the UTC offset, because an hour repeats when DST ends. */
 export function timeText(ms, zone, { withMs = ms % 1000 !== 0 } = {}) {
-  if (Number.isNaN(ms)) return "after the year 9999"; // from a wrong clock; the record must still be shown
+  if (Number.isNaN(ms)) return "after the year 9999"; // caused by a wrong clock; the record must still be shown
   const text = withMs ? wallText(ms, zone) : wallText(ms, zone).slice(0, -".000".length);
   if (!zone) return text;
   const ahead = aheadMs(ms, zone);
   return `${text} ${ahead < 0 ? "-" : "+"}${wallText(Math.abs(ahead), "").slice(11, 16)}`;
 }
 
-/** Return the length of an age such as "7d" or "now"; null for any other text. */
+/** Parse an age such as "7d" or "now" into milliseconds. Return null for other input. */
 export function ageMs(text) {
   const match = (text === "now" ? "0s" : text).match(AGE);
   return match && Math.round(match[1] * UNITS_MS[match[2]]);
 }
 
-/** Return the time in a text, which is in `zone` unless it has an offset; null if there is no such time. */
+/** Parse a timestamp, using `zone` unless it includes an offset. Return null if it is invalid. */
 export function parseTime(text, zone) {
   const match = text.match(TIME);
   if (!match) return null;
@@ -40,13 +40,13 @@ export function parseTime(text, zone) {
   const wall = `${date}T${minute}${seconds}`;
   const wallZone = offset ? "" : zone;
   const wallMs = Date.parse(wallZone ? wall : `${wall}Z`);
-  // Date moves 30 February, and the hour that summer time skips, to another time.
+  // Date silently adjusts nonexistent times, such as February 30 or the hour skipped by DST.
   if (Number.isNaN(wallMs) || !wallText(wallMs, wallZone).startsWith(`${date} ${minute}`)) return null;
   const ms = offset ? Date.parse(wall + offset) : wallMs;
   return Number.isNaN(ms) ? null : ms;
 }
 
-/** Return the time that an age means now. Any other text stays, and the gateway reads or refuses it. */
+/** Resolve an age to an absolute time. Other input is passed through for the gateway to validate. */
 export function resolved(text, nowMs) {
   const age = ageMs(text);
   return age === null ? text : isoText(Math.max(0, nowMs - age));

@@ -1,18 +1,18 @@
-// The number of matches, and of those that the time range hides.
+// Match counts inside and outside the selected time range.
 
 import { mostBars, setChart } from "./chart.js";
-import { showNotes } from "./explanation.js";
+import { showHints } from "./explanation.js";
 import { withoutOutliers } from "./outliers.js";
 import { searchFor } from "./state.js";
 import { $, numberText, setText, visible } from "./text.js";
 
-const OUTSIDE_TIMEOUT_MS = 10_000; // the reader may have chosen the range because a count of all time is slow
+const OUTSIDE_TIMEOUT_MS = 10_000; // the user may have set a range precisely because counting everything is slow
 
 const matchesText = (count) => `${numberText(count)} ${count === 1 ? "match" : "matches"}`;
 
 $("all-time").addEventListener("click", () => searchFor({ since: "", until: "" }));
 
-/** Remove all numbers of the search before, and say why there are none. */
+/** Clear the previous search's counts and show `why` instead. */
 export function showNoTotal(why) {
   setText($("total"), why);
   setText($("outside-count"), "");
@@ -21,17 +21,17 @@ export function showNoTotal(why) {
   setChart(null);
 }
 
-/** Count the matches of a question, for the total and the chart. */
+/** Count a search's matches for the total and the chart. */
 export async function countMatches(question) {
   showNoTotal("Counting…");
   $("outside").hidden = !question.hasRange;
   try {
-    const answer = await question.count({ buckets: mostBars() });
-    question.total = answer.total;
-    setText($("total"), matchesText(answer.total));
-    showNotes("chart", answer.explanation.notes);
-    setChart(await withoutOutliers(question, answer), question.askedMs);
-    if (question.hasRange) await countOutside(question, answer.total);
+    const response = await question.count({ buckets: mostBars() });
+    question.total = response.total;
+    setText($("total"), matchesText(response.total));
+    showHints("chart", response.explanation.hints);
+    setChart(await withoutOutliers(question, response), question.requestedMs);
+    if (question.hasRange) await countOutside(question, response.total);
   } catch (error) {
     if (question.signal.aborted) return;
     setText($("total"), "Not counted");

@@ -1,4 +1,4 @@
-// The script of verify.html: take the reader's files, and show what they prove. All of them are untrusted.
+// Entry point for verify.html: read the user's files and show what they prove. All files are untrusted.
 
 import { areEqual, fromUtf8, requireCryptography } from "./bytes.js";
 import { MAX_TEXT_BYTES } from "./checkpoint.js";
@@ -8,11 +8,11 @@ import { $, countText, element, visible } from "./text.js";
 
 const MAX_PAYLOAD_BYTES = 64 << 20;
 const MAX_HEADERS_BYTES = 2 << 20; // enough for the largest headers, with each character escaped
-const SHOWN_CHARS = 4096; // of a payload: the layout of 1 MiB takes seconds
+const SHOWN_CHARS = 4096; // payload preview length; laying out 1 MiB takes seconds
 const LINE_OF_POLICY = /^quorum \S+\s*$/m;
 const JSON_STRING = /"[^"\\]*(?:\\.[^"\\]*)*"/g;
 
-/** The place for one of the four files. */
+/** The input slot for one of the four files. */
 class Slot {
   file = null; // from readFile()
   #maxBytes;
@@ -54,7 +54,7 @@ const slots = {
 };
 let checking = new AbortController();
 
-/** Withdraw the verdict at once, and check the files. Before that, wait for `prepare`, which may throw. */
+/** Clear the previous result immediately, await `prepare` (which may throw), then verify the files. */
 async function check(prepare) {
   checking.abort();
   checking = new AbortController();
@@ -79,13 +79,13 @@ async function check(prepare) {
     }
     const verified = await verifyReceipt({ receipt, policy, payload, headers: headers && parseHeaders(headers) });
     signal.throwIfAborted();
-    showProved(verified);
+    showVerified(verified);
   } catch (error) {
     if (!signal.aborted) verdict.showError(error);
   }
 }
 
-/** Throw Error if the bytes of the policy look like a receipt, or the reverse. Either may be missing. */
+/** Throw Error if the policy looks like a receipt or vice versa. Either may be missing. */
 function requireRightPlaces(policy, receipt) {
   const isPolicyWrong = kindByContent(policy) === "receipt";
   const isReceiptWrong = kindByContent(receipt) === "policy";
@@ -101,9 +101,9 @@ function kindByContent(bytes) {
   return LINE_OF_POLICY.test(text) ? "policy" : null;
 }
 
-/** Parse a JSON object of texts. Throws Error. */
+/** Parse a JSON object with string values. Throws Error. */
 function parseHeaders(bytes) {
-  const invalid = new Error('the file of headers must be JSON in UTF-8 like {"kind": "order"}, with each key once');
+  const invalid = new Error('the headers file must be UTF-8 JSON with unique keys, such as {"kind": "order"}');
   const text = fromUtf8(bytes)?.replace(/^\ufeff/, ""); // Notepad may add this byte order mark
   if (bytes.length > MAX_HEADERS_BYTES || !text?.trimStart().startsWith("{")) throw invalid;
   let headers;
@@ -114,19 +114,19 @@ function parseHeaders(bytes) {
   }
   const values = Object.values(headers);
   if (values.some((value) => typeof value !== "string")) throw invalid;
-  // JSON.parse() keeps the last value of a repeated key, but whoever opens the file may believe the first.
+  // Reject duplicate keys: JSON.parse() keeps the last value, but someone reading the file may trust the first.
   if ([...text.matchAll(JSON_STRING)].length !== 2 * values.length) throw invalid;
   return headers;
 }
 
-function showProved(verified) {
+function showVerified(verified) {
   const missing = ["payload", "headers"].filter((kind) => verified[kind] === null);
   const sentence = missing.length
-    ? `By this policy, the log has a record with this id. NOT checked: its ${missing.join(" and its ")}.`
-    : "By this policy, the log has this record with exactly this payload and these headers.";
+    ? `Under this policy, the log contains a record with this ID. NOT checked: ${missing.join(" and ")}.`
+    : "Under this policy, the log contains this record with exactly this payload and these headers.";
   const notChecked = () => [element("strong", "not-checked", "NOT checked."), " Choose the file."];
-  verdict.showProved(verified, sentence, {
-    Id: [quoted(verified.id)],
+  verdict.showVerified(verified, sentence, {
+    ID: [quoted(verified.id)],
     Author: [quoted(verified.author)],
     Arrived: [utcText(verified.time)],
     Headers: verified.headers === null ? notChecked() : headersFact(verified.headers),
@@ -135,7 +135,7 @@ function showProved(verified) {
 }
 
 function headersFact(headers) {
-  // In quotes, so that one header cannot look like two.
+  // Quote keys and values so that one header cannot look like two.
   const inQuotes = (text) => quoted(JSON.stringify(text));
   const lines = Object.entries(headers).map(([key, value]) => element("div", "", inQuotes(key), ": ", inQuotes(value)));
   return lines.length ? lines : ["none"];
@@ -147,16 +147,16 @@ function payloadFact(payload) {
   if (text === null) return [`${size}, binary`];
   if (text === "") return ["empty"];
   const content = element("pre", "", visible(text.slice(0, SHOWN_CHARS)));
-  content.tabIndex = 0; // to scroll with the keyboard
+  content.tabIndex = 0; // allow keyboard scrolling
   content.setAttribute("role", "region");
   content.setAttribute("aria-label", "Payload");
-  if (text.length > SHOWN_CHARS) return [`${size}, of which this is the beginning:`, content];
-  // Empty lines can push the end out of sight, and some systems show no scroll bar.
+  if (text.length > SHOWN_CHARS) return [`${size}, starting with:`, content];
+  // Show the line count, because blank lines can push content out of view and some systems hide scroll bars.
   const lines = text.trimEnd().split("\n").length;
   return [lines > 1 ? `${size} in ${countText(lines, "line")}` : size, content];
 }
 
-/** Return the kind of a file by its name. A payload can have any name. */
+/** Infer a file's kind from its name. Unrecognized files are treated as the payload. */
 function kindOf({ name }) {
   if (name.endsWith(".tlog-proof")) return "receipt";
   if (name.endsWith(".policy")) return "policy";
@@ -164,7 +164,7 @@ function kindOf({ name }) {
   return "payload";
 }
 
-/** Put files into their slots; a single one into the slot on which it was dropped, if any. Throws Error. */
+/** Assign files to slots by name, unless a single file was dropped on a specific slot. Throws Error. */
 async function takeFiles(files, targetKind) {
   if (files.length === 1 && targetKind) {
     slots[targetKind].set(files[0]);
@@ -173,9 +173,9 @@ async function takeFiles(files, targetKind) {
   const evidence = files.filter((file) => file.name !== "verify.html");
   const byKind = new Map(evidence.map((file) => [kindOf(file), file]));
   if (!evidence.length || byKind.size < evidence.length) {
-    throw new Error("the names of the files do not show which is which; choose each with its button");
+    throw new Error("cannot identify the files by name; choose each file individually");
   }
-  // A forger's files come with the forger's policy. It must not quietly replace the one that the reader trusts.
+  // A forger would supply a matching policy, which must not silently replace the one that the user trusts.
   const trusted = slots.policy.file;
   for (const [kind, file] of byKind) {
     if (kind !== "policy" || !trusted) slots[kind].set(file);
@@ -183,12 +183,12 @@ async function takeFiles(files, targetKind) {
   if (!trusted || !byKind.has("policy")) return;
   const offered = readFile(byKind.get("policy"), MAX_TEXT_BYTES);
   if (!areEqual(await offered.bytes, await trusted.bytes)) {
-    throw new Error("the new policy differs from the one that you chose before; choose the one that you trust");
+    throw new Error("the new policy differs from the one already selected; choose the policy you trust");
   }
 }
 
 document.addEventListener("dragover", (event) => {
-  event.preventDefault(); // or the browser would open the file
+  event.preventDefault(); // otherwise the browser would navigate to the file
   document.body.classList.add("is-dragging");
 });
 document.addEventListener("dragleave", () => document.body.classList.remove("is-dragging"));

@@ -1,10 +1,10 @@
-// Small parts that several views use.
+// Small components shared by several views.
 
 import { element, visible, withVisibleSpaces } from "./text.js";
 
 const SVG = "http://www.w3.org/2000/svg";
 const SHORT_CHARS = 200;
-// Lines in a square of 16 units.
+// SVG paths on a 16x16 grid.
 const ICONS = {
   include: "M3.5 8h9M8 3.5v9",
   exclude: "M3.5 8h9",
@@ -14,13 +14,13 @@ const ICONS = {
   remove: "M4.5 4.5l7 7M11.5 4.5l-7 7",
 };
 
-/** Return the beginning of an untrusted text, for one line. */
+/** Truncate and escape untrusted text for single-line display. */
 export function shortLine(text) {
   const beginning = text.length > SHORT_CHARS ? `${text.slice(0, SHORT_CHARS)}…` : text;
   return visible(withVisibleSpaces(beginning));
 }
 
-/** Return the page's own words in a place of untrusted text. They look different. */
+/** Render UI text in a distinct style, for places that normally show untrusted content. */
 export const remark = (text) => element("span", "remark", text);
 
 /** Return a button that calls `act`. */
@@ -44,7 +44,7 @@ export function iconButton(icon, label, act) {
   return control;
 }
 
-/** Call `change`, which replaces buttons in a container. The focus stays on that with the same label, or near it. */
+/** Run `change`, which replaces buttons, then refocus the button with the same label, or else the container. */
 export function keepingFocus(container, change) {
   const focused = document.activeElement;
   const hadFocus = container.contains(focused);

@@ -1,1 +1,1 @@
-"""Audit events of a node: what to record, and the queue in which they wait for the master."""
+"""Generate a node's audit events and queue them for delivery to the master."""

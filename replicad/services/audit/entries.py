@@ -1,10 +1,9 @@
-"""Describe a config for audit records, and find what has changed in it.
+"""Describe a config for audit records and detect changes to it.
 
-An *entry* is a JSON object for one node, key, token or setting of retention. Entries are compared by a fingerprint, so
-a changed entry appears as one that was removed and one that was added.
+An *entry* is a JSON object that describes one node, key, token or retention setting. Entries are compared by
+fingerprint, so a modified entry appears as a removal and an addition.
 
-A *principal* is a caller with a name and roles. A *former key* is valid only for the records below the offset
-``until``. Gateways derive the ids of events with the *id key*; a node knows only its fingerprint.
+A former key is valid only for records below its ``until`` offset. Nodes know the ID key only by its fingerprint.
 """
 
 from __future__ import annotations
@@ -24,9 +23,9 @@ from replicad.services.audit.events import PAYLOAD_BYTES
 from replicad.services.audit.queue import Entries
 from replicad.wire.json_text import to_json
 
-RECORD_ENTRIES = 32  # at most in one record
-ENTRIES_BYTES = PAYLOAD_BYTES - 1024  # of one record's entries; a token with many streams has over 2 KiB
-RETENTION = "retention"  # recorded whenever any kind of audit.events is: it decides how long all the others last
+RECORD_ENTRIES = 32  # maximum entries per record
+ENTRIES_BYTES = PAYLOAD_BYTES - 1024  # total entry size per record; a token with many streams exceeds 2 KiB
+RETENTION = "retention"  # recorded whenever auditing is enabled, since it limits how long audit records are kept
 
 
 class KeysInUse(NamedTuple):
@@ -37,7 +36,7 @@ class KeysInUse(NamedTuple):
 
 
 def changes_between(before: Entries | None, now: Entries) -> Iterator[dict[str, list[Any]]]:
-    """Yield the fields of the records that show the difference; without ``before``, all entries."""
+    """Yield the fields of each record needed to describe the changes, or all entries if ``before`` is None."""
     if before is None:
         changes = [("present", entry) for entry in now.values()]
     else:
@@ -53,7 +52,7 @@ def changes_between(before: Entries | None, now: Entries) -> Iterator[dict[str, 
 
 
 def entries_of(kind: str, config: Config, keys: KeysInUse) -> Entries:
-    """Return the entries of a kind of ``audit.events``. The kinds "master", "logins" and "reads" have none."""
+    """Return the entries for one ``audit.events`` kind. There are none for "master", "logins" and "reads"."""
     if kind == "nodes":
         return {_fingerprint(entry): entry for entry in _nodes(config)}
     if kind == "keys":
@@ -70,7 +69,7 @@ def entries_of(kind: str, config: Config, keys: KeysInUse) -> Entries:
 
 
 def _fingerprint(entry: Mapping[str, Any], *, secret: str = "") -> str:
-    """Return what identifies an entry. With ``secret``, a new token is a change although no record shows its hash."""
+    """Hash an entry. Including ``secret`` detects a replaced token without exposing its hash in any record."""
     return sha256(to_json([entry, secret]).encode()).hexdigest()
 
 
@@ -81,7 +80,7 @@ def _nodes(config: Config) -> Iterator[dict[str, Any]]:
 
 
 def _keys(config: Config, signer: Signer, identity: Identity | None) -> Iterator[dict[str, Any]]:
-    """Yield an entry for each key that this node trusts or uses. None contains a secret."""
+    """Yield an entry for each key that this node trusts or uses. Entries never contain secrets."""
     for node in config.nodes:
         yield {"public_key": node.public_key}
         yield from ({"former_key": key.public_key, "until": key.until} for key in node.former_keys)
@@ -96,7 +95,7 @@ def _keys(config: Config, signer: Signer, identity: Identity | None) -> Iterator
 
 
 def _principals(config: Config) -> Iterator[Principal]:
-    """Yield all who may call this node. Without tokens and TLS, that is everybody."""
+    """Yield every principal with access to this node, including the anonymous one if there are no tokens or TLS."""
     if config.auth_token:
         yield Principal(SHARED_NAME, ALL_ROLES, hash=hash_of(config.auth_token))
     elif not config.tokens_file and config.tls is None:

@@ -1,4 +1,4 @@
-"""Audit events on their way to the master, and the messages that it appends for them (docs/understand/formats.md)."""
+"""Encode audit events for delivery to the master and convert them to messages (docs/understand/formats.md)."""
 
 from __future__ import annotations
 
@@ -18,16 +18,16 @@ from replicad.log.record import (
 )
 from replicad.wire.v1 import replication_pb2 as pb
 
-ID_BYTES = 16  # random, so that nobody can take an id first
-PAYLOAD_BYTES = 32 << 10  # of an event
-REQUEST_EVENTS = 32  # so that a request fits into a batch of 1 MiB
+ID_BYTES = 16  # IDs are random so that they cannot be claimed in advance
+PAYLOAD_BYTES = 32 << 10  # per event
+REQUEST_EVENTS = 32  # so that a request fits in a 1 MiB batch
 
 EVENT_HEADER = f"{RESERVED_HEADER_PREFIX}event"
 READ_EVENT = "read"
 
 
 class AuditEvent(NamedTuple):
-    """Something that happened on a node. proto/replicad/wire/v1/replication.proto has the form of each field."""
+    """An audited event on a node. See proto/replicad/wire/v1/replication.proto for the field formats."""
 
     id: str
     name: str
@@ -49,19 +49,19 @@ def encode_audit_request(request: AuditRequest) -> bytes:
 
 
 def decode_audit_request(data: bytes) -> AuditRequest:
-    """Decode and check an AuditRequest message. Raises BadRequest."""
+    """Decode and validate an AuditRequest message. Raises BadRequest."""
     request = parse_request(pb.AuditRequest, data)
     if not 1 <= len(request.events) <= REQUEST_EVENTS:
-        raise BadRequest(f"the request has {len(request.events)} events; send 1 to {REQUEST_EVENTS}")
+        raise BadRequest(f"the request must contain 1 to {REQUEST_EVENTS} events, not {len(request.events)}")
     events = [AuditEvent(event.id, event.name, event.payload) for event in request.events]
     for index, event in enumerate(events):
         if not _is_valid(event):
-            raise BadRequest(f"event {index} has an invalid id, name or payload; see {pb.DESCRIPTOR.name}")
+            raise BadRequest(f"event {index} has an invalid ID, name or payload; see {pb.DESCRIPTOR.name}")
     return AuditRequest(request.cluster, request.node, events)
 
 
 def _is_valid(event: AuditEvent) -> bool:
-    """Check the form of each field. The payload is not parsed: it must be printable ASCII between braces."""
+    """Validate each field's format. The payload is not parsed, but must be printable ASCII enclosed in braces."""
     return bool(
         re.fullmatch(f"[0-9a-f]{{{2 * ID_BYTES}}}", event.id)
         and re.fullmatch("[a-z_]{1,32}", event.name)
@@ -76,7 +76,7 @@ def _record_id(node: str, event: AuditEvent) -> str:
 
 
 def audit_messages(node: str, events: Sequence[AuditEvent]) -> Messages:
-    """Return the messages for a node's events. Their ids and headers are reserved, so no client can post them."""
+    """Convert a node's events to messages. Their IDs and headers are reserved, so clients cannot forge them."""
     ids = [_record_id(node, event) for event in events]
     payloads = [event.payload.encode() for event in events]
     headers = [encode_headers({TYPE_HEADER: "audit", EVENT_HEADER: event.name}) for event in events]

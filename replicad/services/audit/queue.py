@@ -1,4 +1,4 @@
-"""The audit events of a node that are not in the log yet, and the file that keeps them across restarts."""
+"""A persistent queue of the node's audit events that are not yet in the log."""
 
 from __future__ import annotations
 
@@ -22,18 +22,20 @@ from replicad.wire.json_text import time_text, to_json
 
 FILE_NAME = "audit-queue"
 MAX_EVENTS = Tuning().audit_queue_events
-READS_BYTES = 1 << 20  # of the read records that wait: each change writes the whole file
+READS_BYTES = 1 << 20  # size limit for queued read records, because every change rewrites the whole file
 
-Entries = dict[str, dict[str, Any]]  # the nodes, keys or tokens of a config, by a fingerprint of each
+Entries = dict[str, dict[str, Any]]  # a config's nodes, keys or tokens, keyed by fingerprint
 
 
 class AuditQueue:
-    """The audit events that wait to be posted.
+    """Audit events waiting to be posted.
 
-    1. An event keeps its id and payload until the master has confirmed it, so it can be sent any number of times.
-    2. At most ``max_events`` wait. Newer ones are dropped, and the event ``dropped`` follows as soon as there is room.
-    3. ``recorded_config`` is saved with the events that report its changes, so no restart repeats or skips one.
-    4. Read records are never dropped, and take at most a quarter of ``max_events`` from the other events.
+    1. An event's ID and payload stay the same until the master confirms it, so it is always safe to resend.
+    2. The queue holds at most ``max_events``. Further events are dropped, and a ``dropped`` event is queued as soon as
+       there is room.
+    3. ``recorded_config`` is saved together with the events that describe its changes, so a restart never repeats or
+       skips a change.
+    4. Read records are never dropped, and reduce the capacity for other events by at most a quarter of ``max_events``.
     """
 
     def __init__(self, data_dir: Path, *, log: Logger, max_events: int = MAX_EVENTS) -> None:
@@ -45,14 +47,14 @@ class AuditQueue:
         self._max_reads = max(1, max_events // 4)
         self._reads = 0  # how many of the events are read records
         self._reads_bytes = 0
-        # The config as the events so far describe it, by kind of audit.events. It is replaced, never changed in place.
+        # The config as recorded by the events so far, keyed by audit.events kind. Always replaced, never mutated.
         self.recorded_config: dict[str, Entries] = {}
-        self.dropped = 0  # since the start of the process
+        self.dropped = 0  # since startup
         self._unreported = Counter[str]()  # dropped events by name
-        self._version = 0  # counts the changes
-        self._saved_version = 0  # at the last attempt to write the file
+        self._version = 0  # incremented on every change
+        self._saved_version = 0  # the version at the last write attempt
         self._write_failed = False
-        self._thread = ThreadPoolExecutor(1, "audit")  # only one: a cancelled write continues, and must end first
+        self._thread = ThreadPoolExecutor(1, "audit")  # one thread, so a canceled write finishes before the next
         self._saving = asyncio.Lock()
         self._changed = asyncio.Event()
         try:
@@ -60,7 +62,7 @@ class AuditQueue:
         except FileNotFoundError:
             pass
         except (OSError, ValueError, KeyError) as exc:
-            text = f"{self._path} cannot be read: {exc}; the audit events in it are lost"
+            text = f"{self._path} cannot be read: {exc}; the audit events it contained are lost"
             self._log.warning("audit_file_error", text)
             self.add("queue_lost", {})
 
@@ -71,20 +73,20 @@ class AuditQueue:
             self.count_as_dropped(name)
             return
         self.events.append(event)
-        self._note_change()
+        self._mark_dirty()
 
     def add_read(self, fields: Mapping[str, object]) -> None:
-        """Queue a read record. Ask :attr:`has_room_for_read` first, unless the node stops."""
+        """Queue a read record. Check :attr:`has_room_for_read` first, except during shutdown."""
         event = _new_event(READ_EVENT, fields)
-        invariant(len(event.payload) <= PAYLOAD_BYTES, "a read record is larger than a master accepts")
+        invariant(len(event.payload) <= PAYLOAD_BYTES, "a read record exceeds the master's size limit")
         self.events.append(event)
         self._reads += 1
         self._reads_bytes += len(event.payload)
-        self._note_change()
+        self._mark_dirty()
 
     @property
     def has_room_for_read(self) -> bool:
-        """Whether another read record fits, whatever its size."""
+        """Whether there is room for another read record of any size."""
         return self.room > 0 and self._reads < self._max_reads and self._reads_bytes + PAYLOAD_BYTES <= READS_BYTES
 
     def _count_reads(self) -> None:
@@ -95,45 +97,45 @@ class AuditQueue:
     def count_as_dropped(self, name: str) -> None:
         """Count an event that does not fit."""
         if not self._unreported:
-            text = f"audit events are dropped: {len(self.events)} already wait for a master; run `replicad-cli status`"
+            text = f"dropping audit events: {len(self.events)} are waiting for a master; run `replicad-cli status`"
             self._log.warning("audit_dropped", text)
         self.dropped += 1
         self._unreported[name] += 1
-        self._note_change()
+        self._mark_dirty()
 
     def confirm(self, count: int) -> None:
-        """Remove the ``count`` oldest events, which are in the log."""
+        """Remove the ``count`` oldest events once they are in the log."""
         del self.events[:count]
         self._count_reads()
         if self._unreported and self.room:
             unreported = self._unreported
             self._unreported = Counter()
             self.add("dropped", {"count": unreported.total(), "events": unreported})
-        self._note_change()
+        self._mark_dirty()
 
     @property
     def room(self) -> int:
-        """How many more events fit."""
-        excess_reads = max(0, self._reads - self._max_reads)  # from a stop
+        """The remaining capacity, in events."""
+        excess_reads = max(0, self._reads - self._max_reads)  # queued during a shutdown
         return max(0, self.max_events - len(self.events) + excess_reads)
 
-    def _note_change(self) -> None:
-        """Mark the file as out of date, and wake the waiters."""
+    def _mark_dirty(self) -> None:
+        """Mark the queue as dirty and wake any waiters."""
         self._version += 1
-        self._changed.set()  # all current waiters continue, although the event is cleared again
+        self._changed.set()  # wakes all current waiters, even though the event is cleared immediately
         self._changed.clear()
 
     async def wait_for_change(self) -> None:
-        """Return when the next event is added, dropped or confirmed."""
+        """Wait until an event is added, dropped or confirmed."""
         await self._changed.wait()
 
     @property
     def is_saved(self) -> bool:
-        """Whether nothing has changed since the last write. A failed one counts, so that callers do not spin."""
+        """Whether the queue is unchanged since the last write. Failed writes count, so that callers do not spin."""
         return self._saved_version == self._version
 
     async def save(self) -> None:
-        """Write the file if it is out of date. An error is logged once, and the next call tries again."""
+        """Write the file if it is out of date. A failure is logged once and retried on the next call."""
         async with self._saving:
             if self.is_saved and not self._write_failed:
                 return
@@ -157,7 +159,7 @@ class AuditQueue:
     def _load(self) -> None:
         checksum, _, text = self._path.read_bytes().partition(b" ")
         if checksum != b"%08x" % zlib.crc32(text):
-            raise ValueError("its checksum is wrong")
+            raise ValueError("checksum mismatch")
         content = json.loads(text)
         self.events = [AuditEvent(*fields) for fields in content["events"]]
         self._count_reads()
@@ -171,5 +173,5 @@ def _new_event(name: str, fields: Mapping[str, object]) -> AuditEvent:
 
 
 def now_text() -> str:
-    """Return the time of this host, in ISO 8601."""
+    """Return this host's current time in ISO 8601 format."""
     return time_text(time.time_ns() // 1_000_000)

@@ -1,6 +1,6 @@
-"""The entries of a read record (docs/understand/formats.md): what tells them apart, and what they add up.
+"""Group and aggregate activities into the entries of a read record (docs/understand/formats.md).
 
-A caller chooses most of their content, so each part has a limit in bytes of JSON.
+Most of the content is controlled by callers, so the JSON size of each part is limited.
 """
 
 from __future__ import annotations
@@ -17,24 +17,24 @@ from replicad.log.record import RESERVED_ID_PREFIX
 from replicad.transport.trace import FILTER_BYTES, ID_BYTES, Activity, Origin, filter_json, spanning
 from replicad.wire.json_text import time_text, to_json
 
-CUT_BYTES = 1024  # recorded of a filter that was rejected for its size
+CUT_BYTES = 1024  # how much to record of a filter that was rejected as too large
 MAX_RANGES = 100
 LARGE_FILTER_BYTES = 16 << 10  # a larger filter leaves room for only FEW_RANGES
 FEW_RANGES = 16
-CLOCK_SLACK_MS = 60_000  # by which a caller's "now" may gain on ours between two calls
-MAX_EXAMPLES = 8  # of the ids of an entry, and of the addresses of the entry "other"
-OTHER_BYTES = 8 << 10  # the entry "other" is smaller, by the limits above
+CLOCK_SLACK_MS = 60_000  # how far a caller's clock may advance relative to ours between two RPCs
+MAX_EXAMPLES = 8  # maximum IDs per entry, and maximum addresses in the "other" entry
+OTHER_BYTES = 8 << 10  # upper bound on the size of the "other" entry, given the limits above
 
 _Value = TypeVar("_Value")
 
 
 class EntryKey(NamedTuple):
-    """What the calls of one entry have in common."""
+    """The attributes by which RPCs are grouped into an entry."""
 
     method: str
     origin: Origin
     filter: str  # as JSON
-    is_refusal: bool
+    is_denial: bool
 
 
 def key_of(activity: Activity, *, with_id: bool = False) -> EntryKey:
@@ -42,16 +42,16 @@ def key_of(activity: Activity, *, with_id: bool = False) -> EntryKey:
     text = filter_json(activity.filter, activity.count_by, with_id=with_id)
     if len(text) > FILTER_BYTES:
         text = to_json({"cut": _cut(text, CUT_BYTES)})
-    return EntryKey(activity.method, activity.origin, text, is_refusal=bool(activity.refused))
+    return EntryKey(activity.method, activity.origin, text, is_denial=bool(activity.refused))
 
 
 @dataclass(slots=True, kw_only=True)
 class Entry:
-    """The sum of some activities."""
+    """Aggregated counters for a group of activities."""
 
-    first_ms: int  # when they happened
+    first_ms: int  # times of the first and last activity
     last_ms: int
-    since_ms: int  # the widest bounds of their filters
+    since_ms: int  # the widest time bounds of their filters
     until_ms: int
     calls: int
     failed: int
@@ -63,7 +63,7 @@ class Entry:
     inspected: range
     conflicts: int
     duplicates: int
-    origins: list[Origin]  # one more than a record names, to show that there are more
+    origins: list[Origin]  # holds one more than a record lists, to detect overflow
 
     @classmethod
     def of(cls, activity: Activity, *, now_ms: int) -> Entry:
@@ -87,7 +87,7 @@ class Entry:
         )
 
     def add(self, other: Entry) -> None:
-        """Add the activities of another entry."""
+        """Merge another entry into this one."""
         self.first_ms = min(self.first_ms, other.first_ms)
         self.last_ms = max(self.last_ms, other.last_ms)
         self.since_ms = min(self.since_ms, other.since_ms)
@@ -103,11 +103,11 @@ class Entry:
         self.conflicts += other.conflicts
         self.duplicates += other.duplicates
         self.offsets += other.offsets
-        if len(self.offsets) > 2 * MAX_RANGES:  # joining them for each call would cost more than the rest
+        if len(self.offsets) > 2 * MAX_RANGES:  # merging ranges on every call would dominate the cost
             self.offsets = joined(self.offsets)
 
     def exceeds(self, recorded: Entry | None, *, client_records_end: int) -> bool:
-        """Return whether this entry asks anything about client records that the recorded one does not cover."""
+        """Return whether this entry queries client records beyond what ``recorded`` already covers."""
         searched = range(self.searched.start, min(self.searched.stop, client_records_end))
         inspected = range(self.inspected.start, min(self.inspected.stop, client_records_end))
         if recorded is None:
@@ -118,12 +118,12 @@ class Entry:
             return True
         if any(not record_id.startswith(RESERVED_ID_PREFIX) for record_id in set(self.ids) - set(recorded.ids)):
             return True
-        # A time range that only slides with the clock is polling, which must not keep an idle cluster writing.
+        # A time range that merely slides with the clock indicates polling, which must not keep an idle cluster writing.
         slid_until_ms = recorded.until_ms + max(0, self.last_ms - recorded.first_ms) + CLOCK_SLACK_MS
         return bool(searched) and (self.since_ms < recorded.since_ms or self.until_ms > slid_until_ms)
 
     def fields(self, key: EntryKey | None) -> dict[str, Any]:
-        """Return the entry as its record has it; without a key, as the entry "other"."""
+        """Return the entry's fields for a read record. A ``key`` of None produces the "other" entry."""
         fields: dict[str, Any]
         if key is None:
             named = self.origins[:MAX_EXAMPLES]
@@ -177,7 +177,7 @@ def joined(ranges: Iterable[range], limit: int = MAX_RANGES) -> list[range]:
 
 
 def _distinct(values: Iterable[_Value]) -> list[_Value]:
-    """Return each value once, in their order."""
+    """Remove duplicates, preserving order."""
     return list(dict.fromkeys(values))
 
 
@@ -186,7 +186,7 @@ def _without_empty(fields: dict[str, Any]) -> dict[str, Any]:
 
 
 def _cut(text: str, max_bytes: int) -> str:
-    """Return a beginning of the text that has at most so many bytes as JSON, where a character can take twelve."""
+    """Truncate ``text`` to at most ``max_bytes`` of JSON, in which one character can take up to 12 bytes."""
     text = text[:max_bytes]
     while (size_bytes := len(to_json(text))) > max_bytes:
         text = text[: len(text) * max_bytes // size_bytes]

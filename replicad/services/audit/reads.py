@@ -1,16 +1,18 @@
-"""Count reads and refused calls in memory, and turn the counts into read records (docs/operate/audit.md).
+"""Count reads and denied requests in memory and write the counts to read records (docs/operate/audit.md).
 
-Each token or certificate has an *account*, with an *entry* for each address, method and filter. A record takes all
-entries of one account. An entry is *known* if an earlier record has had one with the same key. An account is due
+Each token or certificate has an *account*, with one entry per combination of address, method and filter. A record
+contains all entries of one account. An entry is *known* if its key appeared in an earlier record. An account is due to
+be recorded:
 
 - in the next round, if it has an entry that is not known;
-- ``audit_known_reads_s`` after its last record, if a call since then returned a client record, was refused, or searched
+- ``audit_known_reads_s`` after its last record, if an RPC has since returned a client record, been denied, or searched
   client records that the known entry does not cover;
-- otherwise only at a reload or the stop. A tail gets each read record, and an idle cluster must come to rest.
+- otherwise only on reload or shutdown. A tail receives every read record, so an idle cluster would never stop writing
+  if those reads made the account due.
 
-No count is ever dropped. Entries that do not fit into the record wait for the next round, so that padding cannot
-displace a filter. Only in a *flood* are they merged into the entry "other", like those that do not fit into memory.
-While the queue has no room, the accounts count on.
+Counts are never dropped, and keep accumulating while the queue is full. Entries that do not fit in a record are
+deferred to the next round, so that a caller cannot hide a filter by padding the record. Only during a flood are they
+merged into the "other" entry, as are entries that exceed the memory limit.
 """
 
 from __future__ import annotations
@@ -30,23 +32,23 @@ from replicad.services.audit.read_entries import MAX_EXAMPLES, OTHER_BYTES, Entr
 from replicad.transport.trace import Activity, Traces
 from replicad.wire.json_text import time_text, to_json
 
-MAX_KNOWN = 128  # keys of an account: about as many as one record can have
-MAX_ENTRIES = 2 * MAX_KNOWN  # of an account, so that known entries leave room for new ones
-MAX_DEFERRED = 16  # more entries that do not fit into a record are a flood; each can take one more round
-TOKEN_DIGITS = 8  # of a token's hash, as `replicad-cli tokens list` shows them
+MAX_KNOWN = 128  # keys per account; roughly as many as fit in one record
+MAX_ENTRIES = 2 * MAX_KNOWN  # per account, so that known entries leave room for new ones
+MAX_DEFERRED = 16  # more leftover entries than this count as a flood; each can require an extra round
+TOKEN_DIGITS = 8  # length of the token hash prefix, as shown by `replicad-cli tokens list`
 
 _FRAME_BYTES = 128  # for "event", "time", "since" and the brackets of "entries"
 
 
 class _Account:
-    """The counts of one token or certificate since its last record."""
+    """The counters for one token or certificate since its last record."""
 
     def __init__(self) -> None:
         self._entries: dict[EntryKey | None, Entry] = {}  # None is the key of "other"
         self._known: dict[EntryKey, Entry] = {}  # as last recorded, oldest first
         self._notable: set[EntryKey | None] = set()  # the entries that justify a record
         self.is_urgent = False
-        self.recorded_at = -math.inf  # by the monotonic clock
+        self.recorded_at = -math.inf  # monotonic time
 
     @property
     def is_empty(self) -> bool:
@@ -70,7 +72,7 @@ class _Account:
             or not activity.only_system
             or entry.exceeds(recorded, client_records_end=client_records_end)
         )
-        # An open tail searches each read record. That must not cause another one, even if its key was forgotten.
+        # An open tail searches every read record. That must not trigger another one, even if its key has been evicted.
         if recorded is None and (activity.calls or is_notable):
             self.is_urgent = True
             is_notable = True
@@ -94,12 +96,12 @@ class _Account:
             self._entries[key] = entry
 
     def take(self, *, max_bytes: int, now_s: float) -> dict[str, Any]:
-        """Remove entries of at most ``max_bytes``, and return the fields "since" and "entries" of their record."""
+        """Remove up to ``max_bytes`` of entries and return the "since" and "entries" fields for their record."""
         since_ms = min(entry.first_ms for entry in self._entries.values())
         keys = [key for key in self._entries if key is not None]
         fitting = self._fitting(sorted(keys, key=lambda key: key not in self._notable), max_bytes)
         is_flood = None in self._entries or len(keys) - len(fitting) > MAX_DEFERRED or not fitting
-        if is_flood:  # first the filters that the log lacks
+        if is_flood:  # prioritize filters that have not been recorded yet
             fitting = self._fitting(sorted(keys, key=lambda key: key in self._known), max_bytes - OTHER_BYTES)
         for key in keys:
             if key in fitting:
@@ -137,7 +139,7 @@ class _Account:
 
 
 class ReadRecorder:
-    """Creates this node's read records, while ``audit.events`` has the word "reads"."""
+    """Creates this node's read records while ``audit.events`` includes "reads"."""
 
     def __init__(
         self,
@@ -148,7 +150,7 @@ class ReadRecorder:
         client_records_end: Callable[[], int] = lambda: MAX_INT64,
         clock: Callable[[], float] = time.time,
     ) -> None:
-        """Only system records follow the offset ``client_records_end()``. ``clock`` returns seconds since 1970."""
+        """``client_records_end`` returns the offset past the last client record. ``clock`` returns Unix seconds."""
         self._client_records_end = client_records_end
         self._live = live
         self._traces = traces
@@ -163,7 +165,7 @@ class ReadRecorder:
         self._traces.on_activity = self.count if "reads" in config.audit.events else None
         principals = set(config.principals)
         for principal, account in list(self._accounts.items()):
-            if not account.is_empty:  # its token may be revoked, or the word removed: then no next record would come
+            if not account.is_empty:  # if the token was revoked or "reads" disabled, no later record would follow
                 account.expedite()
             elif principal not in principals:
                 del self._accounts[principal]
@@ -175,8 +177,8 @@ class ReadRecorder:
         )
 
     def record_due(self, *, now_s: float) -> None:
-        """Run a round: queue a record of each account that is due, while there is room. ``now_s`` is monotonic."""
-        # Those who have waited longest come first, so that busy principals cannot keep others out.
+        """Run one round, queuing a record for each due account while there is room. ``now_s`` is monotonic."""
+        # Start with the accounts that have waited longest, so that busy principals cannot starve the others.
         for principal in sorted(self._accounts, key=lambda principal: self._accounts[principal].recorded_at):
             account = self._accounts[principal]
             has_waited = now_s >= account.recorded_at + self._live.tuning.audit_known_reads_s
@@ -185,7 +187,7 @@ class ReadRecorder:
                 self._record(principal, now_s)
 
     def record_all(self, *, now_s: float) -> None:
-        """Queue all counts, even beyond the limits of the queue, because the node stops."""
+        """Queue all remaining counts at shutdown, ignoring the queue limits."""
         for principal, account in self._accounts.items():
             while not account.is_empty:
                 self._record(principal, now_s)
@@ -198,9 +200,9 @@ class ReadRecorder:
 
 
 def _identity_of(principal: Principal) -> dict[str, Any]:
-    """Return the fields that say whose record it is."""
+    """Return the fields that identify the principal in a read record."""
     fields: dict[str, Any] = {"by": principal.name}
-    # A person may have chosen AUTH_TOKEN. With a part of its hash, a reader could test guesses at any speed.
+    # AUTH_TOKEN may be human-chosen, so exposing part of its hash would let readers brute-force it offline.
     if principal.hash and principal.name != SHARED_NAME:
         fields["token"] = principal.hash.removeprefix("sha256:")[:TOKEN_DIGITS]
     if principal.certificate:

@@ -1,9 +1,7 @@
-"""Decide what becomes an audit record (docs/operate/audit.md, docs/understand/adr/0037).
+"""Generate audit events (docs/operate/audit.md, docs/understand/adr/0037).
 
-Callers never wait for I/O: events go to a queue, and :mod:`replicad.services.audit.service` sends them.
-
-A *kind* is a word in the setting ``audit.events``, such as "tokens". A node *campaigns* when it asks for votes to
-become the master of a new *epoch*, or term. The epoch *opens* when its first record is committed.
+Callers never wait for I/O, because events are queued and later sent by :mod:`replicad.services.audit.service`. A *kind*
+is one of the values in the ``audit.events`` setting, such as "tokens".
 """
 
 from __future__ import annotations
@@ -26,22 +24,22 @@ from replicad.process.logger import Logger
 from replicad.services.audit.entries import RETENTION, KeysInUse, changes_between, entries_of
 from replicad.services.audit.queue import AuditQueue, now_text
 
-CERTIFICATE_CHECK_S = 1.0  # between two checks of the certificate, which changes without a reload
-ERROR_CHARS = 1000  # of an error's text in a record
+CERTIFICATE_CHECK_S = 1.0  # polling interval for the certificate, which can change without a reload
+ERROR_CHARS = 1000  # maximum length of an error message in a record
 
 
 class _LoginInterval(NamedTuple):
-    """The beginning of a period whose refused logins become one record."""
+    """The start of an interval whose rejected logins are summarized in one record."""
 
-    refused_before: Counter[str]  # since the start of the process, by reason
+    rejected_before: Counter[str]  # totals since startup, by reason
     since: str  # in ISO 8601
-    started_at: float  # by the monotonic clock
+    started_at: float  # monotonic time
 
 
 class AuditRecorder:
-    """Creates this node's audit events. Its own config decides which are recorded, not the master's.
+    """Creates this node's audit events, as selected by its own config rather than the master's.
 
-    A change of the config is the difference from the last recorded state, which survives restarts.
+    Config changes are detected by comparison with the last recorded state, which survives restarts.
     """
 
     def __init__(
@@ -49,22 +47,22 @@ class AuditRecorder:
         live: LiveConfig,
         *,
         own_keys: Callable[[], KeysInUse],
-        refused_logins: Callable[[], Mapping[str, int]],
+        rejected_logins: Callable[[], Mapping[str, int]],
         log: Logger,
     ) -> None:
-        """``own_keys`` returns the keys in use, and ``refused_logins`` the counts since the start, by reason."""
+        """``own_keys`` returns the keys in use. ``rejected_logins`` returns the totals since startup, by reason."""
         self._live = live
         self._own_keys = own_keys
-        self._refused_logins = refused_logins
+        self._rejected_logins = rejected_logins
         self.queue = AuditQueue(Path(live.config.data_dir), log=log, max_events=live.tuning.audit_queue_events)
-        self._compared_keys: KeysInUse | None = None  # at the last comparison of the config; None if one is due
-        self._campaign: dict[str, object] = {}  # the fields of the event "elected"; empty without a campaign
+        self._compared_keys: KeysInUse | None = None  # as of the last config comparison; None if one is due
+        self._campaign: dict[str, object] = {}  # fields for the "elected" event; empty unless campaigning
         self._logins = _LoginInterval(Counter(), now_text(), time.monotonic())
         live.on_replaced(self._reloaded)
 
     @property
     def dropped(self) -> int:
-        """The number of events that were dropped since the start."""
+        """The number of events dropped since startup."""
         return self.queue.dropped
 
     @property
@@ -73,22 +71,22 @@ class AuditRecorder:
         return len(self.queue.events)
 
     async def run(self) -> None:
-        """Detect changes that need no reload, and save the queue after each change, until cancelled."""
+        """Detect changes that occur without a reload, and save the queue after each change. Runs until canceled."""
         while True:
             if self._own_keys() != self._compared_keys:
                 self._record_changes()
             has_ended = time.monotonic() >= self._logins.started_at + self._live.tuning.audit_logins_s
-            # If the queue is half full, extend the interval, so that refused logins cannot displace other events.
+            # Extend the interval if the queue is half full, so that rejected logins cannot crowd out other events.
             if has_ended and self.queue.room > self.waiting:
                 self.count_logins()
             await self.queue.save()
-            if self.queue.is_saved:  # otherwise it has changed during the write
+            if self.queue.is_saved:  # otherwise the queue changed during the write
                 with suppress(TimeoutError):
                     async with asyncio.timeout(CERTIFICATE_CHECK_S):
                         await self.queue.wait_for_change()
 
     async def close(self) -> None:
-        """Save the pending events for the next start."""
+        """Save the pending events so that they can be sent after a restart."""
         self.count_logins()
         await self.queue.save()
 
@@ -96,7 +94,7 @@ class AuditRecorder:
 
     @contextmanager
     def command(self, name: str, **arguments: object) -> Iterator[dict[str, object]]:
-        """Record an operator's command when the block begins, and its result when it ends.
+        """Record an operator command on entering the block and its result on exit.
 
         The block can add fields to the result. If the caller disconnects first, the result is "unknown".
         """
@@ -115,29 +113,29 @@ class AuditRecorder:
                 self.queue.add(f"{name}_ended", arguments | result)
 
     def campaign_started(self, former: Machine, lead: Lead) -> None:
-        """Remember why this node campaigns. ``former`` is its state machine before the campaign."""
+        """Store the cause of a new campaign. ``former`` is the state machine from before the campaign."""
         cause = self._cause_of(former, lead)
         self._campaign = {"cause": cause, "accept_data_loss": lead.accept_data_loss, "voters": lead.voters}
 
     def _cause_of(self, former: Machine, lead: Lead) -> object:
-        """Return the field "cause" of the event "elected"."""
+        """Return the "cause" field of the "elected" event."""
         if isinstance(former, Worker):
             if lead.bootstrap:
                 return "init"
             if isinstance(former.election.request, Promote):
                 return "promote"
-            if isinstance(former.election.request, TimeoutNow):  # the former master has asked it to take over
+            if isinstance(former.election.request, TimeoutNow):  # the previous master asked this node to take over
                 return "switchover"
             return "election"
-        # This node already had the role master, and campaigns for another epoch.
-        if lead.accept_data_loss:  # only an operator can ask for that: by promoting a master without a majority
+        # This node was already a Master and is campaigning for a new epoch.
+        if lead.accept_data_loss:  # only possible when an operator promotes a master that has lost its majority
             return "promote"
-        # A master takes another epoch to change the voters. But if it does so before it has ever accepted posts,
-        # its first campaign has no record yet, and the cause of that one counts.
+        # A master starts a new epoch to change the voters. If it never accepted posts before that, its first campaign
+        # has not been recorded yet, so keep the original cause.
         return self._campaign.get("cause", "voters")
 
     def state_changed(self, machine: Machine) -> None:
-        """Record that this node has become the master, if it just has."""
+        """Record an "elected" event if this node has just become the active master."""
         if machine.state is State.OPEN and self._campaign:
             campaign = self._campaign
             self._campaign = {}
@@ -147,20 +145,21 @@ class AuditRecorder:
     # --- logins ---------------------------------------------------------------------------------------------------
 
     def count_logins(self) -> None:
-        """End the current interval, and record its refused logins if there were any."""
-        total = Counter(self._refused_logins())
-        refused = total - self._logins.refused_before
-        # Ask the recorded state, not the config: a reload that turns "logins" off must still record the last interval.
-        if refused and "logins" in self.queue.recorded_config:
-            self.queue.add("logins", {"since": self._logins.since, "count": refused.total(), "reasons": refused})
+        """Close the current interval and record any rejected logins in it."""
+        total = Counter(self._rejected_logins())
+        rejected = total - self._logins.rejected_before
+        # Check the recorded state, not the config, so that a reload that disables "logins" still records this interval.
+        if rejected and "logins" in self.queue.recorded_config:
+            self.queue.add("logins", {"since": self._logins.since, "count": rejected.total(), "reasons": rejected})
         self._logins = _LoginInterval(total, now_text(), time.monotonic())
 
     # --- nodes, keys, tokens --------------------------------------------------------------------------------------
 
     def rolled_back(self) -> None:
-        """Record a rollback, and then the whole config, as a node with a new disk does.
+        """Record a rollback followed by the full config, as for a node with a new disk.
 
-        The recorded state went back with the disk. So the log may call a token removed that this node accepts again.
+        The recorded state was rolled back with the disk, so the log may show a token as removed even though this node
+        accepts it again.
         """
         if not self._live.config.audit.events:
             return
@@ -170,22 +169,23 @@ class AuditRecorder:
         self._record_changes()
 
     def _reloaded(self) -> None:
-        """Record the changes of a reload, or count them as dropped."""
+        """Record the changes made by a reload, or count them as dropped."""
         for name in self._record_changes():
-            # The change is recorded later if it still exists then. But a token that is added and removed again while
+            # The change will be recorded later if it persists. However, a token that is added and then removed while
             # the queue is full would leave no trace, so count the event as dropped.
             self.queue.count_as_dropped(name)
 
     def _record_changes(self) -> list[str]:
         """Record the differences between the current config and the last recorded one.
 
-        If they do not fit into the queue, return the names of their events, and leave them for the next comparison.
+        If the events do not fit in the queue, return their names and defer them to the next comparison.
         """
         config = self._live.config
         keys = self._own_keys()
         recorded = self.queue.recorded_config
         enabled = config.audit.events
-        # Retention cannot be chosen in audit.events. It is watched with any kind, as it decides how long all last.
+        # Retention is not an audit.events option. It is tracked whenever any kind is enabled, because it determines how
+        # long all audit records are kept.
         watched = (*enabled, RETENTION) if enabled else ()
         # Compare a disabled kind once more, so that disabling it cannot hide a change in the same reload.
         current = {kind: entries_of(kind, config, keys) for kind in (*watched, *recorded)}

@@ -1,7 +1,6 @@
-"""Audit: a node sends its events to the master, which appends them in that node's name.
+"""Deliver audit events to the master, which appends them with the originating node as their author.
 
-An *event* is something that the operator wants on record, such as an election or a changed token. The *recorder* puts
-events into a queue that outlasts a restart.
+The recorder adds events, such as elections and token changes, to a persistent queue, which this service drains.
 """
 
 from __future__ import annotations
@@ -42,8 +41,8 @@ from replicad.transport.peers.calls import call_node
 from replicad.transport.tls import node_names
 from replicad.wire import rpcs
 
-POLL_S = 0.1  # between two checks for a master while events wait
-QUIET_FAILURES = 4  # consecutive failures that are not logged: some are normal while the master changes
+POLL_S = 0.1  # how often to check for a master while events are queued
+QUIET_FAILURES = 4  # consecutive failures tolerated without logging; a few are normal during a master change
 
 
 class _KnownMaster(NamedTuple):
@@ -52,14 +51,14 @@ class _KnownMaster(NamedTuple):
 
 
 class AuditService(Service):
-    """Both ends of the method Audit.
+    """The client and server sides of the Audit RPC.
 
-    1. One request is under way at a time, so the records of a node are in the order of its events.
-    2. An event leaves the queue only when a majority has its record.
+    1. Only one request is in flight at a time, so a node's records are appended in event order.
+    2. An event is removed from the queue only after its record is committed.
     """
 
     METRICS = (
-        Metric("audit_waiting_events", "Audit events of this node that are not in the log yet."),
+        Metric("audit_waiting_events", "Audit events from this node that are not yet in the log."),
         Metric("audit_dropped_total", "Audit events that this node has dropped because its queue was full.", "counter"),
     )
 
@@ -72,7 +71,7 @@ class AuditService(Service):
         self.recorder = AuditRecorder(
             node.live,
             own_keys=lambda: KeysInUse(keys.signer, node.tls.identity if node.tls else None),
-            refused_logins=lambda: gate.refused_logins,
+            rejected_logins=lambda: gate.rejected_logins,
             log=node.logger,
         )
         self._queue = self.recorder.queue
@@ -90,26 +89,28 @@ class AuditService(Service):
         return {"audit_waiting_events": self.recorder.waiting, "audit_dropped_total": self.recorder.dropped}
 
     async def close(self) -> None:
-        self._reads.record_all(now_s=time.monotonic())  # the node has answered reads since flush()
+        self._reads.record_all(now_s=time.monotonic())  # covers reads served since flush()
         await self.recorder.close()
 
     # --- the master -----------------------------------------------------------------------------------------------
 
     async def _audit(self, call: Call) -> bytes:
-        """Handle Audit: append the events of another node."""
+        """Handle Audit: append another node's events."""
         request = decode_audit_request(call.request)
         config = self._live.config
         if request.cluster != config.cluster or all(request.node != node.name for node in config.nodes):
-            raise BadRequest(f"{request.node[:64]!r} of {request.cluster[:64]!r} is not in the config of {config.node}")
+            raise BadRequest(
+                f"node {request.node[:64]!r} of cluster {request.cluster[:64]!r} is not in the config of {config.node}"
+            )
         if self._tls is not None and request.node not in node_names(call.context):
-            raise Forbidden(f"the certificate of {call.principal.name} cannot write audit records of {request.node}")
+            raise Forbidden(f"the certificate of {call.principal.name} cannot write audit records for {request.node}")
         await self._append(request.node, request.events)
         return b""
 
     async def _append(self, node: str, events: Sequence[AuditEvent]) -> None:
-        """Return when a majority has a record of each event. Raises ServiceError."""
+        """Append a record for each event and wait for them to commit. Raises ServiceError."""
         self._node.master_for_posts()
-        with suppress(IdConflict):  # no retry can succeed, so the event would block the node's queue forever
+        with suppress(IdConflict):  # retrying cannot succeed, and the event would block the node's queue forever
             await self._node.append_committed(audit_messages(node, events), f"node:{node}")
 
     # --- every node -----------------------------------------------------------------------------------------------
@@ -120,7 +121,7 @@ class AuditService(Service):
             self._reads.record_due(now_s=time.monotonic())
 
     async def _send_forever(self) -> None:
-        """Send the events of this node to whichever node is the master, until cancelled."""
+        """Send this node's events to the current master until canceled."""
         while True:
             if not self._queue.events:
                 await self._queue.wait_for_change()
@@ -130,7 +131,7 @@ class AuditService(Service):
                 await self._send_while_master(master)
 
     async def _send_while_master(self, master: _KnownMaster) -> None:
-        """Send until the queue is empty, or until the master changes: a failed master may never answer."""
+        """Send until the queue is empty or the master changes, since a failed master may never respond."""
         sending = asyncio.create_task(self._send_all(master.name))
         try:
             while not sending.done() and self._master() == master:
@@ -139,12 +140,12 @@ class AuditService(Service):
             sending.cancel()
             await asyncio.wait([sending])
         if not sending.cancelled():
-            sending.result()  # raises its exception, if it has one
+            sending.result()  # propagate any exception
 
     async def flush(self, timeout_s: float) -> None:
-        """Wait until all events are in the log, for at most ``timeout_s`` and ``audit_flush_s``.
+        """Wait for all events to reach the log, for at most the lesser of ``timeout_s`` and ``audit_flush_s``.
 
-        A node calls this when it stops. What is left is sent after its next start.
+        Called during shutdown. Any remaining events are sent after a restart.
         """
         self.recorder.count_logins()
         self._reads.record_all(now_s=time.monotonic())
@@ -154,7 +155,7 @@ class AuditService(Service):
                     await self._queue.wait_for_change()
 
     def _master(self) -> _KnownMaster | None:
-        """Return the name and epoch of the master; None if this node knows none."""
+        """Return the master's name and epoch, or None if no master is known."""
         machine = self._runtime.machine
         if not isinstance(machine, Worker):
             return _KnownMaster(machine.settings.node, machine.epoch) if self._node.acting_master else None
@@ -162,18 +163,18 @@ class AuditService(Service):
         return _KnownMaster(name, machine.epoch) if name in machine.settings.workers else None
 
     async def _send_all(self, master: str) -> None:
-        """Send the oldest events, again after each failure, until the queue is empty."""
+        """Send events, oldest first and retrying on failure, until the queue is empty."""
         tuning = self._node.tuning
         failures = 0
         rng = random.SystemRandom()
         while events := self._queue.events[:REQUEST_EVENTS]:
-            # Save first. After a crash, a change that was sent but not saved would be recorded again with a new id.
+            # Save first. After a crash, a change that was sent but not saved would be recorded again with a new ID.
             await self._queue.save()
             try:
                 await self._send(master, events)
             except ServiceError as exc:
                 if failures == QUIET_FAILURES:
-                    text = f"audit events wait for the master {master}: {exc.message}"
+                    text = f"audit events are waiting for the master {master}: {exc.message}"
                     self._log.warning("audit_delayed", text, peer=master)
                 delay_s = backoff_s(failures, low_s=tuning.audit_retry_s, high_s=tuning.audit_retry_max_s, rng=rng)
                 await asyncio.sleep(delay_s)

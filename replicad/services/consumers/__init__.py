@@ -1,5 +1,5 @@
-"""Named readers whose positions are kept in the log.
+"""Named readers whose positions are stored in the log.
 
-The state of a consumer is its newest *position record* (:mod:`replicad.log.position`). ``positions`` reads these
-records, ``changes`` decides what the next one is, and ``service`` appends it.
+A consumer's state is its latest position record (:mod:`replicad.log.position`). ``positions`` reads these records,
+``changes`` computes the next one, and ``service`` appends it.
 """

@@ -1,17 +1,16 @@
-"""The rules by which a request changes a consumer.
+"""State transitions for consumers.
 
-Each rule returns the state after the request. If that equals the state before, nothing is written: a repeated request
-succeeds. Otherwise the state has the next number, which makes its record a compare-and-set.
+Each transition returns the consumer's state after a request. If the state is unchanged, nothing is written, so a
+repeated request succeeds. Otherwise, the new state carries the next sequence number, which makes appending its record a
+compare-and-set.
 
-Retention can wait for a consumer, so these rules also decide what may be deleted:
+Because retention can wait for a consumer, these rules also determine what may be deleted:
 
-- A *plain* consumer allows to drop the records below its position.
-- An archiver allows only what it has *released*: expired records that it has just found intact in the archive.
-- An admin can *give up* records, which allows to drop them although the consumer may lack them.
-- A position from a token that is *limited* to streams allows nothing: the consumer lacks the records of all others.
-
-A *consumer* is a named reader, and its *position* is the next offset that it must process. It *commits* to move that
-position. The *origin* is the log's name, which a restore changes, and the *begin* is its oldest kept offset.
+- A *plain* consumer allows the records below its position to be deleted.
+- An archiver must approve deletion (``released``) after verifying that the expired records are intact in the archive.
+- An admin can *give up* records, allowing their deletion even though the consumer may not have received them.
+- A position committed with a stream-limited token does not allow any deletion, because the consumer has not seen the
+  other streams.
 """
 
 from __future__ import annotations
@@ -43,24 +42,24 @@ from replicad.v1 import log_pb2 as pb
 from replicad.wire.consumers import Change
 from replicad.wire.filters import ms_rounded_up
 
-DEFAULT_WARN_AFTER_MS = 3 * 3_600_000  # well above the hour for which the archiver lets records wait
+DEFAULT_WARN_AFTER_MS = 3 * 3_600_000  # well above the one hour by which the archiver may defer records
 MAX_WARN_AFTER_MS = 10**12  # about 30 years
-FUTURE_MS = 60_000  # a later time for a position is a mistake, which would skip all records
+FUTURE_MS = 60_000  # a time further ahead than this is a mistake that would skip all records
 
 
 class RetentionView(Protocol):
-    """What consumers need to know of retention."""
+    """The retention state that consumers depend on."""
 
     @property
     def expired_size(self) -> int:
-        """The size below which records have expired by this node's clock."""
+        """The offset below which records have expired according to this node's clock."""
 
     def common_begin(self, commit_size: int) -> int:
-        """Return the oldest offset that all nodes keep. This reads the disk."""
+        """Return the oldest offset that all nodes retain. Reads from disk."""
 
 
 class Changes:
-    """Applies requests to states. ``size`` is always the commit size that the call has read linearizably."""
+    """Applies requests to consumer states. ``size`` is always the commit size from the RPC's linearizable read."""
 
     def __init__(self, node: NodeContext, positions: Positions, access: Access, retention: RetentionView) -> None:
         self._node = node
@@ -71,7 +70,7 @@ class Changes:
         self._retention = retention
 
     async def apply(self, request: Change, newest: Position | None, size: int, call: Call) -> Position:
-        """Return the state after the request. ``newest`` is the name's last record, if any. Raises ServiceError."""
+        """Return the state after the request. ``newest`` is the consumer's last state, if any. Raises ServiceError."""
         if isinstance(request, pb.AddConsumerRequest):
             return await self._add(request, newest, size, call)
         state = existing(request.name, newest, call.principal)
@@ -82,7 +81,7 @@ class Changes:
         return state._replace(number=state.number + 1, action=REMOVE)
 
     async def _add(self, request: pb.AddConsumerRequest, newest: Position | None, size: int, call: Call) -> Position:
-        """Create a consumer. A name that was removed continues with its numbers, because their ids are taken."""
+        """Create a consumer. A reused name continues its old sequence numbers, because the earlier IDs are taken."""
         position = await self._offset_of(request.place, size, call)
         state = Position(
             name=request.name,
@@ -98,29 +97,29 @@ class Changes:
             is_repeated = state._replace(number=newest.number) == newest
             if is_repeated:
                 return newest
-            raise IdConflict(f"the consumer {state.name} exists, at position {newest.position}; to change it, reset it")
+            raise IdConflict(f"consumer {state.name} already exists at position {newest.position}; reset it instead")
         consumers = await self._runtime.read(lambda: self._positions.all(size), call.principal.name)
         if len(consumers) >= MAX_CONSUMERS:
-            raise BadRequest(f"the log has {MAX_CONSUMERS} consumers, the maximum; remove one")
+            raise BadRequest(f"the limit of {MAX_CONSUMERS} consumers has been reached; remove one first")
         return state
 
     async def _reset(self, request: pb.ResetConsumerRequest, state: Position, size: int, call: Call) -> Position:
         """Apply an admin's changes. Fields that the request does not set keep their values."""
         if request == pb.ResetConsumerRequest(name=request.name):
-            raise BadRequest("the request changes nothing; give a position, an owner or another setting")
+            raise BadRequest("the request changes nothing; specify a position, an owner or another setting")
         state = state._replace(number=state.number + 1, action=CHANGE)
         if request.warn_after_ms:
             state = state._replace(warn_after_ms=_checked_warn_after(request.warn_after_ms))
         if request.HasField("owner"):
             state = state._replace(owner=self._checked_owner(request.owner))
-            if state.released:  # the former owner may not deserve trust
+            if state.released:  # the previous owner's approval may not be trustworthy
                 state = state._replace(released=0)
         if request.HasField("plain"):
             has_archiver = state.released is not None
             if request.plain and has_archiver:
                 raise BadRequest(
-                    f"{state.name} is the consumer of an archiver, and cannot be plain; to let retention drop records "
-                    f"that may not be archived: replicad-cli consumers reset {state.name} --give-up-below OFFSET"
+                    f"{state.name} belongs to an archiver and cannot be plain; to let retention delete records that "
+                    f"may not be archived, run: replicad-cli consumers reset {state.name} --give-up-below OFFSET"
                 )
             state = state._replace(plain=request.plain)
         if request.HasField("place"):
@@ -128,28 +127,30 @@ class Changes:
             state = state.moved(RESET, position, origin=origin_at(self._runtime.machine))._replace(limited=False)
         if request.HasField("give_up_below"):
             if request.give_up_below > size:
-                raise BadRequest(f"give_up_below is {request.give_up_below}; give at most {size}, the end of the log")
+                raise BadRequest(f"give_up_below is {request.give_up_below}; it must not exceed the log size, {size}")
             state = state._replace(given_up=request.give_up_below, position=max(state.position, request.give_up_below))
         return state
 
     async def _commit(self, request: pb.CommitConsumerRequest, state: Position, size: int, call: Call) -> Position:
-        """Record a consumer's progress, if nobody has changed it since the caller read its version."""
+        """Record a consumer's progress, provided that the caller's version is still current."""
         caller = call.principal.name
         if caller != state.owner and not call.has_role(Role.ADMIN):
             raise Forbidden(
-                f"{caller} is not the owner of the consumer {state.name}; an admin can change that: "
+                f"{caller} is not the owner of consumer {state.name}; an admin can transfer it with: "
                 f"replicad-cli consumers reset {state.name} --owner {caller}",
                 variant=ErrorVariant.NOT_OWNER,
             )
         if not request.version:
-            raise BadRequest("a commit must have the consumer's version")
+            raise BadRequest("a commit must include the consumer's version")
 
         origin = origin_at(self._runtime.machine)
         committed = state.moved(COMMIT, request.position, origin=origin, note=_checked_text("note", request.note))
         is_from_archiver = request.HasField("archive")
         if call.principal.streams.is_limited:
             if is_from_archiver or self._needs_all_records(state):
-                why = f"the consumer {state.name} is for an archive or for retention; use a token without streams"
+                why = (
+                    f"consumer {state.name} is used for archiving or retention; use a token that is not stream-limited"
+                )
                 raise outside_of_streams(call.principal, why)
             committed = committed._replace(limited=True)
         if is_from_archiver:
@@ -161,23 +162,24 @@ class Changes:
         if request.version != version_of(state.number, origin):
             raise conflict(state.name)
 
-        least = 0 if is_from_archiver else state.position  # an archiver goes back if its archive has lost files
+        least = 0 if is_from_archiver else state.position  # an archiver rewinds if its archive has lost files
         if not least <= request.position <= size:
-            raise BadRequest(f"position is {request.position}; it must be from {least} to {size}, the end of the log")
+            raise BadRequest(f"position is {request.position}; it must be between {least} and the log size, {size}")
         if not is_from_archiver and not await self._is_progress(state, request.position, size, call):
             return state
         await asyncio.sleep(self._node.tuning.consumer_pace_s)
         return committed._replace(number=state.number + 1)
 
     def _needs_all_records(self, state: Position) -> bool:
-        """Return whether the consumer has an archiver, or retention waits for it."""
+        """Return whether the consumer belongs to an archiver or is listed in ``retention.wait_for``."""
         retention = self._node.config.retention
         return state.released is not None or (retention is not None and state.name in retention.consumers)
 
     async def _is_progress(self, state: Position, position: int, size: int, call: Call) -> bool:
-        """Return whether a commit of this position is worth a record.
+        """Return whether committing this position warrants a new record.
 
-        It is not if only position records wait. Each commit is one, so idle consumers would answer each other for ever.
+        No record is written if only position records are pending. Every commit appends one, so idle consumers would
+        otherwise keep triggering each other forever.
         """
         find = partial(self._positions.first_waiting, state, size, now_ms=now_ms())
         waiting = await self._runtime.read(find, call.principal.name)
@@ -185,11 +187,11 @@ class Changes:
 
     def _checked_owner(self, owner: str) -> str:
         if owner and not self._access.can_read(owner):
-            raise BadRequest(f"owner {owner[:70]!r} is no principal with the role reader; create its token first")
+            raise BadRequest(f"owner {owner[:70]!r} is not a principal with the reader role; create its token first")
         return owner
 
     async def _offset_of(self, place: pb.Place, size: int, call: Call) -> int:
-        """Return the offset that a request gives as a time, as the start or the end of the log, or as a number."""
+        """Resolve a position specified as a time, an offset, or the start or end of the log."""
         begin = await self._runtime.read(lambda: self._retention.common_begin(size), call.principal.name)
         if place.HasField("time"):
             return await self._first_offset_since(ms_rounded_up(place.time), range(begin, size), call)
@@ -198,87 +200,87 @@ class Changes:
         elif place.start:
             offset = begin
         elif not place.HasField("offset"):
-            raise BadRequest("the request has no position; give start, end, an offset or a time")
+            raise BadRequest("missing position; specify start, end, an offset or a time")
         elif place.offset > size:
-            raise BadRequest(f"offset {place.offset} is beyond the log, which has {size} records; give at most that")
+            raise BadRequest(f"offset {place.offset} is beyond the end of the log; specify at most {size}")
         else:
             offset = place.offset
         await self._reader.check_kept(offset)
         return offset
 
     async def _first_offset_since(self, time_ms: int, kept: range, call: Call) -> int:
-        """Return the first of the ``kept`` offsets whose record is not older than the time; else their end."""
+        """Return the first offset in ``kept`` with a timestamp at or after ``time_ms``, or ``kept.stop``."""
         if time_ms > now_ms() + FUTURE_MS:
-            raise BadRequest("the time is in the future; to skip all records, give the position end")
+            raise BadRequest("the time is in the future; to skip all records, specify `end` as the position")
         store = self._runtime.store
         find_batch = partial(store.find_batch, kept.start, until_offset=kept.stop, since_ms=time_ms)
         batch = await self._runtime.read(find_batch, call.principal.name)
         offset = batch.first_offset if batch else kept.stop
         if kept.start > 0 and offset == kept.start:
-            text = f"records since that time may have been dropped: the log begins at offset {kept.start}"
+            text = f"records since that time may have been deleted: the log starts at offset {kept.start}"
             raise OffsetExpired(f"{text}; {await self._reader.retention_hint(kept.start)}", offset=kept.start)
         return offset
 
 
 def _with_report(state: Position, report: pb.ArchiveReport, *, expired_size: int) -> Position:
-    """Return the state after an archiver's commit. Nothing else raises ``released``."""
+    """Return the state after an archiver's commit, which is the only way for ``released`` to increase."""
     state = state._replace(plain=False, fault=_checked_text("fault", report.fault))
-    if state.released is None:  # a number, even 0, marks the consumer as an archiver's from now on
+    if state.released is None:  # any number, even 0, permanently marks the consumer as an archiver's
         state = state._replace(released=0)
     if not report.HasField("released"):
         return state
     if report.released > state.position:
-        raise BadRequest(f"released is {report.released}; give at most the position, {state.position}")
-    # A release of records that have not expired would outlast the revocation of a stolen token, so it is cut. It is no
-    # error, because a new master can count fewer records as expired than the one that the archiver has asked.
+        raise BadRequest(f"released is {report.released}; it must not exceed the position, {state.position}")
+    # Clamp the approval to expired records, or it would remain effective after a stolen token is revoked. Exceeding the
+    # bound is not an error, because a new master may consider fewer records expired than the one the archiver queried.
     return state._replace(released=min(report.released, expired_size), released_ms=now_ms())
 
 
 def _checked_text(name: str, text: str) -> str:
     if len(text) > NOTE_CHARS or not (text.isascii() and text.isprintable()):
-        raise BadRequest(f"invalid {name}: a {name} has at most {NOTE_CHARS} characters of printable ASCII")
+        raise BadRequest(f"invalid {name}: must be at most {NOTE_CHARS} printable ASCII characters")
     return text
 
 
 def _checked_warn_after(warn_after_ms: int) -> int:
     if warn_after_ms > MAX_WARN_AFTER_MS:
-        raise BadRequest(f"warn_after_ms is {warn_after_ms}; give at most {MAX_WARN_AFTER_MS}")
+        raise BadRequest(f"warn_after_ms is {warn_after_ms}; it must not exceed {MAX_WARN_AFTER_MS}")
     return warn_after_ms
 
 
 def now_ms() -> int:
-    """Return the milliseconds since 1970."""
+    """Return the Unix time in milliseconds."""
     return time.time_ns() // 1_000_000
 
 
 def version_of(number: int, origin: str) -> str:
-    """Return the version that a commit must quote for the state with this number.
+    """Return the version that a commit must supply to update the state with this sequence number.
 
-    It includes the history, the part of the log's origin that a restore renews: the offsets that a running consumer has
-    read may belong to other records afterwards.
+    The version includes the log's history, because after a restore, the offsets that a running consumer has read may
+    refer to different records.
     """
     _, _, history = origin.rpartition("-")
     return f"{number}-{history}"
 
 
 def may_see(principal: Principal, *, owner: str) -> bool:
-    """Return whether the principal may know of a consumer with this owner."""
+    """Return whether a consumer with this owner is visible to the principal."""
     return not principal.streams.is_limited or owner == principal.name
 
 
 def existing(name: str, state: Position | None, principal: Principal) -> Position:
-    """Return the last state of a name. Raises NotFound if it has none, was removed, or is hidden from the principal."""
+    """Return ``state``. Raises NotFound if the consumer never existed, was removed, or is hidden from the principal."""
     if state is not None and state.action != REMOVE and may_see(principal, owner=state.owner):
         return state
-    remedy = f"an admin can create it: replicad-cli consumers add {name} --from start"
+    remedy = f"an admin can create it with: replicad-cli consumers add {name} --from start"
     if principal.streams.is_limited:
-        raise NotFound(f"{principal.name} owns no consumer {name}; {remedy} --owner {principal.name}")
-    raise NotFound(f"there is no consumer {name}; {remedy}")
+        raise NotFound(f"{principal.name} does not own a consumer named {name}; {remedy} --owner {principal.name}")
+    raise NotFound(f"consumer {name} does not exist; {remedy}")
 
 
 def conflict(name: str) -> IdConflict:
-    """Return the error for a change that another one has overtaken."""
+    """Return the error for a change that lost a race with another change."""
     return IdConflict(
-        f"the consumer {name} has changed: another instance has committed, an admin has reset it, or the log was "
-        "restored; start again from its position"
+        f"consumer {name} has changed: another instance committed, an admin reset it, or the log was restored; "
+        "resume from its current position"
     )

@@ -1,8 +1,7 @@
-"""Find the state and the lag of consumers among the committed records.
+"""Derive consumer state and lag from the committed records.
 
-A *consumer* is a named reader, and its *position* is the next offset that it must process. Each change appends a
-*position record* with the whole state, whose id has the name and a rising number. Retention *drops* the records below
-the log's *begin*.
+A consumer's position is the next offset to process. Each change appends a position record that contains the full state.
+The record's ID consists of the consumer name and an increasing sequence number.
 """
 
 from __future__ import annotations
@@ -15,29 +14,29 @@ from replicad.log.limits import MAX_INT64
 from replicad.log.position import CHANGE, POSITION_PREFIX, REMOVE, Position, parse_position, position_id
 from replicad.storage.store import Readable, head_at
 
-MAX_CONSUMERS = 100  # the master reads all of them each second, and each has metrics
+MAX_CONSUMERS = 100  # the master reads every consumer once per second and exports metrics for each
 
-_AFTER_ALL = f"{POSITION_PREFIX}~"  # sorts after the id of every position record
+_AFTER_ALL = f"{POSITION_PREFIX}~"  # sorts after every position record ID
 
 
 class Waiting(NamedTuple):
-    """The first record that a consumer must still process. If there is none: the end of the log, without a time."""
+    """A consumer's first unprocessed record. If there is none, ``offset`` is the log size and ``time_ms`` is None."""
 
     offset: int
     time_ms: int | None
 
 
 class _Lag(NamedTuple):
-    """What was found last for a consumer at this position."""
+    """The cached lookup result for a consumer at this position."""
 
     position: int
     waiting: Waiting
 
 
 class Positions:
-    """Reads position records. Any thread may call it; all calls block, and raise CorruptionError.
+    """Reads position records. All methods are thread-safe and blocking, and may raise CorruptionError.
 
-    ``size`` is a number of committed records, which never change, so results are cached.
+    ``size`` must not exceed the commit size. Committed records never change, so results are cached.
     """
 
     def __init__(self, store: Readable) -> None:
@@ -46,12 +45,12 @@ class Positions:
         self._lags: dict[str, _Lag] = {}  # by name
 
     def has_any(self, size: int) -> bool:
-        """Return whether the log has a position record."""
+        """Return whether the log contains any position records."""
         return self._store.last_id(POSITION_PREFIX, _AFTER_ALL, size=size) is not None
 
     def all(self, size: int, *, removed: bool = False) -> list[Position]:
-        """Return the state of all consumers, sorted by name; with ``removed``, also of those that were removed."""
-        # The ids sort by name and then by number. So go backwards, from the last record of a name to that of the next.
+        """Return all consumer states, sorted by name. Removed consumers are included if ``removed`` is set."""
+        # IDs sort by name and then by sequence number, so walk backward, visiting only each consumer's last record.
         states = []
         stop = _AFTER_ALL
         while last := self._store.last_id(POSITION_PREFIX, stop, size=size):
@@ -62,14 +61,15 @@ class Positions:
         return sorted(states)
 
     def newest(self, name: str, size: int) -> Position | None:
-        """Return the last state of this name, also if that is its removal."""
+        """Return the consumer's latest state, even if it records a removal."""
         last = self._store.last_id(position_id(name, 0), position_id(name, MAX_INT64), size=size)
         return self._state_at(*last) if last else None
 
     def renewed(self, begin: int, size: int) -> list[Position]:
-        """Return the next state of each name whose last record is below ``begin``, so that it outlasts a drop.
+        """Return a new state for each consumer whose last record is below ``begin``, so that it survives retention.
 
-        That includes removed names, because nodes that keep more records still know their numbers.
+        Removed consumers are included, because their sequence numbers are still taken on nodes that retain more
+        records.
         """
         renewed = []
         for state in self.all(size, removed=True):
@@ -79,15 +79,15 @@ class Positions:
         return renewed
 
     def first_waiting(self, state: Position, size: int, *, now_ms: int) -> Waiting:
-        """Return the first record from the consumer's position on that is no position record.
+        """Return the first record at or after the consumer's position, ignoring position records.
 
-        A record from the future gets the ``now_ms`` of the first call as its time, so that its lag grows. If the record
-        was dropped, return the position and the time of the oldest kept record.
+        A future timestamp is clamped to the first call's ``now_ms``, so that the lag still grows. If retention has
+        deleted the record, return the consumer's position with the timestamp of the oldest retained record.
         """
         known = self._lags.get(state.name)
         if known is None or known.position != state.position:
             waiting = self._find_waiting(state.position, size, now_ms=now_ms)
-        elif known.waiting.time_ms is None:  # continue where the last call has ended
+        elif known.waiting.time_ms is None:  # resume where the previous call stopped
             waiting = self._find_waiting(known.waiting.offset, size, now_ms=now_ms)
         else:
             waiting = known.waiting

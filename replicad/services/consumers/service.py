@@ -1,11 +1,7 @@
-"""The methods for named consumers, and their lag in the status and the metrics. Only the master has these.
+"""Consumer RPCs, and consumer lag for the status and metrics. These are available only on the master.
 
-A change reads the consumer's newest record linearizably, and appends the record with the next number. The number is
-part of the record's id, and the log has each id only once. So of two concurrent changes, one fails.
-
-A *consumer* is a reader whose *position*, the next offset to process, is kept in the log. To read *linearizably* is to
-see all that was acknowledged before. The *origin* is the log's name, which a restore changes. An archiver *releases*
-expired records that it has found intact in its archive, so that retention may drop them.
+A change performs a linearizable read of the consumer's latest record and appends a record with the next sequence
+number. The number is part of the record ID and IDs are unique, so only one of two concurrent changes can succeed.
 """
 
 from __future__ import annotations
@@ -42,7 +38,7 @@ from replicad.wire import rpcs
 from replicad.wire.consumers import Change, checked_name
 from replicad.wire.v1.log_pb2 import StatusResponse
 
-WATCH_S = 1.0  # between two updates for the status and the metrics
+WATCH_S = 1.0  # refresh interval for the status and metrics
 
 
 class _Snapshot(NamedTuple):
@@ -51,11 +47,11 @@ class _Snapshot(NamedTuple):
 
 
 def consumers_for(principal: Principal, consumers: Iterable[pb.Consumer]) -> list[pb.Consumer]:
-    """Return what the principal may see of these consumers."""
+    """Filter and redact the consumers according to the principal's access."""
     visible = [copy(consumer) for consumer in consumers if may_see(principal, owner=consumer.owner)]
     if principal.streams.is_limited:
         for consumer in visible:
-            consumer.expired = 0  # it can be the position of another consumer
+            consumer.expired = 0  # could reveal another consumer's position
     return visible
 
 
@@ -65,19 +61,19 @@ def _listing_for(principal: Principal, consumers: Iterable[pb.Consumer]) -> byte
 
 
 class ConsumerService(Service):
-    """Lists and changes consumers."""
+    """Lists and modifies consumers."""
 
     METRICS = (
         Metric(
             "archive_broken",
-            "1 while the archiver reports a break that it cannot mend. Only on the master.",
+            "1 while the archiver reports an archive fault that it cannot repair. Only on the master.",
             label="consumer",
         ),
-        Metric("consumer_lag_records", "Records that wait for the consumer. Only on the master.", label="consumer"),
-        Metric("consumer_lag_seconds", "Age of the first of these records. Only on the master.", label="consumer"),
+        Metric("consumer_lag_records", "Records the consumer has not processed. Only on the master.", label="consumer"),
+        Metric("consumer_lag_seconds", "Age of the oldest unprocessed record. Only on the master.", label="consumer"),
         Metric(
             "consumer_warn_after_seconds",
-            "The age from which the consumer is late. Only on the master.",
+            "Lag at which the consumer is reported as late. Only on the master.",
             label="consumer",
         ),
     )
@@ -90,7 +86,7 @@ class ConsumerService(Service):
         self._retention = retention
         self._positions = Positions(node.runtime.store)
         self._changes = Changes(node, self._positions, access, retention)
-        self._snapshot = _Snapshot(0, ())  # for the status and the metrics, which must not read the disk
+        self._snapshot = _Snapshot(0, ())  # cached because the status and metrics must not read from disk
 
     def methods(self) -> Methods:
         return {
@@ -102,12 +98,12 @@ class ConsumerService(Service):
         }
 
     async def run(self) -> None:
-        """Keep the snapshot current."""
+        """Refresh the snapshot periodically."""
         runtime = self._runtime
         while True:
-            # Damage is reported by the read itself, and a drop during the read is over by the next round.
+            # The read itself reports corruption, and a concurrent deletion will have finished by the next iteration.
             with suppress(Unavailable, OffsetExpired):
-                # visible_size() can need a write to the disk, which a log without consumers is spared.
+                # visible_size() may write to disk, so skip it if there are no consumers.
                 has_any = partial(self._positions.has_any, runtime.log.commit_size)
                 if isinstance(runtime.machine, Master) and await runtime.read(has_any):
                     await self._read_all(await runtime.visible_size("committed"))
@@ -129,7 +125,7 @@ class ConsumerService(Service):
             status.consumers.extend(self._snapshot.consumers)
 
     async def _list(self, call: Call) -> bytes:
-        """Handle ListConsumers: return all, or the one that the request names."""
+        """Handle ListConsumers: return the named consumer, or all consumers if no name is specified."""
         name = parse_request(pb.ListConsumersRequest, call.request).name
         if name:
             checked_name(name)
@@ -145,7 +141,7 @@ class ConsumerService(Service):
         return _listing_for(call.principal, [consumer])
 
     async def _change(self, call: Call) -> bytes:
-        """Handle the four methods that change a consumer, and return it as it is afterwards."""
+        """Handle the four RPCs that modify a consumer, and return the updated consumer."""
         runtime = self._runtime
         request: Change = parse_request(call.rpc.request, call.request)
         checked_name(request.name)
@@ -161,7 +157,7 @@ class ConsumerService(Service):
             await self._append(state, caller)
             size = await runtime.visible_size("committed")
             if call.rpc is not rpcs.COMMIT_CONSUMER:
-                await self._read_all(size, caller)  # an admin sees the change in the status at once
+                await self._read_all(size, caller)  # make an admin's change visible in the status immediately
 
         consumer = await runtime.read(partial(self._describe, state, size, origin_at(master)), caller)
         [consumer] = consumers_for(call.principal, [consumer])
@@ -169,7 +165,7 @@ class ConsumerService(Service):
         return response
 
     async def _append(self, state: Position, author: str) -> None:
-        """Return when a majority has the state's record. Raises ServiceError."""
+        """Append the position record and wait for it to commit. Raises ServiceError."""
         message = state.message()
         self._rate_limits.charge(author, message)
         try:
@@ -177,10 +173,10 @@ class ConsumerService(Service):
         except IdConflict as exc:
             raise conflict(state.name) from exc
         except WriteConcernTimeout as exc:
-            raise Unavailable(f"no majority has the change of {state.name} yet; try again") from exc
+            raise Unavailable(f"the change to {state.name} has not reached a majority yet; try again") from exc
 
     async def _read_all(self, size: int, principal: str = "") -> Sequence[pb.Consumer]:
-        """Return all consumers at this commit size, and keep them as the snapshot."""
+        """Return all consumers as of this commit size and update the snapshot."""
         origin = origin_at(self._runtime.machine)
 
         def describe_all() -> list[pb.Consumer]:
@@ -192,7 +188,7 @@ class ConsumerService(Service):
         return consumers
 
     def _describe(self, state: Position, size: int, origin: str) -> pb.Consumer:
-        """Return the state with its lag at this commit size. This reads the disk."""
+        """Return the consumer's state and lag as of this commit size. Reads from disk."""
         waiting = self._positions.first_waiting(state, size, now_ms=now_ms())
         return pb.Consumer(
             name=state.name,
@@ -207,7 +203,7 @@ class ConsumerService(Service):
             origin=state.origin,
             commit_size=size,
             released=state.released,
-            # A release from the future, by a wrong clock, must not count as recent.
+            # An approval that a wrong clock dated in the future must not count as recent.
             release_age_ms=abs(now_ms() - state.released_ms) if state.released_ms else 0,
             fault=state.fault,
             plain=state.plain,
@@ -218,9 +214,9 @@ class ConsumerService(Service):
         )
 
     def _size_to_release(self, archiver: str, size: int) -> int:
-        """Return up to where an archiver should check its archive and release records, so that they can be dropped.
+        """Return the offset up to which an archiver should verify its archive and approve deletion.
 
-        A release is valid only for a while. So it would be in vain for records that another consumer still holds back.
+        Approvals expire, so there is no point in approving records that another consumer is still holding back.
         """
         settings = self._node.config.retention
         if settings is None:

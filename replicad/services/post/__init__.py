@@ -1,6 +1,5 @@
-"""Accept messages, and answer when enough nodes have them.
+"""Accept posts and acknowledge them once their write concern is met.
 
-A *frame* is the messages of one request. ``service`` has the three methods. ``stream`` reads the frames of a stream,
-``intake`` checks each frame against the limits and submits it to the master, and ``results`` holds the answers until
-the client takes them.
+``service`` implements the three RPCs, ``stream`` reads frames from a gRPC stream, ``intake`` checks each frame against
+the limits and submits it to the master, and ``results`` buffers the results until the client reads them.
 """

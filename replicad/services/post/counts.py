@@ -1,7 +1,4 @@
-"""Count the results and durations of posts, once for each frame.
-
-A *frame* is the messages of one request. The counts are for the metrics, and the codes are those of HTTP.
-"""
+"""Metrics for post results and latency, updated once per frame. Results are labeled with HTTP status codes."""
 
 from __future__ import annotations
 
@@ -13,19 +10,20 @@ from replicad.process.histogram import Histogram
 
 OK = 200
 DUPLICATE = 409
-#: The codes of a post. Each counter exists from the start: Prometheus sees no increase in the first sample of a series.
+#: Post status codes. Counters are initialized to zero because Prometheus ignores the increase in a series' first
+#: sample.
 CODES = (OK, 400, DUPLICATE, 412, 413, 421, 429, 500, 503, 504, 507)
 
 
 class PostCounts:
-    """``by_code`` counts messages since the start; ``durations`` has a histogram for each write concern."""
+    """Message counts since startup (``by_code``) and a latency histogram per write concern (``durations``)."""
 
     def __init__(self) -> None:
         self.by_code = Counter(dict.fromkeys(CODES, 0))
         self.durations: defaultdict[str, Histogram] = defaultdict(Histogram, majority=Histogram())
 
-    def answered(self, result: FrameResult, *, messages: int, write_concern: str, duration_s: float) -> None:
-        """Count the result of a frame of ``messages``. A frame that was refused as a whole has no duration."""
+    def completed(self, result: FrameResult, *, messages: int, write_concern: str, duration_s: float) -> None:
+        """Count the result of a frame. No duration is recorded if the entire frame was rejected."""
         if result.error is not None:
             self.by_code[result.error.code] += messages
             if result.error.applied is Applied.NO:

@@ -1,6 +1,6 @@
-"""The results of one call's posts, from their submission until they are sent.
+"""Track one RPC's posts from submission until their results are sent.
 
-A *frame* is the messages of one request. Its *weight* measures the memory that it keeps: a small post has 1.
+A frame's *weight* approximates the memory that it holds. A small post has weight 1.
 """
 
 from __future__ import annotations
@@ -15,17 +15,17 @@ from replicad.core.shares import Shares
 from replicad.errors import ServiceError
 from replicad.log.results import FrameResult
 
-STREAM_FRAMES = 1024  # of one call that may be unanswered; as many results may wait for the client
+STREAM_FRAMES = 1024  # per-RPC limit on pending frames and, separately, on results that the client has not read
 
 
 @dataclass(slots=True, eq=False)
 class PendingFrame:
-    """A frame that the master has not answered yet."""
+    """A frame that is awaiting its result from the master."""
 
-    sequence: int  # the client's number for it
-    weight: int  # it counts as so many waiting posts, by the memory that it keeps
-    ticket: int = 0  # the runtime's number for it, once it is submitted
-    timer: asyncio.TimerHandle | None = None  # set if its result is known, but delayed
+    sequence: int  # assigned by the client
+    weight: int  # the number of pending posts it counts as, based on memory use
+    ticket: int = 0  # assigned by the runtime on submission
+    timer: asyncio.TimerHandle | None = None  # set if the result is known but delayed
 
 
 class _ReadyResult(NamedTuple):
@@ -34,22 +34,22 @@ class _ReadyResult(NamedTuple):
 
 
 class PostResults:
-    """The results of one call: the runtime adds them, and the call takes and sends them.
+    """One RPC's result buffer, filled by the runtime and drained by the handler.
 
-    A frame is first pending, then ready, then being sent. Its weight counts for its author in all three states, so a
-    client that does not read its results cannot fill the node's memory.
+    A frame moves through three states: pending, ready and sending. Its weight is charged to its author in all three, so
+    a client that does not read its results cannot exhaust the node's memory.
     """
 
     def __init__(
         self, author: str, *, waiting: Shares, delayed: Shares, withdraw: Callable[[Sequence[int]], None]
     ) -> None:
-        """Begin without any frame.
+        """Create an empty buffer.
 
         Args:
-            author: The name of the caller.
-            waiting: The weight of the waiting posts of all calls, by author.
-            delayed: The number of delayed results of all calls, by author.
-            withdraw: Gets the tickets of the frames that are still pending when the call ends.
+            author: The caller's name.
+            waiting: The weight of pending posts across all RPCs, by author.
+            delayed: The number of delayed results across all RPCs, by author.
+            withdraw: Called with the tickets of any frames that are still pending when the RPC finishes.
         """
         self.author = author
         self._waiting = waiting
@@ -57,23 +57,23 @@ class PostResults:
         self._withdraw = withdraw
         self._pending: set[PendingFrame] = set()
         self._ready: deque[_ReadyResult] = deque()
-        self.sending_weight = 0  # of the results that take() has returned last
+        self.sending_weight = 0  # weight of the results last returned by take()
         self._has_all_frames = False
         self._changed = asyncio.Event()  # wakes take()
         self._taken = asyncio.Event()  # wakes wait_until_read()
 
     @property
     def is_full(self) -> bool:
-        """Whether another frame must be refused."""
+        """Whether further frames must be rejected."""
         return len(self._pending) >= STREAM_FRAMES
 
     @property
     def is_busy(self) -> bool:
-        """Whether a frame waits for its result, or a result for the client."""
+        """Whether there are pending frames or unsent results."""
         return bool(self._pending or self._ready)
 
     async def wait_until_read(self) -> None:
-        """Wait while a client that does not read has too many results waiting."""
+        """Wait while the client has too many unread results."""
         while len(self._ready) >= STREAM_FRAMES:
             self._taken.clear()
             await self._taken.wait()
@@ -85,23 +85,23 @@ class PostResults:
         self._waiting.take(self.author, weight)
         return frame
 
-    def answered(self, frame: PendingFrame, result: FrameResult) -> None:
+    def completed(self, frame: PendingFrame, result: FrameResult) -> None:
         """Add the master's result for a pending frame."""
         self._pending.remove(frame)
         self._add_ready(replace(result, sequence=frame.sequence), weight=frame.weight)
 
-    def answer_later(self, frame: PendingFrame, result: FrameResult, *, delay_s: float) -> None:
-        """Add the master's result after a delay. The call's other frames do not wait for it."""
+    def complete_later(self, frame: PendingFrame, result: FrameResult, *, delay_s: float) -> None:
+        """Add the master's result after a delay, without holding up the RPC's other frames."""
 
         def release() -> None:
             self._delayed.give(self.author)
-            self.answered(frame, result)
+            self.completed(frame, result)
 
         self._delayed.take(self.author)
         frame.timer = asyncio.get_running_loop().call_later(delay_s, release)
 
-    def refused(self, sequence: int, error: ServiceError) -> None:
-        """Add the error of a frame that was not submitted."""
+    def rejected(self, sequence: int, error: ServiceError) -> None:
+        """Add an error result for a frame that was not submitted."""
         # A traceback would keep the frame's messages in memory.
         error.__traceback__ = None
         error.__cause__ = None
@@ -113,12 +113,12 @@ class PostResults:
         self._changed.set()
 
     def no_more_frames(self) -> None:
-        """Record that no further frame is read from the client."""
+        """Record that no more frames will be read from the client."""
         self._has_all_frames = True
         self._changed.set()
 
     async def take(self) -> list[FrameResult]:
-        """Wait for results, and return some; none if there will be no more. The former ones count as sent now."""
+        """Mark the previous results as sent and wait for more. Return an empty list when none remain."""
         self._waiting.give(self.author, self.sending_weight)
         self.sending_weight = 0
         while not self._ready:
@@ -128,7 +128,7 @@ class PostResults:
             await self._changed.wait()
 
         results = []
-        while self._ready and self.sending_weight < STREAM_FRAMES:  # they are encoded without a pause
+        while self._ready and self.sending_weight < STREAM_FRAMES:  # bounded because encoding does not yield
             ready = self._ready.popleft()
             results.append(ready.result)
             self.sending_weight += ready.weight
@@ -136,7 +136,7 @@ class PostResults:
         return results
 
     def close(self) -> None:
-        """Free all that the call holds, because it has ended."""
+        """Release the finished RPC's resources."""
         pending_weight = sum(frame.weight for frame in self._pending)
         ready_weight = sum(ready.weight for ready in self._ready)
         self._waiting.give(self.author, pending_weight + ready_weight + self.sending_weight)

@@ -1,8 +1,7 @@
-"""The methods that post: Post and PostStream of the public API, and the stream of replicad's own clients.
+"""The post RPCs: the public Post and PostStream, and the internal stream used by replicad's own clients.
 
-A *frame* is the messages of one request. The *intake* checks it against the limits, and gives it to the master. Its
-result has *runs*: messages with consecutive offsets. Work within a caller's *turn* counts for its share of the
-processor.
+``Intake`` checks each frame against the limits and submits it to the master. The result consists of *runs* of messages
+with consecutive offsets. Work done within a caller's time slice is charged to its CPU share.
 """
 
 from __future__ import annotations
@@ -32,22 +31,22 @@ from replicad.wire import public, rpcs
 from replicad.wire.posts import Admit, PostFrame, decode_post_frame, encode_post_results
 from replicad.wire.v1.log_pb2 import PostFrameResults
 
-ACCEPT_ITERATIONS = 2  # of the event loop, from gRPC's acceptance of a call to the start of its handler
+ACCEPT_ITERATIONS = 2  # event loop iterations between gRPC accepting an RPC and its handler starting
 
 
 class PostService(Service):
-    """Answers posts on the master. On a worker each handler raises NotMaster."""
+    """Handles posts on the master. On a worker, every handler raises NotMaster."""
 
     METRICS = (
-        Metric("posts_total", "Messages that this node has answered, by the code of the answer.", "counter", "code"),
+        Metric("posts_total", "Posted messages handled by this node, by response code.", "counter", "code"),
         Metric(
             "post_duration_seconds",
-            "Time from the arrival of a message at the master to its answer.",
+            "Time from a message's arrival at the master to its response.",
             "histogram",
             "write_concern",
         ),
-        Metric("queue_bytes", "Bytes of messages that wait for a batch. Only on the master."),
-        Metric("queue_limit_bytes", "Size of the queue. If it is full, streams of posts wait."),
+        Metric("queue_bytes", "Size of the messages waiting to be batched. Only on the master."),
+        Metric("queue_limit_bytes", "Capacity of the post queue. Streaming posts block when it is full."),
     )
 
     def __init__(self, node: NodeContext, gate: Gate) -> None:
@@ -69,28 +68,28 @@ class PostService(Service):
         }
 
     async def _post(self, call: Call) -> bytes:
-        """Handle Post: one message, as a frame of its own."""
+        """Handle Post: submit a single-message frame."""
         node = self._node
         master = node.master_for_posts()
         result = await self._result_of(call)
         if isinstance(result.error, SizeMismatch):
-            # If this master was replaced without noticing it, its successor may have applied an earlier attempt.
+            # If this master has unknowingly been replaced, its successor may have applied an earlier attempt.
             await node.confirm_master("a post with expected_size", node.tuning.read_wait_s)
             if node.runtime.machine is not master:
                 raise master_changed()
-        if result.error:  # of the frame
+        if result.error:  # frame-level error
             raise result.error
-        if result.errors:  # of its message
+        if result.errors:  # message-level error
             _, error = result.errors[0]
             raise error
         [run] = result.runs
         return PostResponse(offset=run.first_offset, duplicate=run.duplicate, nodes=result.nodes).SerializeToString()
 
     async def _result_of(self, call: Call) -> FrameResult:
-        """Submit the message of a unary post, and wait for its result."""
+        """Submit a unary post and wait for its result."""
         node = self._node
         author = call.principal.name
-        for _ in range(ACCEPT_ITERATIONS):  # let a call begin that gRPC has already accepted: both then share a batch
+        for _ in range(ACCEPT_ITERATIONS):  # let an RPC that gRPC has already accepted start and share our batch
             await asyncio.sleep(0)
         with closing(self._intake.new_results(author)) as results:
             await self._intake.wait_for_room(results)
@@ -103,7 +102,7 @@ class PostService(Service):
                         frame_bytes=node.tuning.frame_bytes,
                     )
                 except ServiceError as error:
-                    self._intake.refuse(results, error, sequence=0, message_count=1)
+                    self._intake.reject(results, error, sequence=0, message_count=1)
                 else:
                     self._intake.submit(call, frame, results, kept_bytes=len(call.request))
                     del frame  # free the payload while the post waits
@@ -111,14 +110,14 @@ class PostService(Service):
         return result
 
     def _post_stream(self, call: Call) -> AsyncGenerator[bytes, None]:
-        """Handle the public PostStream. A worker raises here, outside the generator, so that the call is forwarded."""
+        """Handle the public PostStream. A worker raises here, outside the generator, so that the RPC is forwarded."""
         self._node.master_for_posts()
         return self._public_responses(call)
 
     async def _public_responses(self, call: Call) -> AsyncGenerator[bytes, None]:
         """Yield the stream's responses.
 
-        ACCEPTED comes first: a worker that forwards the stream sends nothing before it.
+        ACCEPTED is sent first, because a forwarding worker waits for it before sending any requests.
         """
         await call.context.send_initial_metadata((ACCEPTED,))
         stream = PostStream(call, self._node, self._intake, decode=self._decode_public, encode=_encode_public)
@@ -129,14 +128,14 @@ class PostService(Service):
                     has_sent_results = True
                     yield response
         except ServiceError as error:
-            # Some libraries report the status before the last responses. Their caller would then take "not applied"
-            # for the answer to messages that are in the log.
+            # Some client libraries report the status before the final responses. A "not applied" status would then
+            # appear to cover messages that are in fact in the log.
             if has_sent_results:
                 raise OutcomeUnknown(error.message) from error
             raise
 
     def _decode_public(self, request: bytes, *, payload_bytes: int, frame_bytes: int, admit: Admit) -> PostFrame:
-        """Decode a request, or end the stream if this node is no longer the master: only a new one is forwarded."""
+        """Decode a request. Fail the stream if this node is no longer master, as only new streams are forwarded."""
         try:
             self._node.master_for_posts()
         except NotMaster as exc:
@@ -144,9 +143,10 @@ class PostService(Service):
         return public.decode_post_stream(request, payload_bytes=payload_bytes, frame_bytes=frame_bytes, admit=admit)
 
     async def _post_frames(self, call: Call) -> AsyncGenerator[bytes, None]:
-        """Handle the PostStream of replicad's own clients."""
+        """Handle the internal PostStream used by replicad's own clients."""
         master = self._node.master_for_posts()
-        # The client sends nothing before this first response, so it knows that a refusal has applied nothing.
+        # The client waits for this response before sending, so it knows that nothing was applied if the RPC is
+        # rejected.
         yield PostFrameResults(epoch=master.epoch).SerializeToString()
         stream = PostStream(call, self._node, self._intake, decode=decode_post_frame, encode=_encode_internal)
         async with aclosing(stream.responses()) as responses:

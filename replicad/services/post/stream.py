@@ -1,12 +1,9 @@
-"""One client's stream of posts.
+"""Serve one client's stream of posts.
 
-A stream carries many frames at a time. One task reads and submits them, so they get their offsets in the order of
-their arrival. The call's own task sends the results, in the order in which they are done.
+A stream can have many frames in flight. A single task reads and submits them, so offsets are assigned in arrival order.
+The RPC's own task sends the results in completion order.
 
-Decoding and encoding take processor time, so they run in the principal's *turn* (:mod:`replicad.net.fair_scheduling`).
-
-A *frame* is the messages of one request, and its *ticket* is the number by which the master knows it. The *intake*
-checks frames against the limits, and gives them to the master.
+Decoding and encoding consume CPU, so they run in the principal's time slice (:mod:`replicad.net.fair_scheduling`).
 """
 
 from __future__ import annotations
@@ -26,21 +23,21 @@ from replicad.services.post.intake import Intake
 from replicad.transport.call import Call
 from replicad.wire.posts import Admit, FrameError, PostFrame
 
-SMALL_WEIGHT = 8  # results of so many waiting posts are encoded without a turn, which would cost more
+SMALL_WEIGHT = 8  # results up to this weight are encoded without a time slice, as acquiring one would cost more
 
 
 class DecodeFrame(Protocol):
-    """Decodes a request. A FrameError refuses only this frame; a ServiceError ends the stream."""
+    """Decodes a request. A FrameError rejects only this frame, whereas a ServiceError closes the stream."""
 
     def __call__(self, request: bytes, /, *, payload_bytes: int, frame_bytes: int, admit: Admit) -> PostFrame: ...
 
 
-#: Returns the responses that carry these results.
+#: Encodes results as response messages.
 EncodeResults = Callable[[list[FrameResult]], list[bytes]]
 
 
 class PostStream:
-    """Serves a stream in either encoding, the public one or that of replicad's own clients."""
+    """Serves a post stream in either the public or the internal encoding."""
 
     def __init__(
         self, call: Call, node: NodeContext, intake: Intake, *, decode: DecodeFrame, encode: EncodeResults
@@ -51,13 +48,13 @@ class PostStream:
         self._decode = decode
         self._encode = encode
         self._results = intake.new_results(call.principal.name)
-        self._turn = node.runtime.turns.of(call.principal.name)
-        self._fault: ServiceError | None = None  # why no more frames are read
-        self._has_heard = True  # whether a frame has arrived since the last check for idleness
+        self._time_slice = node.runtime.turns.of(call.principal.name)
+        self._fault: ServiceError | None = None  # why reading stopped
+        self._has_heard = True  # whether a frame has arrived since the last idle check
         self._idle_timer: asyncio.TimerHandle | None = None
 
     async def responses(self) -> AsyncGenerator[bytes, None]:
-        """Yield the encoded results. An error of the stream is raised once all earlier frames have their results."""
+        """Yield the encoded results. A stream error is raised only after the results of all earlier frames."""
         reader = asyncio.create_task(self._read_frames())
         self._check_idle_later(reader)
         try:
@@ -65,14 +62,14 @@ class PostStream:
                 if self._results.sending_weight <= SMALL_WEIGHT:
                     responses = self._encode(results)
                 else:
-                    await self._turn.wait()
-                    with self._turn:
+                    await self._time_slice.wait()
+                    with self._time_slice:
                         responses = self._encode(results)
                 for response in responses:
                     yield response
             if self._fault is not None:
                 raise self._fault
-            await reader  # raises its unexpected error, if it had one
+            await reader  # propagate any unexpected error
         finally:
             reader.cancel()
             if self._idle_timer is not None:
@@ -80,13 +77,13 @@ class PostStream:
             self._results.close()
 
     async def _read_frames(self) -> None:
-        """Read and submit frames until the client ends the stream. While this waits, flow control stops the client."""
+        """Read and submit frames until the client closes the stream. Waiting here applies backpressure."""
         try:
             while (request := await self._call.read()) is not None:
                 self._has_heard = True
                 await self._results.wait_until_read()
                 await self._intake.wait_for_room(self._results)
-                with self._turn:
+                with self._time_slice:
                     ticket = self._submit(request)
                 del request  # free the memory: the next frame may come much later
                 if ticket is not None:
@@ -97,7 +94,7 @@ class PostStream:
             self._results.no_more_frames()
 
     def _submit(self, request: bytes) -> int | None:
-        """Decode and submit a frame. Return its ticket, or None if it is refused."""
+        """Decode and submit a frame. Return its ticket, or None if it was rejected."""
         try:
             frame = self._decode(
                 request,
@@ -105,13 +102,15 @@ class PostStream:
                 frame_bytes=self._node.tuning.frame_bytes,
                 admit=partial(self._intake.admit, self._results),
             )
-        except FrameError as refusal:
-            self._intake.refuse(self._results, refusal.error, sequence=refusal.sequence, message_count=refusal.messages)
+        except FrameError as rejection:
+            self._intake.reject(
+                self._results, rejection.error, sequence=rejection.sequence, message_count=rejection.messages
+            )
             return None
         return self._intake.submit(self._call, frame, self._results)
 
     async def _wait_for_offsets(self, ticket: int) -> None:
-        """Wait while the master looks up the frame's ids on disk, so that the next frame cannot overtake it."""
+        """Wait while the master looks up the frame's IDs on disk, so that the next frame cannot overtake it."""
         await self._node.runtime.wait_for_posts(lambda posts: not posts.ids.is_held(ticket))
 
     def _check_idle_later(self, reader: asyncio.Task[None]) -> None:
@@ -119,7 +118,7 @@ class PostStream:
         self._idle_timer = asyncio.get_running_loop().call_later(interval_s, self._check_idle, reader)
 
     def _check_idle(self, reader: asyncio.Task[None]) -> None:
-        """Stop reading after a whole interval in which nothing has arrived, unless a frame still waits."""
+        """Stop reading if nothing has arrived for a full interval and no frames are outstanding."""
         if reader.done():
             return
         if not self._has_heard and not self._results.is_busy:

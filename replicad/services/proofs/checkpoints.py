@@ -1,14 +1,12 @@
-"""The master's part in a checkpoint: it collects the cosignatures of the voters.
+"""Create checkpoints on the master and collect the voters' cosignatures.
 
-In a *round*, the master signs its commit size, and asks all other voters at once to cosign it. A caller takes the
-newest round that is good enough for it, as soon as that has enough cosignatures. It starts another round only if no
-running one can serve it. So all waiting callers share a round, and no round waits for the end of another.
+In each *round*, the master signs a checkpoint at its commit size and requests cosignatures from all other voters
+concurrently. A caller uses the newest round that meets its requirements as soon as that round has enough cosignatures,
+and starts a new round only if no running one is suitable. Concurrent callers therefore share a round, and rounds never
+wait for each other to finish.
 
-Callers must not take the processor from posts. So the time from one round to the next is in proportion to the
-processor time that the master has used during the first: a few milliseconds if it is idle, and more if it is busy.
-
-A *checkpoint* is a signed statement of the log's name, size and root hash. With its *cosignature*, a voter confirms
-that it has the same committed records, so that a verifier need not trust the master alone.
+To keep checkpoint requests from starving posts of CPU, the interval between rounds is proportional to the CPU time that
+the master used during the previous round: a few milliseconds when idle, and longer under load.
 """
 
 from __future__ import annotations
@@ -45,20 +43,20 @@ from replicad.wire import rpcs
 from replicad.wire.errors import error_of_call
 from replicad.wire.v1.replication_pb2 import CosignRequest, CosignResponse
 
-ROUND_S = 2.0  # the longest wait for a cosignature
-ROUND_SHARE = 1 / 3  # the part of a core that rounds may take, if they are closer than cosign_every_s
+ROUND_S = 2.0  # cosignature timeout
+ROUND_SHARE = 1 / 3  # fraction of one CPU that rounds may use when they are less than cosign_every_s apart
 
 
 @dataclass(slots=True)
 class _Round:
-    """One attempt to have a size cosigned by all voters."""
+    """One attempt to have a checkpoint cosigned by all voters."""
 
     size: int
-    began: float  # by the loop's clock
-    checkpoint: Checkpoint | None = None  # once the master has signed it; cosignatures are added as they arrive
-    faults: dict[str, str] = field(default_factory=dict)  # by node: why it has not signed
-    is_over: bool = False  # every voter has answered or failed
-    used_s: float = 0.0  # once it is over: the processor time of the whole node meanwhile
+    started_at: float  # loop time
+    checkpoint: Checkpoint | None = None  # set once the master has signed; cosignatures are added as they arrive
+    faults: dict[str, str] = field(default_factory=dict)  # signing errors, by node
+    is_over: bool = False  # every voter has responded or failed
+    used_s: float = 0.0  # CPU time used by the whole process during the round; set on completion
 
     @property
     def cosigners(self) -> int:
@@ -68,26 +66,26 @@ class _Round:
         return len(self.checkpoint.signatures) - 1  # the first signature is the log's
 
     def next_at(self, longest_s: float) -> float:
-        """Return when the next round may begin: at most ``longest_s`` after this one has begun."""
+        """Return the earliest start time for the next round, at most ``longest_s`` after this one started."""
         if not self.is_over or self.faults:
-            # Calls must not pile up at a silent voter, and one that is down must not be dialed without a pause.
-            return self.began + longest_s
-        return self.began + min(longest_s, self.used_s / ROUND_SHARE)
+            # Avoid piling up RPCs on an unresponsive voter or redialing a failed one in a tight loop.
+            return self.started_at + longest_s
+        return self.started_at + min(longest_s, self.used_s / ROUND_SHARE)
 
 
 class Checkpoints:
-    """The recent rounds of this master."""
+    """Runs cosigning rounds on the master and caches the recent ones."""
 
     def __init__(self, node: NodeContext, cosigner: Cosigner) -> None:
         self._node = node
         self._cosigner = cosigner
         self._channels = _Channels(node.tls)
-        self._master: Master | None = None  # the state machine, and so the epoch, of these rounds
+        self._master: Master | None = None  # the state machine, and hence the epoch, that the rounds belong to
         running_at_most = math.ceil(ROUND_S / node.tuning.cosign_every_s) + 1
         self._rounds: deque[_Round] = deque(maxlen=running_at_most)
-        self._tasks: set[asyncio.Task[None]] = set()  # of the running rounds
+        self._tasks: set[asyncio.Task[None]] = set()  # one per running round
         self._changed = asyncio.Event()
-        self.results = {"ok": 0, "no_majority": 0}  # of all rounds since the start
+        self.results = {"ok": 0, "no_majority": 0}  # round outcomes since startup
         node.live.on_replaced(self._rounds.clear)  # the keys may have changed
 
     async def get(
@@ -96,15 +94,15 @@ class Checkpoints:
         """Return a cosigned checkpoint.
 
         Args:
-            master: The state machine that the call has begun with.
-            size: The checkpoint has at least so many records. They must be committed.
-            cosigners: The least number of cosignatures.
-            deadline: By the loop's clock.
-            fresh: Take no round that is older than ``checkpoint_fresh_s``.
-            all_voters: Wait until each voter has answered or failed, but not beyond the deadline.
+            master: The state machine at the start of the RPC.
+            size: The minimum checkpoint size. Must not exceed the commit size.
+            cosigners: The minimum number of cosignatures.
+            deadline: The deadline, in event loop time.
+            fresh: Ignore rounds older than ``checkpoint_fresh_s``.
+            all_voters: Wait until every voter has responded or failed, or until the deadline.
 
         Raises:
-            Unavailable: Too few voters have signed in time, or this node is no longer that master.
+            Unavailable: Too few voters signed in time, or ``master`` is no longer this node's state machine.
         """
         loop = asyncio.get_running_loop()
         runtime = self._node.runtime
@@ -113,7 +111,7 @@ class Checkpoints:
             if master is not self._master:
                 self._master = master
                 self._rounds.clear()
-            usable = [round_ for round_ in self._rounds if round_.size >= size and round_.began > newer_than]
+            usable = [round_ for round_ in self._rounds if round_.size >= size and round_.started_at > newer_than]
             is_late = loop.time() >= deadline
             for round_ in reversed(usable):
                 waits_for_more = all_voters and not round_.is_over and not is_late
@@ -131,7 +129,7 @@ class Checkpoints:
         raise master_changed()
 
     async def close(self) -> None:
-        """End the running rounds, and close the connections."""
+        """Cancel the running rounds and close the connections."""
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
@@ -139,20 +137,20 @@ class Checkpoints:
 
     @property
     def _next_round_at(self) -> float:
-        """The earliest start of another round. It limits the work that callers can cause on the voters."""
+        """The earliest start time for the next round, which limits the load that callers can put on the voters."""
         if not self._rounds:
             return -math.inf
         return self._rounds[-1].next_at(self._node.tuning.cosign_every_s)
 
     def _start_round(self, master: Master) -> None:
-        round_ = _Round(master.log.commit_size, began=asyncio.get_running_loop().time())
+        round_ = _Round(master.log.commit_size, started_at=asyncio.get_running_loop().time())
         self._rounds.append(round_)
         task = asyncio.create_task(self._run_round(master, round_))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
     async def _run_round(self, master: Master, round_: _Round) -> None:
-        """Sign here first, because the voters' answers are verified against that checkpoint. Then ask them all."""
+        """Sign a checkpoint locally, then request cosignatures and verify them against it."""
         used_before_s = time.process_time()
         settings = master.settings
         log_id = master.log.membership.log_id
@@ -163,7 +161,7 @@ class Checkpoints:
             checkpoint = await self._cosigner.cosign(request, as_master=True)
             round_.checkpoint = checkpoint
             self._wake_callers()
-            await asyncio.gather(*(self._ask(voter, request, checkpoint, round_) for voter in others))
+            await asyncio.gather(*(self._collect_cosignature(voter, request, checkpoint, round_) for voter in others))
         except ServiceError as error:
             round_.faults[settings.node] = error.message
         finally:
@@ -173,8 +171,10 @@ class Checkpoints:
             self.results[result] += 1
             self._wake_callers()
 
-    async def _ask(self, voter: NodeEntry, request: CosignRequest, checkpoint: Checkpoint, round_: _Round) -> None:
-        """Add the voter's cosignature of the master's ``checkpoint`` to the round, or why there is none."""
+    async def _collect_cosignature(
+        self, voter: NodeEntry, request: CosignRequest, checkpoint: Checkpoint, round_: _Round
+    ) -> None:
+        """Request a voter's cosignature for ``checkpoint`` and add it, or the error, to the round."""
         try:
             signature = await self._cosignature_of(voter, request, checkpoint)
         except aio.AioRpcError as exc:
@@ -182,28 +182,28 @@ class Checkpoints:
             round_.faults[voter.name] = error.message if error else plain(exc.details() or exc.code().name)
         except (ConnectionError, TimeoutError) as exc:
             self._channels.forget(voter)
-            round_.faults[voter.name] = str(exc) or f"no answer within {ROUND_S:g} s"
+            round_.faults[voter.name] = str(exc) or f"no response within {ROUND_S:g} s"
         except (PeerError, VerificationError) as exc:
             round_.faults[voter.name] = str(exc)
-            text = f"{voter.name}: {exc}; compare its public key in the configs, and its root in `replicad-cli status`"
+            text = f"{voter.name}: {exc}; check its public key in each config and its root in `replicad-cli status`"
             self._node.logger.error("wrong_cosignature", text, peer=voter.name, size=checkpoint.size)
         else:
-            with_earlier_answers = round_.checkpoint or checkpoint
-            round_.checkpoint = with_earlier_answers.with_signatures([signature])
+            with_earlier_signatures = round_.checkpoint or checkpoint
+            round_.checkpoint = with_earlier_signatures.with_signatures([signature])
             self._wake_callers()
 
     async def _cosignature_of(self, voter: NodeEntry, request: CosignRequest, checkpoint: Checkpoint) -> Signature:
-        """Call the voter, and return its signature if that is valid for the master's checkpoint."""
+        """Fetch the voter's cosignature and verify it against the master's checkpoint."""
         config = self._node.config
         async with asyncio.timeout(ROUND_S):
             channel = await self._channels.to(voter)
             cosign: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(rpcs.COSIGN.path)
             response = await cosign(request.SerializeToString(), metadata=token_metadata(config))
         signature = parse_signature(parse_peer(CosignResponse, response).signature)
-        for key in current_keys(voter):  # two during a rotation
+        for key in current_keys(voter):  # there are two during a key rotation
             if checkpoint.has_cosignature(signature, cosigner_key(config.cluster, key)):
                 return signature
-        raise VerificationError("cosignature", "its cosignature is for another log, or by an unknown key")
+        raise VerificationError("cosignature", "the cosignature is for a different log or from an unknown key")
 
     async def _wait_for_change(self, *, until: float) -> None:
         with suppress(TimeoutError):
@@ -211,46 +211,46 @@ class Checkpoints:
                 await self._changed.wait()
 
     def _wake_callers(self) -> None:
-        self._changed.set()  # all current waiters continue, although the event is cleared again
+        self._changed.set()  # wakes all current waiters, even though the event is cleared immediately
         self._changed.clear()
 
 
 def _shortfall_text(rounds: list[_Round], cosigners: int) -> str:
-    """Return why none of the rounds has enough cosignatures, with the latest fault of each node."""
+    """Explain why no round has enough cosignatures, including each node's latest error."""
     faults: dict[str, str] = {}
     for round_ in rounds:
         faults.update(round_.faults)
     most = max((round_.cosigners for round_ in rounds), default=0)
     why = "".join(f"; {node}: {fault}" for node, fault in sorted(faults.items()))
-    return f"only {most} of the {cosigners} required nodes have cosigned in time{why}; try again"
+    return f"only {most} of the {cosigners} required nodes cosigned in time{why}; try again"
 
 
 class _Connection(NamedTuple):
     channel: aio.Channel
-    identity: Identity | None  # the certificate that this node has shown on it
+    identity: Identity | None  # the certificate that this node presented
 
 
 class _Channels:
-    """A connection to each other node, for as long as it works and this node's certificate stays."""
+    """Caches one connection per peer until it fails or this node's certificate changes."""
 
     def __init__(self, tls: NodeTls | None) -> None:
         self._tls = tls
         self._connections: dict[str, _Connection] = {}  # by node
-        self._dialling: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)  # concurrent rounds connect once
+        self._dialing: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)  # concurrent rounds connect once
 
     async def to(self, node: NodeEntry) -> aio.Channel:
         """Return a connected channel. Raises ConnectionError."""
         identity = self._tls.identity if self._tls else None
-        async with self._dialling[node.name]:
+        async with self._dialing[node.name]:
             former = self._connections.get(node.name)
             if former and former.identity is identity and former.channel.get_state() is grpc.ChannelConnectivity.READY:
                 return former.channel
-            channel = await connect(node, self._tls, timeout_s=ROUND_S)  # the former one ends with its calls
+            channel = await connect(node, self._tls, timeout_s=ROUND_S)  # the old channel closes after its last RPC
             self._connections[node.name] = _Connection(channel, identity)
             return channel
 
     def forget(self, node: NodeEntry) -> None:
-        """Forget a connection that may be broken without notice."""
+        """Discard a connection that may have failed silently."""
         self._connections.pop(node.name, None)
 
     async def close(self) -> None:

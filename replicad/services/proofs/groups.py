@@ -1,7 +1,7 @@
-"""Run the small reads that one principal asks for at the same time in one call to a thread.
+"""Coalesce a principal's concurrent small reads into a single job on a reader thread.
 
-All callers that wait for a checkpoint continue together. If each proof came back from the thread by itself, the thread
-and the event loop would compete for the GIL all the time, and the callers' next posts would each make a batch.
+All callers waiting for a checkpoint resume together. If the thread returned each proof separately, it would constantly
+contend with the event loop for the GIL, and each caller's next post would end up in a separate batch.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from replicad.node.runtime import Runtime
 
 T = TypeVar("T")
 
-GROUP_S = 0.02  # no further read of a group begins after this time, because other principals need the thread
+GROUP_S = 0.02  # a group stops starting reads after this time, to free the thread for other principals
 
 
 class _Read(NamedTuple):
@@ -29,11 +29,11 @@ class _Read(NamedTuple):
 
 
 class _Queue:
-    """The reads of one principal that have not begun."""
+    """One principal's reads that have not started yet."""
 
     def __init__(self) -> None:
         self.reads: deque[_Read] = deque()
-        self.group: asyncio.Future[None] | None = None  # the latest call to the thread; all callers wait for it
+        self.group: asyncio.Future[None] | None = None  # the latest thread job, which all callers await
 
 
 class GroupedReads:
@@ -41,10 +41,10 @@ class GroupedReads:
 
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
-        self._queues = WeakValueDictionary[str, _Queue]()  # an entry disappears with the principal's last call
+        self._queues = WeakValueDictionary[str, _Queue]()  # an entry is removed when the principal's last call returns
 
     async def read(self, function: Callable[[], T], principal: str) -> T:
-        """Return ``function()``, or raise its error. Raises Unavailable for damage."""
+        """Return ``function()`` or propagate its exception. Corruption is raised as Unavailable."""
         result: Future[T] = Future()
         queue = self._queues.setdefault(principal, _Queue())
         queue.reads.append(_Read(function, result))
@@ -52,16 +52,16 @@ class GroupedReads:
             while not result.done():
                 if queue.group is None or queue.group.done():
                     queue.group = self._runtime.disk.read(partial(_run_group, queue.reads), principal)
-                await asyncio.shield(queue.group)  # a caller that gives up must not cancel the reads of others
+                await asyncio.shield(queue.group)  # one caller's cancellation must not cancel the others' reads
             return result.result()
         except CorruptionError as exc:
-            raise self._runtime.damaged(exc) from exc
+            raise self._runtime.report_corruption(exc) from exc
         finally:
-            result.cancel()  # if the caller has given up before its read began
+            result.cancel()  # in case the caller was canceled before its read started
 
 
 def _run_group(reads: deque[_Read]) -> None:
-    """Run the oldest reads. A principal has only one thread at a time, so nobody else takes any."""
+    """Run queued reads, oldest first. A principal uses one thread at a time, so this is the only consumer."""
     until = time.monotonic() + GROUP_S
     while reads and time.monotonic() < until:
         function, result = reads.popleft()

@@ -1,10 +1,7 @@
-"""Receipt, Checkpoint and Policy, which only the master answers, and Cosign, which it calls on the voters.
+"""The master-only Receipt, Checkpoint and Policy RPCs, and the Cosign RPC that the master sends to voters.
 
-Each proof is verified before it is sent. The stored tree may be damaged, and a wrong proof would look like tampering.
-
-A *checkpoint* is a signed statement of the log's name (its *origin*), its size, and the *root* hash of its Merkle tree.
-Each voter with the same records adds a *cosignature*. A *receipt* proves that a record's *leaf*, its entry in the tree,
-is below that root. A *policy* lists the keys that a verifier trusts.
+Every proof is verified before it is sent, because the stored tree may be corrupt and an invalid proof would look like
+tampering.
 """
 
 from __future__ import annotations
@@ -56,7 +53,7 @@ from replicad.wire.public import set_record
 from replicad.wire.records import Record, committed_record
 from replicad.wire.v1.replication_pb2 import CosignRequest, CosignResponse
 
-# For the commit of a record, and for the cosignatures.
+# The timeout covers waiting for the record to commit and collecting the cosignatures.
 DEFAULT_TIMEOUT_S = 5.0
 MAX_TIMEOUT_S = 60.0
 
@@ -67,7 +64,7 @@ class _VerifiedRecord(NamedTuple):
 
 
 class ProofService(Service):
-    """Gives callers what they need to verify the log without trusting any single node."""
+    """Serves the proofs that let clients verify the log without trusting any single node."""
 
     METRICS = (
         Metric("checkpoints_total", "Checkpoints that this node has asked the voters to cosign.", "counter", "result"),
@@ -98,7 +95,7 @@ class ProofService(Service):
         await self._checkpoints.close()
 
     async def _receipt(self, call: Call) -> bytes:
-        """Handle Receipt: return a record with the proof that a cosigned checkpoint includes it."""
+        """Handle Receipt: return a record and proof of its inclusion in a cosigned checkpoint."""
         request = parse_request(pb.ReceiptRequest, call.request)
         master = self._acting_master()
         deadline = _deadline(request.timeout_ms)
@@ -109,17 +106,17 @@ class ProofService(Service):
             offset + 1,
             cosigners=cosigners,
             deadline=deadline,
-            fresh=request.all_voters,  # an older round may lack a voter that has returned since
+            fresh=request.all_voters,  # an older round may be missing a voter that has since come back
             all_voters=request.all_voters,
         )
         estimate_bytes = self._node.tuning.read_bytes
         await call.share.take(estimate_bytes)
         response = await self._receipt_response(request, call, offset, checkpoint)
-        call.share.give(estimate_bytes - len(response))  # keep the true size; a negative amount takes more
+        call.share.give(estimate_bytes - len(response))  # adjust to the actual size; a negative amount reserves more
         return response
 
     async def _committed_offset(self, request: pb.ReceiptRequest, call: Call, master: Master, deadline: float) -> int:
-        """Return the offset of the requested record, once it is committed. Raises ServiceError."""
+        """Wait for the requested record to commit and return its offset. Raises ServiceError."""
         loop = asyncio.get_running_loop()
         if request.HasField("id"):
             offset = await self._outcomes.find(request.id, call)
@@ -130,7 +127,7 @@ class ProofService(Service):
             if offset >= master.log.tip:
                 raise NotFound(f"offset {offset} is not in the log")
         else:
-            raise BadRequest("the request names no record; give id or offset")
+            raise BadRequest("no record specified; set id or offset")
 
         await self._reader.check_kept(offset)
         await self._runtime.wait_for_size("committed", offset + 1, deadline - loop.time())
@@ -141,23 +138,23 @@ class ProofService(Service):
     async def _receipt_response(
         self, request: pb.ReceiptRequest, call: Call, offset: int, checkpoint: Checkpoint
     ) -> bytes:
-        """Read and prove the record, and encode it if the caller may see it."""
+        """Read the record, build its proof, and encode the response if the caller is authorized to see it."""
         caller = call.principal.name
         proof, record = await self._reads.read(lambda: _prove_record(self._runtime.store, offset, checkpoint), caller)
         if request.HasField("id") and record.id != request.id:  # it was replaced before it was committed
             raise master_changed()
-        # This comes first: which of the two errors a caller gets would tell it who has posted to another stream.
+        # Check the stream first. Otherwise, the choice of error would reveal who posted to another stream.
         if not call.principal.streams.includes_id(record.id):
             raise outside_of_streams(call.principal, f"the record at offset {offset} is not included")
         if record.author != caller and not call.has_role(Role.READER):
-            raise Forbidden(f"{caller} lacks the role reader, which the receipt of another author's record requires")
+            raise Forbidden(f"{caller} needs the reader role to fetch a receipt for another author's record")
         response = pb.ReceiptResponse(receipt=proof.encode(bare=request.bare))
         set_record(response.record, record)
         call.trace.returned(1, [range(offset, offset + 1)], only_system=record.is_system)
         return response.SerializeToString()
 
     async def _checkpoint(self, call: Call) -> bytes:
-        """Handle Checkpoint: return a current one, with the proof that it extends the caller's older one."""
+        """Handle Checkpoint: return a fresh checkpoint and a consistency proof from the caller's older one."""
         request = parse_request(pb.CheckpointRequest, call.request)
         master = self._acting_master()
         checkpoint = await self._checkpoints.get(
@@ -176,7 +173,7 @@ class ProofService(Service):
         return response.SerializeToString()
 
     async def _policy(self, call: Call) -> bytes:
-        """Handle Policy: return the keys that a verifier should trust, and how many cosignatures it should require."""
+        """Handle Policy: return the keys that a verifier should trust and the required number of cosignatures."""
         master = self._acting_master()
         request = parse_request(pb.PolicyRequest, call.request)
         cosigners = _required_cosigners(master, request.cosigners)
@@ -184,13 +181,13 @@ class ProofService(Service):
         return pb.PolicyResponse(policy=text).SerializeToString()
 
     async def _cosign(self, call: Call) -> bytes:
-        """Handle Cosign: return this voter's signature of its own log at the size that the master names."""
+        """Handle Cosign: sign this voter's log at the size that the master requests."""
         checkpoint = await self._cosigner.cosign(parse_request(CosignRequest, call.request))
         [signature] = checkpoint.signatures
         return CosignResponse(signature=signature.line.rstrip()).SerializeToString()
 
     def _acting_master(self) -> Master:
-        """Return this node's machine if it can make checkpoints. Raises NotMaster or Unavailable."""
+        """Return this node's state machine if it can create checkpoints. Raises NotMaster or Unavailable."""
         master = self._node.master()
         if self._node.acting_master is None:
             raise Unavailable(f"the master is {master.state}: {master.detail}", retry_after_s=RETRY_S)
@@ -203,10 +200,10 @@ def _deadline(timeout_ms: int) -> float:
 
 
 def _required_cosigners(master: Master, requested: int) -> int:
-    """Return the requested number of cosignatures; a majority if the request has none. Raises BadRequest."""
+    """Return the requested number of cosignatures, defaulting to a majority. Raises BadRequest."""
     voters = master.settings.voters
     if requested > voters:
-        raise BadRequest(f"cosigners is {requested}, but only {voters} nodes have a vote; ask for fewer")
+        raise BadRequest(f"cosigners is {requested}; it must not exceed the number of voters, {voters}")
     return requested or master.settings.commit_quorum
 
 
@@ -217,33 +214,33 @@ def _prove_record(store: Store, offset: int, checkpoint: Checkpoint) -> _Verifie
     hashes = store.with_tree(offset, lambda tree: inclusion_proof(tree, offset, size))
     if not is_included(stored.leaf, hashes, index=offset, size=size, root=checkpoint.root):
         _blame_edited_batch(store, offset, size)
-        raise TreeCorruptionError(f"the stored tree gives a wrong proof for offset {offset} at size {size}")
+        raise TreeCorruptionError(f"the stored tree yields an invalid proof for offset {offset} at size {size}")
     record = committed_record(stored)
     return _VerifiedRecord(RecordProof(stored.leaf, stored.salt, offset, tuple(hashes), checkpoint), record)
 
 
 def _prove_growth(store: Store, old_size: int, checkpoint: Checkpoint) -> list[bytes]:
-    """Return the proof that the log has only grown since ``old_size`` (RFC 9162, 2.1.4). Raises CorruptionError."""
+    """Return the consistency proof from ``old_size`` to the checkpoint (RFC 9162, 2.1.4). Raises CorruptionError."""
     size = checkpoint.size
 
     def prove(tree: Hashes) -> list[bytes]:
         proof = consistency_proof(tree, old_size, size)
         old_root = root_at(tree, old_size)
         if not is_consistent(proof, old_size=old_size, old_root=old_root, size=size, root=checkpoint.root):
-            raise TreeCorruptionError(f"the stored tree gives a wrong proof from size {old_size} to size {size}")
+            raise TreeCorruptionError(f"the stored tree yields an invalid proof from size {old_size} to size {size}")
         return proof
 
     try:
-        return store.with_tree(old_size, prove)  # which fails if that size was dropped meanwhile
+        return store.with_tree(old_size, prove)  # fails if retention has since passed that size
     except TreeCorruptionError:
         _blame_edited_batch(store, old_size - 1, size)
         raise
 
 
 def _blame_edited_batch(store: Store, offset: int, size: int) -> None:
-    """Raise RootMismatchError if an edited batch explains a wrong proof. Its repair need not wait for a scrub.
+    """Raise RootMismatchError if a modified batch explains an invalid proof, so repair need not wait for a scrub.
 
-    A proof is computed from the records of two tiles: that of ``offset``, and the last one below ``size``.
+    A proof is computed from the records in two tiles: the one containing ``offset`` and the last one below ``size``.
     """
     for start in sorted({edge_start(offset, 0), edge_start(size - 1, 0)}):
         store.check_unedited(range(max(start, store.begin), min(start + TILE_WIDTH, size)))

@@ -1,1 +1,1 @@
-"""Read the log by offset: ``reader`` for all services, and ``service`` for replicad's own clients."""
+"""Read the log by offset. ``reader`` is shared by all services, and ``service`` serves replicad's own clients."""

@@ -1,6 +1,6 @@
-"""Read a *part* of a list or tail: the records of one response. This blocks.
+"""Read one *part* of a List or Tail, that is, the records for a single response. Reads are blocking.
 
-Records are sent as blocks, which a node only has to decompress.
+Records are sent as blocks, so the node only has to decompress them.
 """
 
 from __future__ import annotations
@@ -16,41 +16,41 @@ from replicad.services.reading.reader import contents_bytes
 from replicad.storage.store import Readable, parsing_block
 
 ALL_TIMES = range(MAX_INT64)
-#: A part has at most so many records. A limit of bytes is not enough: a client's objects are many times as
-#: large as a small record in a block.
+#: Maximum records per part. A byte limit alone is insufficient, because a client's record objects are many times larger
+#: than a small record in a block.
 PART_RECORDS = 64 * BLOCK_RECORDS
 
 
 class Part(NamedTuple):
     """Records in offset order."""
 
-    end: int  # the offset at which the next part begins
+    end: int  # the offset at which the next part starts
     record_count: int
     offsets: Sequence[range]
-    only_system: bool  # replicad has written all the records itself
+    only_system: bool  # all records are system records
     blocks: Sequence[EncodedBlock]
 
 
 def part_bytes(part: Part | None) -> int:
-    """Return how much of a call's share the part takes."""
+    """Return the bytes that the part counts against an RPC's memory quota."""
     if part is None:
         return 0
     return contents_bytes(part.blocks)
 
 
 def next_part(log: Readable, offsets: range, *, times: range, limit: int, max_bytes: int) -> Part | None:
-    """Return the first records at these offsets; None if the log has none.
+    """Return the first part of an offset range, or None if the log has no matching records.
 
     Args:
         log: The node's store.
-        offsets: A range that is not empty.
-        times: Records of other times, in ms since 1970, are skipped.
-        limit: The part has at most so many records; at least 1.
-        max_bytes: The read ends once the blocks have so many bytes.
+        offsets: A non-empty offset range.
+        times: A range of Unix times in milliseconds. Records outside it are skipped.
+        limit: The maximum number of records; at least 1.
+        max_bytes: Stop reading once the blocks reach this size.
 
     Raises:
-        CorruptionError: A record is damaged.
-        OffsetExpired: The first record was dropped.
+        CorruptionError: A record is corrupt.
+        OffsetExpired: Retention has deleted the first record.
     """
     start = offsets.start
     if times != ALL_TIMES:
@@ -58,7 +58,7 @@ def next_part(log: Readable, offsets: range, *, times: range, limit: int, max_by
         if batch is None:
             return None
         start = max(start, batch.first_offset)
-    last_border = start - start % BLOCK_RECORDS + PART_RECORDS  # so that the store need not cut a block
+    last_border = start - start % BLOCK_RECORDS + PART_RECORDS  # so that the store need not split a block
     stored = log.blocks([range(start, min(offsets.stop, start + limit, last_border))], max_bytes=max_bytes)
     if not stored:
         return None
@@ -73,11 +73,11 @@ def next_part(log: Readable, offsets: range, *, times: range, limit: int, max_by
 
 
 def _within_times(block: EncodedBlock, times: range) -> Iterator[EncodedBlock]:
-    """Yield the pieces of the block that have these times. Raises ValueError if it is malformed.
+    """Yield the slices of the block that fall within ``times``. Raises ValueError if the block is malformed.
 
-    There can be several pieces, because a master's clock may have been set back.
+    There can be several slices, because a master's clock may have been set back.
     """
-    arrivals = block.arrivals(block.borders()[-1])  # also for all times, so that no malformed block is sent
+    arrivals = block.arrivals(block.borders()[-1])  # parse even without a time filter, to catch malformed blocks
     if times == ALL_TIMES or all(arrival.time_ms in times for arrival in set(arrivals)):
         yield block
         return

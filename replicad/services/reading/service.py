@@ -1,12 +1,10 @@
-"""List, Tail and Batches for replicad's own clients.
+"""The List, Tail and Batches RPCs used by replicad's own clients.
 
-List and Tail send the records in *parts* (:mod:`replicad.services.reading.parts`), without decoding them.
+List and Tail send records in parts (:mod:`replicad.services.reading.parts`) without decoding them. See
+:mod:`replicad.services.reading.reader` for the read levels.
 
-A slow client can keep a response waiting for long. So the handlers delete what they no longer need before they yield.
-
-A read's *level* says how far it goes: ``local`` to the end of this node's disk, ``committed`` as far as a majority has
-the records, and ``linearizable`` also includes all that was acknowledged before. Each read counts its bytes in
-``call.share``, the caller's memory limit, and the handler gives them back when they are sent.
+Each read is charged to ``call.share``, the caller's memory quota, until the response has been sent. A slow client can
+hold up a response for a long time, so handlers drop references they no longer need before yielding.
 """
 
 from __future__ import annotations
@@ -33,11 +31,11 @@ from replicad.wire.frames import encode_batch
 from replicad.wire.records import encode_list_response
 from replicad.wire.v1 import log_pb2 as pb
 
-TAIL_LEVELS = ("local", "committed")  # a tail has no end that could be linearizable
+TAIL_LEVELS = ("local", "committed")  # a tail is unbounded, so it cannot be linearizable
 
 
 class ReadingService(Service):
-    """Sends records as they are stored. Every node answers from its own disk."""
+    """Sends records in their stored format. Every node serves reads from its own disk."""
 
     def __init__(self, node: NodeContext) -> None:
         self._runtime = node.runtime
@@ -47,18 +45,18 @@ class ReadingService(Service):
         return {rpcs.LIST_STORED: self._list, rpcs.TAIL_STORED: self._tail, rpcs.BATCHES: self._batches}
 
     async def _list(self, call: Call) -> AsyncGenerator[bytes, None]:
-        """Handle List: send the records up to the end that the log has now."""
+        """Handle List: send records up to the current end of the log."""
         request = parse_request(pb.ListRequest, call.request)
         _reject_old_client(request)
         since_ms = min(request.since_ms, MAX_INT64)
         until_ms = min(request.until_ms, MAX_INT64) if request.HasField("until_ms") else MAX_INT64
-        call.trace.asked(Filter(since_ms=since_ms, until_ms=until_ms))
+        call.trace.set_filter(Filter(since_ms=since_ms, until_ms=until_ms))
         min_size = request.min_offset + 1 if request.HasField("min_offset") else 0
         stop = await self._reader.readable_size(request.level, min_size)
         commit_size = await self._runtime.visible_size("committed")
         records_left = request.limit or MAX_INT64
 
-        # With a range of times, records are skipped. Without one, the offsets that must be sent are known.
+        # A time filter skips records. Without one, the exact offsets to send are known in advance.
         has_times = request.HasField("since_ms") or request.HasField("until_ms")
         if has_times:
             call.trace.searches(range(request.from_offset, stop))
@@ -72,8 +70,8 @@ class ReadingService(Service):
         while part is not None:
             offset = part.end
             records_left -= part.record_count
-            reading = asyncio.create_task(read_from(offset, limit=records_left))  # while this part is sent
-            reading.add_done_callback(_retrieve_exception)  # the client may leave meanwhile
+            reading = asyncio.create_task(read_from(offset, limit=records_left))  # prefetch the next part
+            reading.add_done_callback(_retrieve_exception)  # the client may disconnect in the meantime
             held_bytes = part_bytes(part)
             response = self._response(request.level, commit_size, part)
             call.trace.returned(part.record_count, part.offsets, only_system=part.only_system)
@@ -89,21 +87,21 @@ class ReadingService(Service):
             yield self._response(request.level, commit_size)  # an empty response still carries the commit size
 
     async def _tail(self, call: Call) -> AsyncGenerator[bytes, None]:
-        """Handle Tail: send records as they arrive, and empty responses while none do."""
+        """Handle Tail: send records as they arrive, and empty responses while idle."""
         runtime = self._runtime
         request = parse_request(pb.TailRequest, call.request)
         _reject_old_client(request)
         level = self._reader.checked_level(request.level, TAIL_LEVELS)
         offset = request.from_offset
         await self._reader.check_kept(offset)
-        yield await self._heartbeat(level)  # tells the client that it was accepted
+        yield await self._heartbeat(level)  # confirms that the request was accepted
         while True:
             if not await runtime.wait_for_size(level, offset + 1, TAIL_HEARTBEAT_S):
                 yield await self._heartbeat(level)
                 continue
             stop = await runtime.visible_size(level)
             commit_size = await runtime.visible_size("committed")
-            if stop <= offset:  # committed, but the full disk cannot record that, so it is not visible yet
+            if stop <= offset:  # committed but not yet visible, because a full disk cannot persist the commit size
                 await asyncio.sleep(TAIL_HEARTBEAT_S)
                 yield self._response(level, commit_size)
             while offset < stop:
@@ -120,7 +118,7 @@ class ReadingService(Service):
                 call.share.give(held_bytes)
 
     async def _batches(self, call: Call) -> bytes:
-        """Handle Batches: return whole committed batches with their signatures, as the archiver keeps them."""
+        """Handle Batches: return complete committed batches with their signatures, for the archiver to store."""
         request = parse_request(pb.StoredRequest, call.request)
         size = await self._reader.readable_size("committed", request.from_offset + 1)
         read = partial(self._runtime.store.verified_batches, request.from_offset, until_offset=size)
@@ -129,7 +127,7 @@ class ReadingService(Service):
             raise await self._reader.missing(call.share, request.from_offset)
         response = pb.StoredResponse(batches=map(encode_batch, batches))
         if request.with_edge:
-            # The edge is the few hashes that stand for all earlier records. With it, the caller can verify the roots.
+            # The edge is the small set of hashes that summarizes all earlier records. It lets the caller verify roots.
             first = batches[0].first_offset
             read_edge = partial(self._runtime.store.with_tree, first, lambda tree: edge_of(tree, first))
             response.edge.extend(await self._runtime.read(read_edge, call.principal.name))
@@ -140,7 +138,7 @@ class ReadingService(Service):
     async def _read(
         self, call: Call, offset: int, *, stop: int, times: range = ALL_TIMES, limit: int = MAX_INT64
     ) -> Part | None:
-        """Return the next part from ``offset`` up to ``stop``; None if there is none."""
+        """Return the next part between ``offset`` and ``stop``, or None if there is none."""
         if offset >= stop or limit <= 0:
             return None
         store = self._runtime.store

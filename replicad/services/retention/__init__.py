@@ -1,1 +1,1 @@
-"""Drop the records that have expired."""
+"""Delete expired records."""

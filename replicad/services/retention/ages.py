@@ -1,10 +1,7 @@
-"""How old the records are by this node's own clock.
+"""Determine the age of records from this node's own clock.
 
-The time in a batch is the master's, and may be wrong. So each node notes its own time and its commit size once an hour.
-Such a *mark* shows that all records below that size are at least as old as the mark.
-
-A *size* counts records from offset 0, also dropped ones; the *commit size* counts those that a majority has. The
-*begin* is the oldest offset that a node keeps.
+Batch timestamps come from the master's clock, which may be wrong. Each node therefore stores an hourly *mark*
+consisting of its own time and commit size. All records below a mark's size are at least as old as the mark.
 """
 
 from __future__ import annotations
@@ -25,32 +22,32 @@ T = TypeVar("T")
 
 
 class ReadInThread(Protocol):
-    """Returns the result of a blocking function, which runs outside the event loop."""
+    """Runs a blocking function outside the event loop and returns its result."""
 
     def __call__(self, work: Callable[[], T], /) -> Awaitable[T]: ...
 
 
 class Ages(NamedTuple):
-    """Which records had expired at one moment. The defaults stand for "not computed yet"."""
+    """A snapshot of which records have expired. The defaults mean that it has not been computed yet."""
 
-    settings: Retention | None  # with which the sizes were computed
+    settings: Retention | None  # the settings used to compute the sizes
     computed_at: Mark = Mark(0, 0)
-    expired_size: int = 0  # the records below it are older than ``retention.keep``
-    overdue_size: int = 0  # the records below it expired so long ago that it is reported
+    expired_size: int = 0  # records below this offset are older than ``retention.keep``
+    overdue_size: int = 0  # records below this offset expired long enough ago to be reported
 
 
 def keep_ms_of(keep_s: float, tuning: Tuning) -> int:
-    """Return a period of retention in milliseconds of the wall clock."""
+    """Convert a retention period to wall-clock milliseconds."""
     return round(tuning.retention_ms_per_s * keep_s)
 
 
 class MarkKeeper:
-    """Keeps this node's marks in memory and in their file, and computes the ages of the records from them."""
+    """Maintains this node's marks in memory and on disk, and computes record ages from them."""
 
     def __init__(
         self, data_dir: Path, store: Readable, tuning: Tuning, *, read: ReadInThread, last_write: Mark
     ) -> None:
-        """``last_write`` has the time and the commit size of the last write to the log before this process."""
+        """``last_write`` holds the time and commit size of the last log write before this process started."""
         self._data_dir = data_dir
         self._store = store
         self._tuning = tuning
@@ -62,18 +59,19 @@ class MarkKeeper:
 
     @property
     def has_marks(self) -> bool:
-        """Whether there is a mark at or after the begin of the log."""
+        """Whether there is a mark at or after the start offset."""
         return bool(self._marks) and self._marks[-1].size >= self._store.begin
 
     async def update(self, now: Mark, settings: Retention | None, *, is_in_sync: bool) -> Ages:
-        """Store the mark ``now``, and return what has expired by then.
+        """Store the mark ``now`` and return the record ages as of that time.
 
-        Marks are also stored without ``settings``, so that they exist when retention is turned on.
+        Marks are stored even if ``settings`` is None, so that they are available when retention is enabled.
         """
         if not self._is_loaded:
             await self._load(now)
-        # The first mark waits until the node has caught up. If a new node marked size 100 while it copies a million
-        # year-old records, the rest would count as written today. Below the first mark, the batches' times count.
+        # Defer the first mark until the node has caught up. If a new node marked size 100 while copying a million
+        # year-old records, the rest would appear to have been written today. Batch timestamps apply below the first
+        # mark.
         if is_in_sync or self.has_marks:
             await self._add(now)
         ages = Ages(settings, now)
@@ -85,9 +83,9 @@ class MarkKeeper:
         return ages
 
     async def _load(self, now: Mark) -> None:
-        """Read the file, and mark the records that the former process committed after its last mark.
+        """Load the marks and add one for any records that the previous process committed after its last mark.
 
-        Otherwise these would count as new, however long the node was stopped.
+        Those records would otherwise appear new, no matter how long the node was stopped.
         """
         self._marks = await self._read(partial(expiry.load_marks, self._data_dir, self._store, size=now.size))
         self._is_loaded = True
@@ -96,7 +94,7 @@ class MarkKeeper:
             self._marks = expiry.with_mark(self._marks, mark, begin=self._store.begin)
 
     async def _mark_of_last_write(self, now: Mark) -> Mark:
-        """Return a mark with the time of the last write, or with that of the last batch if that is later."""
+        """Return a mark for the last write, using the last batch's timestamp if that is later."""
         time_ms, size = self._last_write
         if batch := await self._read(partial(self._store.find_batch, size - 1)):
             batch_ms = min(batch.time_ms, now.time_ms)  # the master's clock may have been ahead
@@ -108,7 +106,7 @@ class MarkKeeper:
         self._marks = expiry.with_mark(before, mark, begin=self._store.begin)
         # The first update always saves, because loading may have added a mark.
         if self._marks and (self._marks != before or self._is_first_update):
-            with suppress(OSError):  # without a mark, records are only kept longer
+            with suppress(OSError):  # a lost mark only causes records to be retained longer
                 await self._read(partial(expiry.save_marks, self._data_dir, self._store, self._marks))
 
     async def _size_older_than(self, age_s: float, now: Mark) -> int:

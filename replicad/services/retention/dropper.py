@@ -1,9 +1,7 @@
-"""Decide what this node allows to drop, and obey the master's retain records only that far.
+"""Determine how much this node allows to be deleted, and apply retention records only up to that limit.
 
-The *begin* is the oldest offset that a node keeps. A *retain record* is the master's proposal of a new begin. A *base*
-has the hashes that stand for the records that retention has dropped. The *ages* say which records have expired by this
-node's clock. The *consent* says how far the consumers in ``retention.wait_for``, such as an archiver, no longer need
-them.
+The limit is the lower of two offsets: ``Ages`` bounds the records that have expired by this node's clock, and
+``Consent`` bounds the records that the consumers in ``retention.wait_for`` no longer need.
 """
 
 from __future__ import annotations
@@ -21,7 +19,7 @@ from replicad.storage.store import Readable
 
 
 class Dropper:
-    """Drops records if a committed retain record, this node's config and clock, and the consumers all allow it."""
+    """Deletes records when a committed retention record, the local config and clock, and the consumers all agree."""
 
     def __init__(
         self,
@@ -32,32 +30,32 @@ class Dropper:
         read: ReadInThread,
         drop: Callable[[Base], Awaitable[None]],
     ) -> None:
-        """``settings`` returns those of the current config. ``drop`` lets the log begin at a base."""
+        """``settings`` returns the current retention settings. ``drop`` advances the log to a new log base."""
         self._store = store
         self._clock = clock
         self._settings = settings
         self._read = read
         self._drop = drop
         self.ages = Ages(settings())
-        self.consent = Consent(0)  # of the consumers in ``retention.wait_for``
+        self.consent = Consent(0)  # from the consumers in ``retention.wait_for``
 
     def set_ages(self, ages: Ages) -> None:
-        """Use newly computed ages. Other settings may name other consumers, so they end the former consent."""
+        """Update the ages. A settings change resets the consent, because the consumer list may have changed."""
         if ages.settings != self.ages.settings:
             self.consent = Consent(0)
         self.ages = ages
 
     @property
     def allowed_size(self) -> int:
-        """The size below which this node allows to drop records. The master asks for it as this node's vote."""
-        is_outdated = self.ages.settings != self._settings()  # by a reload
+        """The offset below which this node allows deletion. The master collects it as this node's vote."""
+        is_outdated = self.ages.settings != self._settings()  # after a reload
         if is_outdated or not self._clock.is_trusted:
             return 0
         return min(self.ages.expired_size, self.consent.size)
 
     async def drop_allowed(self, settings: Retention, *, commit_size: int) -> None:
-        """Obey the last retain record that this node allows. ``settings`` are those for which ``consent`` was read."""
+        """Apply the latest retention record that this node allows. ``consent`` must have been read for ``settings``."""
         base = await self._read(partial(expiry.base_to_drop, self._store, self.allowed_size, size=commit_size))
-        # Check again: during the read, a reload may have raised ``keep`` or added a consumer to wait for.
+        # Recheck, because a reload during the read may have increased ``keep`` or added a consumer to wait for.
         if base and settings == self._settings() and base.begin <= self.allowed_size:
             await self._drop(base)

@@ -1,15 +1,11 @@
-"""What retention reads in a store: which records have expired, the retain records, and their bases.
+"""Look up expired records, consumer consent, retention records and log bases in the store.
 
-* A *size* counts records from offset 0, also dropped ones. The *begin* is the oldest offset that a node keeps.
-* A *mark* is a node's own time with its commit size at that time. Marks show the age of records without trust in the
-  master's clock.
-* A *retain record* is the master's proposal of a new begin. Its id contains that begin, so the index of ids finds it.
-* A *base* stands for the dropped records: the retain record, and the hashes from which the Merkle tree continues.
-* An archiver *releases* records when it has checked them in its archive. A *plain* consumer has no archiver, and its
-  position counts instead.
-* The *origin* names a history of the log. It changes when the log is restored or loses data.
+* Marks (see ages.py) establish the age of records without trusting the master's clock.
+* A retention record's ID contains the start offset that it proposes, so it can be found through the ID index.
+* A log base consists of a retention record and the hashes needed to continue the Merkle tree.
+* An archiver consents to deletion by approving it explicitly. For a plain consumer, its position is used instead.
 
-All calls block. They raise CorruptionError, and OffsetExpired if the begin moves meanwhile.
+All functions block. They may raise CorruptionError, or OffsetExpired if the start offset advances concurrently.
 """
 
 from __future__ import annotations
@@ -32,24 +28,22 @@ from replicad.services.retention.blockers import Wait, WaitKind
 from replicad.storage.store import Readable, batch_at, head_at
 
 MARKS_NAME = "marks"
-RELEASE_VALID_MS = 25 * 3_600_000  # so that the releases of two archivers that run once a day overlap
+RELEASE_VALID_MS = 25 * 3_600_000  # long enough for the approvals of two daily archivers to overlap
 
 
 class Mark(NamedTuple):
-    """By its own clock, a node had committed the first ``size`` records at ``time_ms``."""
+    """A node's commit size at ``time_ms``, according to its own clock."""
 
     time_ms: int
     size: int
 
 
 def with_mark(marks: Sequence[Mark], mark: Mark, *, begin: int) -> list[Mark]:
-    """Return the marks that still matter, with this one.
+    """Append ``mark`` and prune marks that are no longer needed.
 
-    While the log does not grow, its first and its latest mark stay. The latest one bounds the age of the next records
-    if the clock then falls behind.
-
-    Marks are in the order in which they were made. For example, size 50 at 1:00, 2:00 and 3:00 leaves the marks of 1:00
-    and 3:00.
+    While the log is idle, only the first and latest marks at its current size are kept. The latest one bounds the age
+    of subsequent records if the clock later falls behind. For example, marks for size 50 at 1:00, 2:00 and 3:00 are
+    reduced to 1:00 and 3:00. Marks are kept in creation order.
     """
     kept = [older for older in marks if older.size >= begin]
     if mark.size == 0:
@@ -58,7 +52,7 @@ def with_mark(marks: Sequence[Mark], mark: Mark, *, begin: int) -> list[Mark]:
         return [mark]
     last = kept[-1]
     if last == mark or (last.size > mark.size and last.time_ms <= mark.time_ms):
-        return kept  # the last mark already shows that these records are so old
+        return kept  # the last mark already implies the new one
     if len(kept) > 1:
         before_last = kept[-2]
         if before_last.size == mark.size and before_last.time_ms <= last.time_ms <= mark.time_ms:
@@ -67,13 +61,14 @@ def with_mark(marks: Sequence[Mark], mark: Mark, *, begin: int) -> list[Mark]:
 
 
 def expired_size(store: Readable, marks: Sequence[Mark], *, now: Mark, keep_ms: int) -> int:
-    """Return the size below which all records are at least ``keep_ms`` old. A batch ends there.
+    """Return the batch boundary below which all records are at least ``keep_ms`` old.
 
-    ``now`` has this node's time and its commit size on disk. The node's marks decide. Only below the first mark, the
-    master's times of the batches do. A time from the future is ignored, and none counts as older than an earlier one.
+    ``now`` holds this node's time and persisted commit size. Ages are based on the node's marks, falling back to the
+    master's batch timestamps only below the first mark. Future timestamps are ignored, and no record is considered
+    older than one that precedes it.
     """
     begin = store.begin
-    cut_ms = now.time_ms - keep_ms  # records of this time or older have expired
+    cut_ms = now.time_ms - keep_ms  # records at or before this time have expired
     marks = [mark for mark in marks if begin <= mark.size <= now.size]
     last_expired = None
     for mark in marks:
@@ -90,16 +85,17 @@ def expired_size(store: Readable, marks: Sequence[Mark], *, now: Mark, keep_ms: 
 
 
 def _expired_by_batches(store: Readable, *, begin: int, stop: int, cut_ms: int, latest_ms: int) -> int:
-    """Return the size up to ``stop`` below which all records have expired by the times of their batches.
+    """Return the offset, at most ``stop``, below which all records have expired according to batch timestamps.
 
-    A batch is *old* up to ``cut_ms``, and *young* up to ``latest_ms``. A later time is wrong, because this node had the
-    batch by then. Such a batch expires with the next old one. Nothing expires from the first young batch on.
+    A batch is *old* if its timestamp is at most ``cut_ms``, and otherwise *young* if it is at most ``latest_ms``. Any
+    later timestamp is wrong, because this node already had the batch by then. Such a batch expires together with the
+    next old one. Expiry stops at the first young batch.
 
-    For example, of the batches "old, wrong, old, wrong, young, old", the first three have expired.
+    For example, in the sequence "old, wrong, old, wrong, young, old", the first three batches have expired.
     """
 
     def first_batch(start: int, end: int, *, since_ms: int = 0, until_ms: int = MAX_INT64) -> int:
-        """Return the offset of the first batch from ``since_ms`` and before ``until_ms``; ``end`` if there is none."""
+        """Return the offset of the first batch with a timestamp in ``[since_ms, until_ms)``, or ``end``."""
         batch = store.find_batch(start, until_offset=end, since_ms=since_ms, until_ms=until_ms)
         return batch.first_offset if batch else end
 
@@ -113,7 +109,7 @@ def _expired_by_batches(store: Readable, *, begin: int, stop: int, cut_ms: int, 
 
 
 class Consent(NamedTuple):
-    """Consumers let retention drop the records below ``size``. ``wait`` names the one that allows no more."""
+    """The consumers' permission to delete records below ``size``. ``wait`` identifies the limiting consumer."""
 
     size: int
     wait: Wait | None = None
@@ -122,19 +118,20 @@ class Consent(NamedTuple):
 def consent_of(
     positions: Positions, names: Iterable[str], *, origin: str | None, size: int, now_ms: int | None = None
 ) -> Consent:
-    """Return what all these consumers allow, by the first ``size`` records.
+    """Return the combined consent of these consumers, as of the first ``size`` records.
 
-    A position counts only if it was written in this ``origin``; with None, in any. With ``now_ms``, a release counts
-    only if it is recent: the master needs that for a new retain record, but a node obeys an old one at any time.
+    A position counts only if it was written under ``origin``; pass None to accept any origin. If ``now_ms`` is
+    specified, a deletion approval counts only if it is recent. The master requires this for a new retention record,
+    whereas nodes may apply an existing one at any time.
     """
     least = Consent(MAX_INT64)  # without consumers, there is no limit
-    for name in sorted(names):  # of several that allow equally little, the first by name is reported
+    for name in sorted(names):  # ties are broken by name
         state = positions.newest(name, size)
         if state is None or state.action == REMOVE:
             consent = _consent(0, name, "which does not exist", WaitKind.MISSING_CONSUMER)
         else:
             consent = _allowed_by(state, origin, now_ms)
-            # Records that were given up for this consumer need no release.
+            # Records that an admin has given up for this consumer do not need approval.
             consent = Consent(max(consent.size, state.given_up), consent.wait)
         if consent.size < least.size:
             least = consent
@@ -142,26 +139,26 @@ def consent_of(
 
 
 def _allowed_by(state: Position, origin: str | None, now_ms: int | None) -> Consent:
-    """Return what one consumer allows. :func:`consent_of` explains the arguments."""
+    """Return one consumer's consent. See :func:`consent_of` for the arguments."""
     if origin is not None and origin != state.origin:
-        return _consent(0, state.name, "which has not moved since the log was restored or lost data")
+        return _consent(0, state.name, "which has not advanced since the log was restored or lost data")
     if state.limited:
-        return _consent(0, state.name, "whose position is from a token that is limited to streams")
+        return _consent(0, state.name, "whose position was committed with a stream-limited token")
     if state.plain:
         return _consent(state.position, state.name, f"at position {state.position}")
     if state.released is None:
         return _consent(0, state.name, "which has no archiver and is not plain", WaitKind.NO_ARCHIVER)
     is_recent = now_ms is None or abs(now_ms - state.released_ms) <= RELEASE_VALID_MS
     size = state.released if is_recent else 0
-    return _consent(size, state.name, "whose archiver checks expired records before they are dropped")
+    return _consent(size, state.name, "whose archiver must verify expired records before they are deleted")
 
 
 def _consent(size: int, name: str, why: str, kind: WaitKind = WaitKind.CONSUMER) -> Consent:
-    return Consent(size, Wait(kind, f"the consumer {name}, {why}", consumer=name))
+    return Consent(size, Wait(kind, f"consumer {name}, {why}", consumer=name))
 
 
 def last_retain(store: Readable, *, size: int, at_most: int = MAX_INT64 - 1) -> RetentionRecord | None:
-    """Return the retain record with the greatest begin up to ``at_most``, among the first ``size`` records."""
+    """Return the retention record below offset ``size`` with the highest start offset not exceeding ``at_most``."""
     if (entry := store.last_id(RETENTION_PREFIX, retention_record_id(at_most + 1), size=size)) is None:
         return None
     record_id, offset = entry
@@ -170,14 +167,14 @@ def last_retain(store: Readable, *, size: int, at_most: int = MAX_INT64 - 1) -> 
     except ValueError as exc:
         raise CorruptionError(f"the record at offset {offset} is invalid: {exc}", offset=offset) from exc
     if retention_record_id(retain.begin) != record_id or retain.begin >= offset:
-        raise CorruptionError(f"the retain record at offset {offset} has a wrong begin", offset=offset)
+        raise CorruptionError(f"the retention record at offset {offset} has an invalid start offset", offset=offset)
     return retain
 
 
 def majority_size(sizes: Mapping[str, int], voters: Sequence[str]) -> int:
-    """Return the greatest size that a majority of the voters allows to drop. A missing voter allows none.
+    """Return the highest offset below which a majority of voters allows deletion. A missing vote counts as 0.
 
-    For example, if three voters allow 900, 500 and 0, two of them allow 500.
+    For example, if three voters allow 900, 500 and 0, the result is 500.
     """
     descending = sorted((sizes.get(name, 0) for name in voters), reverse=True)
     majority = len(voters) // 2 + 1
@@ -185,7 +182,7 @@ def majority_size(sizes: Mapping[str, int], voters: Sequence[str]) -> int:
 
 
 def base_to_drop(store: Readable, allowed: int, *, size: int) -> Base | None:
-    """Return the base of the last committed retain record that this node agrees with; None if it has that already."""
+    """Return the log base for the latest committed retention record within ``allowed``, or None if already applied."""
     if allowed <= store.begin:
         return None
     retain = last_retain(store, size=size, at_most=allowed)
@@ -195,61 +192,61 @@ def base_to_drop(store: Readable, allowed: int, *, size: int) -> Base | None:
 
 
 def next_retain(store: Readable, allowed: int, *, size: int) -> RetentionRecord | None:
-    """Return the retain record that drops at most ``allowed`` records; None if the last one has dropped as many.
+    """Return a retention record that deletes at most ``allowed`` records, or None if it would delete nothing new.
 
     ``size`` is the commit size.
     """
-    last = last_retain(store, size=MAX_INT64)  # also one that is not committed yet
+    last = last_retain(store, size=MAX_INT64)  # including uncommitted records
     proposed_begin = max(store.begin, last.begin if last else 0)
-    first_kept = min(allowed, size - 1)  # the last committed batch always stays: its signed root proves the base
+    first_kept = min(allowed, size - 1)  # keep the last committed batch, whose signed root verifies the log base
     if first_kept <= proposed_begin:
         return None
-    batch = head_at(store, first_kept)  # only whole batches are dropped
+    batch = head_at(store, first_kept)  # only whole batches are deleted
     if batch.first_offset <= proposed_begin:
         return None
-    # A retain record has a copy of the record that opened the epoch at its begin. The original may be dropped already.
+    # A retention record embeds the first record of the epoch at its start offset. The original may already be deleted.
     if last and last.epoch == batch.epoch:
         return last._replace(begin=batch.first_offset)
     record_id = epoch_record_id(batch.epoch)
     if (offset := store.find_ids([record_id]).get(record_id)) is None:
-        raise CorruptionError(f"the index of ids lacks the first record of epoch {batch.epoch}")
+        raise CorruptionError(f"the ID index is missing the first record of epoch {batch.epoch}")
     return RetentionRecord(batch.first_offset, batch.epoch, offset, _payload(store, record_id, offset))
 
 
 def base_for(store: Readable, retain: RetentionRecord) -> Base:
-    """Return the base for a retain record, after a check that the signed root of the batch at its begin covers it.
+    """Build the log base for a retention record and verify it against the first retained batch's signed root.
 
-    The base keeps the tree's *edge*: the hashes from which it continues at the begin. After the drop, a damaged edge
-    could not be computed again from this node's records.
+    The log base stores the tree's *edge*, the hashes needed to continue the tree from the start offset. Once the
+    records are deleted, a corrupt edge can no longer be recomputed locally.
     """
     begin = retain.begin
     batch = batch_at(store, begin)
     if (batch.first_offset, batch.epoch) != (begin, retain.epoch):
-        raise CorruptionError(f"no batch of epoch {retain.epoch} begins at offset {begin}, as a retain record says")
+        raise CorruptionError(f"retention record mismatch: no batch of epoch {retain.epoch} starts at offset {begin}")
     base = Base(retain, tuple(store.with_tree(begin, lambda hashes: edge_of(hashes, begin))))
     tree = base.tree()
     tree.append(leaf_hashes_of(batch))
     if tree.root() != batch.root:
-        raise TreeCorruptionError(f"the stored tree does not have the signed root at size {batch.end}")
+        raise TreeCorruptionError(f"the stored tree does not match the signed root at size {batch.end}")
     return base
 
 
 def _payload(store: Readable, record_id: str, offset: int) -> bytes:
-    """Return the payload of a record that the index of ids has at this offset."""
+    """Return the payload of the record that the ID index maps to this offset."""
     [record] = store.records([offset])
     if record.id != record_id:
-        raise CorruptionError(f"the index of ids has {record_id!r} at offset {offset}, which has another id")
+        raise CorruptionError(f"the ID index maps {record_id!r} to offset {offset}, which has a different ID")
     return record.payload
 
 
 def save_marks(data_dir: Path, store: Readable, marks: Sequence[Mark]) -> None:
-    """Replace the file of the marks, which must not be empty. The root ties them to this log. Raises OSError."""
+    """Save a non-empty list of marks, along with a root that ties them to this log. Raises OSError."""
     content = json.dumps({"root": store.root_at(marks[-1].size).hex(), "marks": marks}, separators=(",", ":"))
     replace_atomically(data_dir / MARKS_NAME, content.encode(), mode=0o600)
 
 
 def load_marks(data_dir: Path, store: Readable, *, size: int) -> list[Mark]:
-    """Return the saved marks; none if the file is missing or damaged, or is that of another log.
+    """Return the saved marks, or an empty list if the file is missing, corrupt or from a different log.
 
     ``size`` is the commit size.
     """

@@ -1,8 +1,4 @@
-"""Show an operator what a setting of retention would drop. The node may be running or stopped.
-
-The *begin* is the oldest offset that a node keeps. *Marks* are the node's notes of its log's size over time, which show
-the age of records. The *consent* says how far the consumers in ``retention.wait_for`` no longer need them.
-"""
+"""Preview what the retention settings would delete. Works whether the node is running or stopped."""
 
 from __future__ import annotations
 
@@ -23,7 +19,7 @@ from replicad.storage.data_dir import open_log
 
 
 def preview_text(config: Config) -> str:
-    """Return how many records the config's retention lets this node drop now; "" without retention or a log."""
+    """Describe how many records this node could delete now. Return "" if retention is disabled or there is no log."""
     if config.retention is None:
         return ""
     try:
@@ -42,12 +38,12 @@ def _preview(data_dir: Path, settings: Retention) -> str:
         begin = log.begin
     allowed_size = max(begin, min(expired_size, consent.size))
 
-    text = f"keep {period_text(settings.keep_s)} lets this node drop {allowed_size - begin}"
+    text = f"with keep {period_text(settings.keep_s)}, this node can delete {allowed_size - begin}"
     text += f" of its {size - begin} records now"
     if consent.wait and allowed_size < expired_size:
-        text += f", and {expired_size - allowed_size} more wait for {consent.wait.text}"
+        text += f", and {expired_size - allowed_size} more are waiting for {consent.wait.text}"
     elif consent.wait:
-        text += f"; it waits for {consent.wait.text}"
+        text += f"; deletion waits for {consent.wait.text}"
     if settings.wait_for is None:
-        text += "; without wait_for, it does not wait for an archive"
+        text += "; wait_for is not set, so deletion does not wait for an archive"
     return text

@@ -1,9 +1,7 @@
-"""The master's part of retention: collect the votes, and append a retain record.
+"""Collect retention votes on the master and append retention records.
 
-A node's *vote* is the size below which it allows to drop records. A *retain record* proposes a new begin of the log.
-
-The *begin* is the oldest offset that a node keeps. The *consent* says how far the consumers in ``retention.wait_for``
-no longer need the records. *Overdue* records expired more than a day ago; the status names who holds them back.
+A node's *vote* is the offset below which it allows deletion. If records are overdue, meaning that they expired more
+than a day ago, the status names the voters or consumer holding them back.
 """
 
 from __future__ import annotations
@@ -28,7 +26,7 @@ from replicad.storage.store import Readable
 
 
 class Proposer:
-    """Proposes to drop what a majority of the voters allows. It asks them less often while nothing changes."""
+    """Proposes deletions that a majority of voters allows. Polling backs off while nothing changes."""
 
     def __init__(
         self,
@@ -40,65 +38,65 @@ class Proposer:
         vote_of: Callable[[str], Awaitable[int]],
         append: Callable[[Messages], Awaitable[None]],
     ) -> None:
-        """``vote_of`` asks a node by its name. ``append`` returns when a majority has the messages."""
+        """``vote_of`` fetches the named node's vote. ``append`` appends messages and waits for them to commit."""
         self._store = store
         self._positions = positions
         self._tuning = tuning
         self._read = read
         self._vote_of = vote_of
         self._append = append
-        self.wait: Wait | None = None  # who held back overdue records at the last vote
-        self._situation: object = None  # at the last call of take_turn
-        self._ask_delay_s = tuning.retention_check_s  # doubles with each vote in the same situation
-        self._ask_at = 0.0  # the end of that delay, by the monotonic clock
-        self._pause_until = 0.0  # the end of the pause after a retain record
+        self.wait: Wait | None = None  # the blocker for overdue records at the last poll
+        self._situation: object = None  # as of the last start_poll_if_due() call
+        self._poll_delay_s = tuning.retention_check_s  # doubles with each poll while the situation is unchanged
+        self._poll_at = 0.0  # monotonic time of the next poll
+        self._pause_until = 0.0  # the end of the pause after a retention record
 
-    def take_turn(self, situation: object, *, now_s: float) -> bool:
-        """Return whether to ask the voters now. If so, the delay until the next turn begins.
+    def start_poll_if_due(self, situation: object, *, now_s: float) -> bool:
+        """Return whether to poll the voters now and, if so, schedule the next poll.
 
-        ``situation`` is only compared with the former one. If it differs, the votes may differ too, so the delay ends.
+        ``situation`` is an opaque value. When it changes, the votes may also have changed, so the backoff is reset.
         """
         if situation != self._situation:
             self._situation = situation
-            self._ask_at = 0.0
-            self._ask_delay_s = self._tuning.retention_check_s
-        if now_s < max(self._ask_at, self._pause_until):
+            self._poll_at = 0.0
+            self._poll_delay_s = self._tuning.retention_check_s
+        if now_s < max(self._poll_at, self._pause_until):
             return False
-        self._ask_at = now_s + self._ask_delay_s
-        self._ask_delay_s = min(2 * self._ask_delay_s, self._tuning.retention_propose_s)
+        self._poll_at = now_s + self._poll_delay_s
+        self._poll_delay_s = min(2 * self._poll_delay_s, self._tuning.retention_propose_s)
         return True
 
     def end_pause(self) -> None:
-        """Allow the next retain record, however recent the last one is."""
+        """Allow another retention record immediately, however recent the last one is."""
         self._pause_until = 0.0
 
     async def propose(self, voters: Sequence[str], consent: Consent, *, commit_size: int, overdue_size: int) -> None:
-        """Append a retain record if the voters and the consumers allow more than the last one. Raises ServiceError."""
-        sizes = await asyncio.gather(*(self._ask(name) for name in voters))
+        """Append a retention record if the voters and consumers allow further deletion. Raises ServiceError."""
+        sizes = await asyncio.gather(*(self._vote_or_zero(name) for name in voters))
         votes = dict(zip(voters, sizes, strict=True))
         self.wait = _who_holds_back(overdue_size, votes, consent)
         allowed = min(consent.size, expiry.majority_size(votes, voters))
         retain = await self._read(partial(expiry.next_retain, self._store, allowed, size=commit_size))
         if retain is None:
             return
-        # The state of a consumer is a record too. If its newest one would be dropped, it is first written again.
+        # Consumer state is also stored in records, so first rewrite any state that would otherwise be deleted.
         for consumer in await self._read(partial(self._positions.renewed, retain.begin, commit_size)):
             await self._append(consumer.message())
         await self._append(retain.message())
         self._pause_until = time.monotonic() + self._tuning.retention_propose_s
 
-    async def _ask(self, name: str) -> int:
+    async def _vote_or_zero(self, name: str) -> int:
         try:
             return await self._vote_of(name)
         except (ServiceError, PeerError):
-            return 0  # a voter that does not answer allows nothing
+            return 0  # an unresponsive voter does not allow any deletion
 
 
 def _who_holds_back(size: int, votes: Mapping[str, int], consent: Consent) -> Wait | None:
-    """Return who does not allow to drop the records below ``size``; None if all do."""
+    """Return the consumer or voters blocking deletion below ``size``, or None."""
     if consent.size < size:
         return consent.wait
-    refusing = [name for name, vote in votes.items() if vote < size]
-    if refusing:
-        return Wait(WaitKind.VOTERS, f"the voters {', '.join(refusing)}")
+    dissenting = [name for name, vote in votes.items() if vote < size]
+    if dissenting:
+        return Wait(WaitKind.VOTERS, f"the voters {', '.join(dissenting)}")
     return None

@@ -1,17 +1,16 @@
-"""Drop the records that have expired (docs/understand/adr/0047). This runs on every node.
+"""Delete expired records (docs/understand/adr/0047). This runs on every node.
 
-1. Each node computes which records have expired, from its own config and its own clock (ages.py, clock_watch.py). For
-   that it stores a *mark* once an hour: its time and its commit size.
-2. The master appends a *retain record* for the size that a majority of the voters allows (proposer.py).
-3. A node obeys a committed retain record only if it allows that size itself (dropper.py). It then stores a *base*: it
-   stands for all records before the new begin. Their space is freed later (sweeper.py).
+1. Each node determines which records have expired using its own config and clock (ages.py, clock_watch.py). To do so,
+   it stores an hourly mark of its time and commit size.
+2. The master appends a retention record with the start offset that a majority of voters allows (proposer.py).
+3. A node applies a committed retention record only if it also allows that start offset (dropper.py). It then stores a
+   log base in place of the earlier records, whose space is reclaimed later (sweeper.py).
 
-So no single clock, config or master deletes a record on another node.
+As a result, no single clock, config or master can delete a record on another node.
 
-The *begin* is the oldest offset that a node keeps. The *consent* says how far the consumers in ``retention.wait_for``
-no longer need the records; an archiver gives it by a *release*, after it has checked them in its archive. It counts
-only within one *origin*, the name of the log, which changes when the log is restored or loses data. *Overdue* records
-expired more than a day ago.
+Deletion also requires the *consent* of the consumers in ``retention.wait_for``. An archiver consents by approving
+deletion after it has verified the records in its archive. Consent is valid only within one origin, which changes when
+the log is restored or loses data.
 """
 
 from __future__ import annotations
@@ -46,7 +45,7 @@ from replicad.services.retention.proposer import Proposer
 
 
 class Retainer:
-    """Takes the three steps in turn, and connects them with the running node."""
+    """Runs the three retention steps in order on a live node."""
 
     def __init__(
         self,
@@ -54,24 +53,24 @@ class Retainer:
         runtime: Runtime,
         *,
         written_ms: int,
-        ask_for_vote: Callable[[str], Awaitable[int]],
+        request_vote: Callable[[str], Awaitable[int]],
         append: Callable[[Messages], Awaitable[None]],
         log: Logger,
     ) -> None:
-        """Prepare the steps.
+        """Set up the retention components.
 
         Args:
             live: The node's config.
             runtime: The running node.
-            written_ms: The time of the last write to the log before this process.
-            ask_for_vote: Returns the ``allowed_size`` of another node. Raises ServiceError or PeerError.
-            append: Returns when a majority has the messages. Raises ServiceError.
+            written_ms: The time of the last log write before this process started.
+            request_vote: Returns another node's ``allowed_size``. Raises ServiceError or PeerError.
+            append: Appends messages and waits for them to commit. Raises ServiceError.
             log: The logger.
         """
         store = runtime.store
         self._live = live
         self._runtime = runtime
-        self._ask_for_vote = ask_for_vote
+        self._request_vote = request_vote
         self._log = log
         self._positions = Positions(store)
         self._last_commit_size = 0  # at the last step
@@ -87,45 +86,45 @@ class Retainer:
 
     @property
     def ages(self) -> Ages:
-        """Which records have expired by this node's clock, whatever the consumers have read."""
+        """The record ages according to this node's clock, regardless of consumer progress."""
         return self._dropper.ages
 
     @property
     def allowed_size(self) -> int:
-        """The size below which this node allows to drop records."""
+        """The offset below which this node allows deletion."""
         return self._dropper.allowed_size
 
     @property
     def wait(self) -> Wait | None:
-        """What retention waits for; None if it is off, or nothing holds it back."""
+        """The current blocker, or None if retention is disabled or not blocked."""
         if self._live.config.retention is None:
             return None
         begin = self._runtime.store.begin
         if self.ages.expired_size > begin and not self._clock.is_trusted:
-            return Wait(WaitKind.CLOCK, "ten minutes after its start or a jump of its clock")
+            return Wait(WaitKind.CLOCK, "ten minutes after startup or a clock jump")
         consent = self._dropper.consent
-        # A consumer that allows nothing at all is reported even before a record has expired.
+        # A consumer that blocks all deletion is reported even before any records expire.
         if consent.wait and (consent.size == 0 or consent.size < self.ages.expired_size):
             return consent.wait
         if self.ages.overdue_size <= begin:  # a short wait for other nodes is normal
             return None
         if isinstance(self._runtime.machine, Master):
             return self._proposer.wait
-        return Wait(WaitKind.MASTER, "the master's retain record")
+        return Wait(WaitKind.MASTER, "the master's retention record")
 
     async def run(self) -> None:
-        """Work until cancelled."""
+        """Run retention periodically until canceled."""
         while True:
             try:
                 await self.step()
             except CorruptionError as exc:
-                self._runtime.damaged(exc)
+                self._runtime.report_corruption(exc)
             except (ServiceError, DiskFullError):
-                pass  # the begin has moved, the master has changed, or the disk is full; the next step tries again
+                pass  # the start offset moved, the master changed, or the disk is full; the next step retries
             await asyncio.sleep(self._live.tuning.retention_check_s)
 
     async def step(self) -> None:
-        """Mark, propose and drop, as far as each is due."""
+        """Run whichever of the mark, propose and delete steps are due."""
         runtime = self._runtime
         settings = self._live.config.retention
         if self._are_ages_due():
@@ -142,7 +141,7 @@ class Retainer:
         await self._dropper.drop_allowed(settings, commit_size=commit_size)
 
     async def _commit_size_on_disk(self) -> int:
-        """Return the commit size that outlasts a crash. Each new batch stores it; in an idle log, this does."""
+        """Return the durable commit size. New batches normally persist it, so do so here if the log is idle."""
         commit_size = self._runtime.machine.log.commit_size
         if commit_size == self._last_commit_size:
             await self._runtime.commit_to_disk()
@@ -150,34 +149,34 @@ class Retainer:
         return self._runtime.commit_on_disk
 
     def _are_ages_due(self) -> bool:
-        """Return whether to store a mark now, and to compute again what has expired."""
+        """Return whether it is time to store a mark and recompute the ages."""
         computed_at = self.ages.computed_at
         if abs(time.time() - computed_at.time_ms / 1000) >= self._live.tuning.retention_mark_s:
-            return True  # the period has passed, or the clock was set back by as much
+            return True  # the interval has elapsed, or the clock was set back by that much
         if self.ages.settings != self._live.config.retention:
-            return True  # a reload has changed them
+            return True  # a reload changed the settings
         if self._runtime.is_in_sync:
             return not self._marks.has_marks  # the first mark is due as soon as the node has caught up
-        # After a long stop, the master may have dropped the records that this worker needs next. The worker then
-        # replaces its log by the master's base, but only if its own records have expired. So it needs all their ages.
+        # After a long downtime, the master may have deleted the records that this worker needs next. The worker then
+        # replaces its log with the master's log base, but only if all its records have expired, so it needs their ages.
         machine = self._runtime.machine
         return machine.state is State.WAITING and computed_at.size != machine.log.commit_size
 
     async def _update_ages(self) -> None:
-        """Store a mark, and compute what has expired."""
+        """Store a mark and recompute the ages."""
         settings = self._live.config.retention
         is_in_sync = self._runtime.is_in_sync
         size = await self._runtime.visible_size("committed")
         now = Mark(time.time_ns() // 1_000_000, size)  # the time is read after the size, so no record is newer
-        await self._runtime.disk.read(self._clock.look)  # a jump must be noticed before anything expires by this time
+        await self._runtime.disk.read(self._clock.check)  # detect a clock jump before using this time for expiry
         ages = await self._marks.update(now, settings, is_in_sync=is_in_sync)
         if settings != self.ages.settings:
-            self._proposer.end_pause()  # new settings take effect at once
+            self._proposer.end_pause()  # new settings take effect immediately
         self._dropper.set_ages(ages)
         self._runtime.set_expired(ages.expired_size)
 
     async def _propose(self, master: Master, settings: Retention, commit_size: int) -> None:
-        """Hold a vote if one is due. It needs a stricter consent than a drop: an archiver's release must be recent."""
+        """Poll the voters if due. Unlike applying a retention record, proposing one requires a recent approval."""
         now_ms = time.time_ns() // 1_000_000
         read_consent = partial(
             expiry.consent_of,
@@ -189,19 +188,19 @@ class Retainer:
         )
         consent = await self._runtime.disk.read(read_consent)
         situation = (master, min(self.allowed_size, consent.size), self.ages.computed_at)
-        if self._proposer.take_turn(situation, now_s=time.monotonic()):
+        if self._proposer.start_poll_if_due(situation, now_s=time.monotonic()):
             voters = master.settings.voter_list
             await self._proposer.propose(voters, consent, commit_size=commit_size, overdue_size=self.ages.overdue_size)
 
     async def _vote_of(self, name: str) -> int:
         if name == self._live.config.node:
             return self.allowed_size
-        return await self._ask_for_vote(name)
+        return await self._request_vote(name)
 
     async def _drop(self, base: Base) -> None:
-        """Let the log begin at this base: first on disk, then in the state machine."""
+        """Advance the log to this log base, first on disk and then in the state machine."""
         runtime = self._runtime
         count = base.begin - runtime.store.begin
         await runtime.disk.written(partial(runtime.store.drop, base))
         runtime.feed(Dropped(base.begin))
-        self._log.info("dropped", f"the log now begins at offset {base.begin}", begin=base.begin, records=count)
+        self._log.info("dropped", f"the log now starts at offset {base.begin}", begin=base.begin, records=count)

@@ -1,8 +1,4 @@
-"""Retention as a part of the node.
-
-The *begin* is the oldest offset that a node keeps. A *retain record* is the master's proposal of a new begin. It
-follows the *votes*: the size below which each voter allows to drop records. retainer.py describes the steps.
-"""
+"""The retention service and its status, metrics and problems. See retainer.py for the algorithm."""
 
 from __future__ import annotations
 
@@ -24,23 +20,23 @@ from replicad.wire.v1.log_pb2 import StatusResponse
 
 
 class RetentionService(Service):
-    """Drops expired records, and frees their space."""
+    """Deletes expired records and reclaims their space."""
 
     METRICS = (
-        Metric("begin_offset", "The oldest offset that this node keeps."),
-        Metric("overdue_records", "Records that expired more than a day ago, and that retention has not dropped."),
-        Metric("disk_reusable_bytes", "Space of dropped records within the log's file. New records use it first."),
+        Metric("begin_offset", "The start offset: the oldest offset that this node retains."),
+        Metric("overdue_records", "Records that expired more than a day ago but have not been deleted."),
+        Metric("disk_reusable_bytes", "Space in the log file freed by retention. New records use it first."),
     )
 
     def __init__(self, node: NodeContext, *, written_ms: int) -> None:
-        """``written_ms`` is the time of the last write to the log before this process."""
+        """``written_ms`` is the time of the last log write before this process started."""
         self._node = node
         self._store = node.runtime.store
         self._retainer = Retainer(
             node.live,
             node.runtime,
             written_ms=written_ms,
-            ask_for_vote=self._ask_for_vote,
+            request_vote=self._request_vote,
             append=lambda messages: node.append_committed(messages, f"node:{node.config.node}"),
             log=node.logger,
         )
@@ -51,9 +47,9 @@ class RetentionService(Service):
 
     def problems(self) -> Iterator[Problem]:
         wait = self.wait
-        # Only the master reports a missing consumer: a worker may not have the record that adds it yet.
+        # Only the master reports a missing consumer, because a worker may not have replicated its creation yet.
         if wait and wait.kind is WaitKind.MISSING_CONSUMER and self._node.acting_master is not None:
-            yield problems.retention_lacks_consumer(wait.consumer)
+            yield problems.retention_consumer_missing(wait.consumer)
         elif overdue := self.overdue_records:
             yield problems.retention_late(overdue, node=self._node.config.node, waits_for=wait.text if wait else "")
 
@@ -79,33 +75,32 @@ class RetentionService(Service):
 
     @property
     def wait(self) -> Wait | None:
-        """What retention waits for; None if it is off, or nothing holds it back."""
+        """The current blocker, or None if retention is disabled or not blocked."""
         return self._retainer.wait
 
     @property
     def overdue_records(self) -> int:
-        """The number of records that this node keeps although they expired more than a day ago."""
+        """The number of records still on this node that expired more than a day ago."""
         if self._node.config.retention is None:
             return 0
         return max(0, self._retainer.ages.overdue_size - self._store.begin)
 
     @property
     def expired_size(self) -> int:
-        """The size below which records have expired by this node's clock, whatever the consumers have read."""
+        """The offset below which records have expired by this node's clock, regardless of consumer progress."""
         return self._retainer.ages.expired_size
 
     def common_begin(self, commit_size: int) -> int:
-        """Return the oldest offset that all nodes keep. This reads the disk.
+        """Return the oldest offset that all nodes retain. Reads from disk.
 
-        It can be later than this node's begin: other nodes may have obeyed a retain record before this one.
-
-        The consumer service uses it, because a consumer may read from any node.
+        This can exceed the local start offset, because other nodes may apply a retention record first. The consumer
+        service needs it because a consumer may read from any node.
         """
         retain = last_retain(self._store, size=commit_size)
         return max(self._store.begin, retain.begin if retain else 0)
 
-    async def _ask_for_vote(self, name: str) -> int:
-        """Return the size below which node ``name`` allows to drop records. Raises ServiceError or PeerError."""
+    async def _request_vote(self, name: str) -> int:
+        """Return the offset below which node ``name`` allows deletion. Raises ServiceError or PeerError."""
         node = self._node
         response = await call_node(name, rpcs.PEER_STATUS, b"", config=node.config, tls=node.tls)
         status = parse_peer(StatusResponse, response)

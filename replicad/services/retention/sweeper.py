@@ -1,9 +1,7 @@
-"""Free the space of dropped records.
+"""Reclaim the space used by deleted records.
 
-A drop only moves the begin of the log, and reads then ignore all older rows. A *sweep* deletes them. It shares the
-writing thread with posts, so it works in short steps, and rests after each.
-
-The *begin* is the oldest offset that a node keeps. The *index of ids* maps the id of each record to its offset.
+Retention only advances the start offset, after which reads ignore older rows. A *sweep* physically removes those rows.
+Because it shares the writer thread with posts, it works in short steps and pauses after each one.
 """
 
 from __future__ import annotations
@@ -26,34 +24,34 @@ from replicad.process.logger import Logger
 
 T = TypeVar("T")
 
-BUSY_REST = 19.0  # seconds of rest for each second of work while the log grows
-IDLE_REST = 1.0  # the same while it does not
+BUSY_REST = 19.0  # seconds of pause per second of work while the log is growing
+IDLE_REST = 1.0  # seconds of pause per second of work while the log is idle
 
 
 class Sweeper:
-    """Deletes dropped records after each drop and start, and their ids once a day."""
+    """Removes deleted records at startup and after each deletion, and their IDs once per day."""
 
     def __init__(self, runtime: Runtime, tuning: Tuning, *, log: Logger) -> None:
         self._runtime = runtime
         self._store = runtime.store
         self._tuning = tuning
         self._log = log
-        self._records_swept_to = 0  # the begin of the log at the last sweep of records
-        self._ids_swept_to = 0  # and at the last sweep of ids
-        self._ids_swept_at_s = -math.inf  # by the wall clock
+        self._records_swept_to = 0  # the start offset at the last record sweep
+        self._ids_swept_to = 0  # the start offset at the last ID sweep
+        self._ids_swept_at_s = -math.inf  # wall-clock time
 
     async def run(self) -> None:
-        """Sweep until cancelled."""
+        """Sweep until canceled."""
         while True:
             try:
                 begin = self._store.begin
                 await self._sweep_records(begin)
                 await self._sweep_ids(begin)
             except CorruptionError as exc:
-                self._runtime.damaged(exc)
-                await asyncio.sleep(self._tuning.retention_propose_s)  # an early attempt would meet the same damage
+                self._runtime.report_corruption(exc)
+                await asyncio.sleep(self._tuning.retention_propose_s)  # an early retry would hit the same corruption
             except DiskFullError:
-                pass  # the next round tries again
+                pass  # retried in the next iteration
             await asyncio.sleep(self._tuning.retention_check_s)
 
     async def _sweep_records(self, begin: int) -> None:
@@ -65,27 +63,27 @@ class Sweeper:
             has_more = await self._step(self._store.sweep)
         self._records_swept_to = begin
         took_s = round(time.monotonic() - started_at, 1)
-        self._log.info("swept", f"the space of the records below offset {begin} is free", took_s=took_s)
+        self._log.info("swept", f"the space used by records below offset {begin} is free", took_s=took_s)
 
     async def _sweep_ids(self, begin: int) -> None:
-        """Delete the ids of dropped records, at most once a day: that goes through the whole index of ids."""
+        """Remove the IDs of deleted records. This scans the entire ID index, so it runs at most once per day."""
         if begin <= self._ids_swept_to or abs(time.time() - self._ids_swept_at_s) < DAY_S:
             return
-        last_id: str | None = ""  # each step continues after it; None at the end of the index
+        last_id: str | None = ""  # the cursor for the next step; None at the end of the index
         while last_id is not None:
             last_id = await self._step(partial(self._store.sweep_ids, last_id))
         self._ids_swept_to = begin
         self._ids_swept_at_s = time.time()
 
     async def _step(self, work: Callable[[], T]) -> T:
-        """Run ``work`` in the writing thread, rest to leave the disk to posts, and return its result."""
+        """Run ``work`` in the writer thread, pause to yield the disk to posts, and return the result."""
 
         def timed() -> tuple[T, float] | CorruptionError:
             started_at = time.monotonic()
             try:
                 return work(), time.monotonic() - started_at
             except CorruptionError as exc:
-                return exc  # raised in the writing thread, it would stop the node
+                return exc  # raising in the writer thread would stop the node
 
         tip_before = self._runtime.machine.log.tip
         outcome = await self._runtime.disk.written(timed)

@@ -31,24 +31,26 @@ from replicad.query.conditions import (
     required_parts,
     signed_leaves_of,
 )
-from replicad.query.event import EVENT_TIME, FLAGS, OWN_FIELDS, STREAM, TIME, UNDATED
-from replicad.query.filters import CLOCK_FIELDS, condition_of, notes_on_filter, notes_on_streams, streams_condition
+from replicad.query.event import BUILTIN_FIELDS, EVENT_TIME, FLAGS, STREAM, TIME, UNDATED
+from replicad.query.filters import CLOCK_FIELDS, condition_of, filter_hints, stream_hints, streams_condition
 from replicad.query.parser import MAX_QUERY_CHARS, parse_query
-from replicad.query.preconditions import Need, need_of_value, needs_of, note_on_kind
+from replicad.query.preconditions import Need, need_of_value, needs_of, wrong_type_hint
 from replicad.query.tokens import excerpt
 from replicad.query.values import Equals, Pattern
 from replicad.security.roles import ANONYMOUS, authorize_id, authorized_streams, outside_of_streams
 from replicad.services.reading.reader import LogReader
 from replicad.services.search.collectors import Collector, FieldSummary, FirstMatch, Grouping, PageFiller, Tally
 from replicad.services.search.index import SearchIndex
+from replicad.services.search.legacy_notes import legacy_note
 from replicad.services.search.recent_fields import RecentFields, Unmet
 from replicad.services.search.searching import Searching, SearchLimits
 from replicad.services.search.threads import in_thread
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import CLOCK_NUMBERS
+from replicad.wire.hints import Hint, HintCode
 from replicad.wire.public import Page, ReadRequest
 
-MAX_NOTES = 4  # on the spelling of a query, and as many on the kinds of values
+MAX_HINTS = 4  # on the spelling of a query, and as many on the kinds of values
 
 Response = Page | pb.CountResponse | pb.FieldsResponse
 
@@ -63,14 +65,14 @@ class Question:
     grouping: Grouping
     canonical: str
     needs: list[Need]  # of the fields that it names
-    notes: list[str]  # on its spelling
+    hints: list[Hint]  # on its spelling
     #: Finds the records that might match if their events had a time. None if the answer does not depend on that time.
     undated: Condition | None
     query_leaves: list[Leaf]  # without those of the other filters
 
     @property
     def inspects_log(self) -> bool:
-        """Whether its notes on unknown fields and empty streams depend on records outside of the requested offsets."""
+        """Whether its hints on unknown fields and empty streams depend on records outside of the requested offsets."""
         return bool(self.needs) or self.request.filter.streams.is_limited
 
     @property
@@ -90,17 +92,17 @@ def question_of(request: ReadRequest, principal: Principal = ANONYMOUS) -> Quest
     grouping = Grouping(request.by, request.every_ms, CLOCK_FIELDS[match.clock])
 
     query_leaves = list(leaves_of(parse_query(match.query))) if match.query else []
-    notes = [*notes_on_streams(condition, streams), *notes_on_filter(match)][:MAX_NOTES]
+    hints = [*stream_hints(condition, streams), *filter_hints(match)][:MAX_HINTS]
     leaves = [*map(need_of_value, grouping.by), *query_leaves]
     all_needs = dict.fromkeys(need for leaf in leaves for need in needs_of(leaf))
-    needs = [need for need in all_needs if need.field not in OWN_FIELDS]
+    needs = [need for need in all_needs if need.field not in BUILTIN_FIELDS]
 
     undated = None
     if _has_event_range(condition) or (grouping.every_ms and grouping.time_field == EVENT_TIME):
         others = [part for part in required_parts(condition) if not _has_event_range(part)]
         undated = all_of([flag(UNDATED, True), *others])
     canonical = canonical_query(all_of([streams_condition(streams), condition]))
-    return Question(request, streams, condition, grouping, canonical, needs, notes, undated, query_leaves)
+    return Question(request, streams, condition, grouping, canonical, needs, hints, undated, query_leaves)
 
 
 def _authorize_condition(principal: Principal, condition: Condition) -> None:
@@ -112,7 +114,7 @@ def _authorize_condition(principal: Principal, condition: Condition) -> None:
             case HasId(record_id):
                 authorize_id(principal, record_id)
             case HasValue(field, Equals(stream)) if field == STREAM and not principal.streams.includes(stream):
-                remedy = "ask for your own, or use another token"
+                remedy = "request one of your own streams or use another token"
                 raise outside_of_streams(principal, f"{excerpt(stream)!r} is not included; {remedy}")
 
 
@@ -146,17 +148,17 @@ def _needs_shown(response: Response, question: Question) -> set[Need]:
     return set(needs_of(all_of([question.condition, *map(need_of_value, with_values)])))
 
 
-def _write_doubts(explanation: pb.Explanation, question: Question, unmet: Unmet, *, shown: set[Need]) -> None:
-    """Set the notes and the unknown fields of an explanation, except for the needs that its answer shows."""
+def _write_hints(explanation: pb.Explanation, question: Question, unmet: Unmet, *, shown: set[Need]) -> None:
+    """Set the hints and the unknown fields of an explanation, except for the needs that its answer shows."""
     unmet_needs = set(unmet.needs)
-    kind_notes = []
+    type_hints = []
     unknown = {}
     for need in unmet.needs:
         field = need.field
         if need in shown or field in unknown:
             continue
-        if note := note_on_kind(need):
-            kind_notes.append(note)
+        if hint := wrong_type_hint(need):
+            type_hints.append(hint)
         else:
             unknown[field] = pb.UnknownField(
                 name=field,
@@ -164,7 +166,11 @@ def _write_doubts(explanation: pb.Explanation, question: Question, unmet: Unmet,
                 searched_records=unmet.searched_records,
                 is_object=HasField(field) not in unmet_needs,
             )
-    explanation.notes[:] = [*question.notes, *list(dict.fromkeys(kind_notes))[:MAX_NOTES]]
+    hints = [*question.hints, *list(dict.fromkeys(type_hints))[:MAX_HINTS]]
+    explanation.notes[:] = map(legacy_note, hints)
+    del explanation.hints[:]
+    for hint in hints:
+        explanation.hints.add(code=hint.code, text=hint.text, values=hint.values)
     del explanation.unknown_fields[:]
     explanation.unknown_fields.extend(unknown.values())
 
@@ -204,9 +210,9 @@ class Answers:
         request = question.request
         if question.uses_event_time:
             self._check_same_event_time()
-        question = await self._with_note_on_empty_stream(question, share)
+        question = await self._with_empty_stream_hint(question, share)
         unmet = await self._unmet_needs(question, share)
-        _write_doubts(response.explanation, question, unmet, shown=set())  # a page must leave room for them
+        _write_hints(response.explanation, question, unmet, shown=set())  # a page must leave room for them
         explained = await self._explain(response.explanation, question, offsets, share)
 
         async def collect(collector: Collector) -> range:
@@ -237,7 +243,7 @@ class Answers:
             )
             left = await collect(page)
         if unmet.needs:  # the answer may have older records than those that were checked
-            _write_doubts(response.explanation, question, unmet, shown=_needs_shown(response, question))
+            _write_hints(response.explanation, question, unmet, shown=_needs_shown(response, question))
         share.give(-response.ByteSize())  # a negative size takes from the quota without waiting
         return range(left.start, offsets.stop, offsets.step)
 
@@ -248,19 +254,20 @@ class Answers:
         """
         if others := self._runtime.monitor.nodes_that_differ(EVENT_TIME_GROUP):
             raise Unavailable(
-                f"this node and {', '.join(others)} differ in search.event_time, on which the answer depends; give all"
-                " nodes the same list, and restart them",
+                f"this node and {', '.join(others)} disagree on search.event_time, which affects the result; set the"
+                " same list on all nodes and restart them",
                 variant=ErrorVariant.EVENT_TIME_DIFFERS,
             )
 
-    async def _with_note_on_empty_stream(self, question: Question, share: Share) -> Question:
-        """Add a note if the filter names a stream without records. Nobody creates a stream, so a typo is no error."""
+    async def _with_empty_stream_hint(self, question: Question, share: Share) -> Question:
+        """Add a hint if the filter names a stream without records. Nobody creates a stream, so a typo is no error."""
         named = question.request.filter.streams
         if named.is_limited:
             with suppress(Unavailable, OffsetExpired):  # as for the needs
                 if stream := await self._recent_fields.first_empty_stream(named, share):
-                    note = f"the log has no committed record in the stream {stream}; check its name"
-                    question = replace(question, notes=[note, *question.notes][:MAX_NOTES])
+                    text = f"stream {stream} contains no committed records; check the stream name"
+                    hint = HintCode.EMPTY_STREAM.hint(text, stream=stream)
+                    question = replace(question, hints=[hint, *question.hints][:MAX_HINTS])
             share.give(share.held_bytes)
         return question
 

@@ -23,11 +23,11 @@ from replicad.config.tuning import Tuning
 from replicad.log.block import BLOCK_BYTES, BLOCK_RECORDS, Arrival, Block, EncodedBlock, join_blocks
 from replicad.log.record import decode_headers, is_marked_encrypted
 from replicad.log.streams import ALL_STREAMS, Streams, patterns_for, stream_of
-from replicad.log.words import is_plain, words_in, words_of
 from replicad.query.conditions import And, Condition, HasText, HasValue, Or
-from replicad.query.event import AUTHOR, HEADER_PREFIX, STREAM, is_own_field
+from replicad.query.event import AUTHOR, HEADER_PREFIX, STREAM, is_builtin_field
 from replicad.query.text import Term
 from replicad.query.values import Equals
+from replicad.query.words import is_plain, words_in, words_of
 from replicad.storage.store import parsing_block
 
 _OWN_PREFIX = "§".encode()  # begins the terms that are not words: the tokenizer keeps it, and no word has it
@@ -129,7 +129,7 @@ class _Expression:
             return in_header
         # Other values could have different words in the payload, where they are escaped and have neighbors.
         is_simple = value.isascii() and value.isprintable() and "\\" not in value
-        if is_own_field(field) or not is_simple:
+        if is_builtin_field(field) or not is_simple:
             return b""
         return _any_of([in_header, self._words([Term(word) for word in words_in(value)])])
 

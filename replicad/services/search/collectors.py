@@ -14,7 +14,7 @@ from itertools import product
 from replicad.errors import BadRequest
 from replicad.log.splice import field_bytes
 from replicad.query.conditions import Condition
-from replicad.query.event import HEADER_PREFIX, MAX_NAME_CHARS, TIME, TIME_FIELDS, Event, is_own_field
+from replicad.query.event import HEADER_PREFIX, MAX_NAME_CHARS, TIME, TIME_FIELDS, Event, is_builtin_field
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.periods import period_start_ms
 from replicad.wire.public import PAGE_BYTES, Page, set_record
@@ -82,14 +82,14 @@ class Grouping:
 
     def __post_init__(self) -> None:
         if len(self.by) > MAX_BY:
-            raise BadRequest(f"by has {len(self.by)} fields; give at most {MAX_BY}")
+            raise BadRequest(f"by has {len(self.by)} fields; specify at most {MAX_BY}")
         for field in self.by:
             if not field:
-                raise BadRequest("a field of by is empty; give its name, such as user.name")
+                raise BadRequest("by contains an empty field; specify a field name, such as user.name")
             if len(field.removeprefix(HEADER_PREFIX)) > MAX_NAME_CHARS:
-                raise BadRequest(f"a field of by has {len(field)} characters; give at most {MAX_NAME_CHARS}")
+                raise BadRequest(f"a field name in by has {len(field)} characters; the limit is {MAX_NAME_CHARS}")
             if field in TIME_FIELDS:
-                raise BadRequest(f"by is {field}, which is a time; count over time with every, such as 1h")
+                raise BadRequest(f"cannot count by {field}, which is a time; set every to an interval such as 1h")
 
     def bucket_of(self, time_ms: int) -> int:
         """Return when the bucket with this time begins."""
@@ -129,7 +129,7 @@ class Tally(Collector):
             record = event.record
             raise BadRequest(
                 f"the record {record.id} at offset {record.offset} has too many values to be counted by these fields;"
-                " count by one field at a time, or leave the record out with NOT @id:ID"
+                " count by one field at a time, or exclude the record with NOT @id:ID"
             ) from None
         return True
 
@@ -192,7 +192,7 @@ class FieldSummary(Collector):
         for name, values in event.fields.items():
             if name in self._examples:
                 self.counts[name] += 1
-            elif not is_own_field(name):
+            elif not is_builtin_field(name):
                 example = values[0][:EXAMPLE_CHARS]
                 self.counts[name] = 1
                 self._examples[name] = example

@@ -238,7 +238,7 @@ class Section:
     def __init__(self, description: bytes, checksum: int, fetch_column: Callable[[int, int], bytes]) -> None:
         """``fetch_column`` gets the group's first offset and the number of a column."""
         if zlib.crc32(description) != checksum:
-            raise ValueError("the description of a group is damaged")
+            raise ValueError("a group description is corrupt")
         parts = json.loads(description)
         self.offsets = range(parts["start"], parts["stop"])
         self.patterns: list[str] = parts["patterns"]
@@ -334,5 +334,5 @@ class Section:
         number = self._first_column + list(self._checksums).index(name)
         stored = self._fetch_column(self.offsets.start, number)
         if zlib.crc32(stored) != self._checksums[name]:
-            raise ValueError(f"a column of the group at offset {self.offsets.start} is damaged")
+            raise ValueError(f"a column of the group at offset {self.offsets.start} is corrupt")
         return self._decompressor.decompress(stored)

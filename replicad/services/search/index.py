@@ -165,7 +165,7 @@ class SearchIndex:
                 yield Tables(partial(fetch_rows, connection, max_s=self._limits.statement_s), file.grouped_to)
             # A file that is not full is opened again for more blocks. This connection does not notice such writes.
             if self._files.get(file.number) is not file:
-                raise sqlite3.OperationalError("the file was opened or discarded meanwhile")
+                raise sqlite3.OperationalError("the file was opened or discarded concurrently")
         else:
             yield Tables(partial(self._fetch_from_open_file, file), file.grouped_to)
 
@@ -176,7 +176,7 @@ class SearchIndex:
             # A file that was begun again may lack blocks.
             is_same = current is not None and current.begun_s == file.begun_s and current.stop >= file.stop
             if self._open is None or self._open.number != file.number or self._is_torn or not is_same:
-                raise sqlite3.OperationalError("the file was closed or discarded meanwhile")
+                raise sqlite3.OperationalError("the file was closed or discarded concurrently")
             return fetch_rows(self._open.connection, statement, values, max_s=self._limits.statement_s)
 
     # --- checking -----------------------------------------------------------------------------------------------------
@@ -202,7 +202,7 @@ class SearchIndex:
                 if _sha256(path) == name["sha256"]:
                     file = self._read_description(int(name["number"]), path, commit_size)
                 else:
-                    damage = "its SHA-256 is wrong"
+                    damage = "SHA-256 mismatch"
             except (OSError, sqlite3.Error, CorruptionError) as exc:
                 damage = str(exc)
         if file is not None and (file.is_final or abs(time.time() - file.begun_s) < max_age_s):

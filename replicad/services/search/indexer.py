@@ -159,12 +159,12 @@ class Indexer:
             await self._delete_dropped()
             await self._catch_up()
         except CorruptionError as exc:
-            self._runtime.damaged(exc)
+            self._runtime.report_corruption(exc)
             return RETRY_S
         except OffsetExpired:  # retention has dropped records while they were indexed
             await self._thread.run(self._index.discard_open_file)
         except Exception as exc:
-            text = f"the search index cannot be written: {exc}; searches read the records that it lacks"
+            text = f"the search index cannot be written: {exc}; searches will scan the unindexed records"
             self._log.warning("index_failed", text)
             await self._thread.run(self._index.discard_open_file)
             return self._live.tuning.index_failed_s
@@ -187,7 +187,7 @@ class Indexer:
             commit_size = self._runtime.commit_on_disk
             check = partial(self._index.check, path, commit_size=commit_size, max_age_s=self._interval_s)
             if damage := await self._thread.run(check):
-                self._log.warning("index_failed", f"{path} is damaged, and is built again: {damage}")
+                self._log.warning("index_failed", f"{path} is corrupt and will be rebuilt: {damage}")
         self._was_checked = True
         self._caught_up_at = None
 

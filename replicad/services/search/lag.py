@@ -56,11 +56,11 @@ class IndexLag:
             cause = "has stopped because the disk is nearly full"
             remedy = f"free space on {node}; see docs/operate/disk-space.md"
         elif self._bad_periods >= BAD_PERIODS:
-            cause = "does not catch up"
-            remedy = f"look for index_failed in the log of {node}; otherwise post less, or give it a faster processor"
+            cause = "is not catching up"
+            remedy = f"check the log on {node} for index_failed; otherwise reduce the post rate or use a faster CPU"
         else:
             return None
-        text = f"searches are slow: its search index lacks {self._records} records, and {cause}"
+        text = f"searches are slow: the search index is {self._records} records behind and {cause}"
         return Problem(Reason.INDEX_BEHIND.value, text, remedy).with_values(records=self._records)
 
     @property

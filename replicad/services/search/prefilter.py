@@ -17,13 +17,13 @@ from os.path import commonprefix
 
 from replicad.log.block import EncodedBlock
 from replicad.log.record import encode_headers
-from replicad.log.scanning import end_step
 from replicad.log.source_ids import name_of
 from replicad.log.streams import ALL_STREAMS, Streams
-from replicad.log.words import is_plain
 from replicad.query.conditions import And, Condition, During, HasField, HasId, HasText, HasValue, Or
-from replicad.query.event import AUTHOR, HEADER_PREFIX, ID, STREAM, TIME, is_own_field
+from replicad.query.event import AUTHOR, HEADER_PREFIX, ID, STREAM, TIME, is_builtin_field
+from replicad.query.scanning import end_step
 from replicad.query.values import Equals
+from replicad.query.words import is_plain
 
 MAX_NEEDLES = 4  # only the longest of a condition are used, because each costs a pass over the block
 
@@ -123,7 +123,7 @@ def _field_sieve(field: str, in_value: Sequence[str]) -> Sieve:
     # A dot may stand between two keys or in one. The text after the last one is in a key in both cases.
     needles += _encoded([field.rpartition(".")[2]])
     in_headers = partial(_in_headers, needles)
-    if is_own_field(field):
+    if is_builtin_field(field):
         return in_headers if field.startswith(HEADER_PREFIX) else _pass_all
     escape = b"\\" if any(map(_HAS_SHORT_ESCAPE, needles)) else b"\\u"
     sieves = [in_headers, partial(_in_payloads, needles), partial(_in_payloads, [escape])]

@@ -20,7 +20,7 @@ from replicad.log.streams import Streams
 from replicad.net.quota import Share
 from replicad.node.runtime import Runtime
 from replicad.query.conditions import EVERYTHING, HasField, Or
-from replicad.query.event import HEADER_PREFIX, OWN_FIELDS
+from replicad.query.event import BUILTIN_FIELDS, HEADER_PREFIX
 from replicad.query.preconditions import Need, need_of_value
 from replicad.services.search.collectors import AnyMatch, FieldSummary, FirstMatch
 from replicad.services.search.searching import Searching
@@ -191,7 +191,7 @@ def similar_names(field: str, names: Sequence[str]) -> list[str]:
     wanted = field.removeprefix(HEADER_PREFIX)[:COMPARED_CHARS].casefold()
     by_folded = {name.casefold(): name for name in names if name != field}
     with_key = sorted((name for name in by_folded if f".{wanted}." in f".{name}."), key=len)
-    own = [name for name in OWN_FIELDS if name.removeprefix("@") == wanted.removeprefix("@")]
+    own = [name for name in BUILTIN_FIELDS if name.removeprefix("@") == wanted.removeprefix("@")]
     close = get_close_matches(wanted, by_folded, n=MAX_SIMILAR, cutoff=0.7)
     with_text = [name for name in by_folded if wanted in name]
     similar = with_key if len(wanted) < MIN_SIMILAR_CHARS else [*with_key, *close, *with_text]

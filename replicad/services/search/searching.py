@@ -201,7 +201,7 @@ class Searching:
                 else:
                     search.test_block(block_bytes)
             except CorruptionError as error:
-                raise await self._reader.damage_error(block.first_offset, error) from error
+                raise await self._reader.corruption_error(block.first_offset, error) from error
             if search.is_paused:  # the next read lets other work run
                 break
         share.give(share.held_bytes)

@@ -15,6 +15,7 @@ from replicad.core.health import Problem
 from replicad.errors import NotMaster
 from replicad.log.record import RESERVED_ID_PREFIX
 from replicad.process.metric import Metric, Values
+from replicad.query.words import check_texts
 from replicad.services.context import NodeContext
 from replicad.services.reading.reader import TAIL_HEARTBEAT_S, LogReader
 from replicad.services.search.answers import Answers
@@ -33,7 +34,7 @@ class SearchService(Service):
     """Every node searches its own disk. Only a linearizable read needs the master."""
 
     METRICS = (
-        Metric("indexed_records", "Records in this node's search index. A search reads the other committed ones."),
+        Metric("indexed_records", "Records in this node's search index. Searches scan any other committed records."),
     )
 
     def __init__(self, node: NodeContext) -> None:
@@ -73,7 +74,8 @@ class SearchService(Service):
         self, call: Call, request: public.ReadRequest, response: pb.ListResponse | pb.CountResponse | pb.FieldsResponse
     ) -> bytes:
         """Answer for the first offsets of the request, and say where the next call must continue."""
-        call.trace.asked(request.filter, count_by=request.by)
+        check_texts(request.filter.texts)
+        call.trace.set_filter(request.filter, count_by=request.by)
         question = await self._answers.question(request, call.principal, call.share)
         try:
             response.size = await self._reader.readable_size(request.level, request.min_size)
@@ -111,7 +113,8 @@ class SearchService(Service):
         """Handle Tail: send pages of matches as the log grows, and empty pages while it does not."""
         runtime = self._runtime
         request = public.decode_tail(call.request)
-        call.trace.asked(request.filter)
+        check_texts(request.filter.texts)
+        call.trace.set_filter(request.filter)
         question = await self._answers.question(request, call.principal, call.share)
         offset = runtime.store.begin if request.from_offset is None else request.from_offset
         inspected_to = runtime.store.begin

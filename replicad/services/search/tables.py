@@ -126,7 +126,7 @@ class Tables:
         rows = self.fetch_rows(statement.format(order), values)
         parts = [range(max(start, ascending.start), min(stop, ascending.stop)) for start, stop in rows]
         if not all(parts):
-            raise ValueError("a block has wrong offsets")
+            raise ValueError("a block has invalid offsets")
         return [part[:: offsets.step] for part in parts]
 
     def _span_of(self, times: range, offsets: range) -> range:

@@ -1,7 +1,7 @@
 """Run the long work of a search in a thread, so that it disturbs the node little and ends with its call.
 
 A query with hundreds of conditions can take a minute for one large record. Nothing can interrupt a thread, so such
-work calls :func:`replicad.log.scanning.end_step` often.
+work calls :func:`replicad.query.scanning.end_step` often.
 """
 
 from __future__ import annotations
@@ -12,8 +12,8 @@ from collections.abc import Callable
 from concurrent.futures import CancelledError
 from typing import TypeVar
 
-from replicad.log.scanning import AFTER_STEP
 from replicad.node.runtime import Runtime
+from replicad.query.scanning import AFTER_STEP
 
 T = TypeVar("T")
 

@@ -1,12 +1,13 @@
-"""The table ``blocks``, which has the records (:mod:`replicad.log.block`). Each function takes the caller's connection.
+"""The ``blocks`` table, which stores the records (:mod:`replicad.log.block`).
 
-A row's data is, big-endian: a CRC-32 of its first offset (u64) and all that follows; the number of records (u16); the
-codec (u8); the salts; the content. The checksum is compared before anything is decompressed. It detects damage by the
-disk. An edit with a new checksum shows only when the leaves are computed and compared with a signed root.
+Each row's data consists of a CRC-32, the record count (u16), the codec (u8), the salts and the content. Integers are
+big-endian. The checksum covers the first offset (u64) and the rest of the data, and is verified before decompression.
+It detects disk corruption, but an edit that also updates the checksum is detected only by recomputing the leaves and
+comparing them against a signed root.
 
-A block is *full* at a multiple of 64 records, or once it has 64 KiB. Then its content is one zstd frame. The records
-after the last full block are *loose*: each append adds one uncompressed row for them, so that a single post writes
-little. The append that fills the block replaces these rows, in its own transaction.
+A block is full when it reaches 64 KiB or an offset that is a multiple of 64, at which point its content is compressed
+into one zstd frame. Records after the last full block are called *loose*. Each append stores them as one uncompressed
+row, which keeps small posts cheap. The append that fills the block replaces those rows in the same transaction.
 """
 
 from __future__ import annotations
@@ -28,9 +29,9 @@ from replicad.log.record import SALT_BYTES
 from replicad.storage.sqlite.rows import store_rows
 from replicad.storage.store import corrupt_block, parsing_block
 
-# The last record may have the largest payload. Its headers and the other records need less than 1 MiB.
+# The last record may have a maximum-size payload. Its headers and the other records total less than 1 MiB.
 _MAX_CONTENT_BYTES = MAX_PAYLOAD_BYTES + (1 << 20)
-_ZSTD_LEVEL = 1  # level 3 saves 1 %; level 9 saves 6 %, and takes five times as long
+_ZSTD_LEVEL = 1  # level 3 saves only 1%, and level 9 saves 6% but is five times slower
 
 _CHECKSUM_BYTES = 4
 _COUNT_AND_CODEC = struct.Struct(">HB")
@@ -38,7 +39,7 @@ _SALTS_AT = _CHECKSUM_BYTES + _COUNT_AND_CODEC.size
 _PLAIN = 0
 _ZSTD = 1
 
-# The block that contains an offset is the last one that begins at or below it. The cast is for a damaged type.
+# The block containing an offset is the last one that starts at or before it. The cast tolerates a corrupt type.
 _ROWS_FROM = """SELECT first_offset, CAST(ifnull(data, '') AS BLOB) FROM blocks
 WHERE first_offset >= (SELECT max(first_offset) FROM blocks WHERE first_offset <= ?) AND first_offset < ?
 ORDER BY first_offset"""
@@ -49,7 +50,7 @@ WHERE first_offset >= ? AND first_offset < ? AND first_offset % ? != 0"""
 
 
 class _Contexts(threading.local):
-    """The contexts of zstd. Each thread has its own, because they are not thread-safe."""
+    """Per-thread zstd contexts, because contexts are not thread-safe."""
 
     def __init__(self) -> None:
         self.compressor = zstandard.ZstdCompressor(level=_ZSTD_LEVEL)
@@ -64,7 +65,7 @@ def _checksum(first_offset: int, rest: bytes | memoryview) -> bytes:
 
 
 def encode_row(block: Block, *, compress: bool = True) -> bytes:
-    """Return the data of the block's row."""
+    """Encode a block as row data."""
     content = block.encode().content
     if compress:
         content = _CONTEXTS.compressor.compress(content)
@@ -73,37 +74,37 @@ def encode_row(block: Block, *, compress: bool = True) -> bytes:
 
 
 def decode_row(first_offset: int, data: bytes) -> EncodedBlock:
-    """Check and decompress the data of a row. Raises ValueError."""
+    """Validate and decompress row data. Raises ValueError."""
     view = memoryview(data)
     if len(data) < _SALTS_AT or not data.startswith(_checksum(first_offset, view[_CHECKSUM_BYTES:])):
-        raise ValueError("its checksum is wrong")
+        raise ValueError("checksum mismatch")
     count, codec = _COUNT_AND_CODEC.unpack_from(data, _CHECKSUM_BYTES)
     content_at = _SALTS_AT + SALT_BYTES * count
     if not 0 < count <= next_border(first_offset) - first_offset or content_at > len(data):
-        raise ValueError(f"it cannot have {count} records")
+        raise ValueError(f"invalid record count {count}")
     if codec == _PLAIN:
         content = data[content_at:]
     elif codec == _ZSTD:
         content = _decompress(view[content_at:])
     else:
-        raise ValueError(f"its codec {codec} is unknown")
+        raise ValueError(f"unknown codec {codec}")
     return EncodedBlock(first_offset, count, data[_SALTS_AT:content_at], content)
 
 
 def _decompress(frame: memoryview) -> bytes:
     try:
-        # The library allocates the size that the frame states, whatever limit it is given. A backup may be forged.
+        # The library allocates the frame's declared size regardless of any limit, and a backup may be forged.
         if not 0 < zstandard.frame_content_size(frame) <= _MAX_CONTENT_BYTES:
-            raise ValueError("its content has an impossible size")
+            raise ValueError("invalid content size")
         return _CONTEXTS.decompressor.decompress(frame)
     except zstandard.ZstdError as exc:
-        raise ValueError(f"it cannot be decompressed: {exc}") from exc
+        raise ValueError(f"decompression failed: {exc}") from exc
 
 
 def blocks_from(connection: sqlite3.Connection, start: int, stop: int) -> Generator[EncodedBlock, None, None]:
-    """Yield the whole blocks that have the records from ``start`` up to ``stop``, one at a time.
+    """Yield each block that overlaps ``[start, stop)``, without trimming it.
 
-    Raises CorruptionError, with the first offset that cannot be read, at a block that is damaged or missing.
+    If a block is corrupt or missing, raises CorruptionError with the first unreadable offset.
     """
     if start >= stop:
         return
@@ -114,7 +115,7 @@ def blocks_from(connection: sqlite3.Connection, start: int, stop: int) -> Genera
                 block = decode_row(first_offset, data)
             except ValueError as exc:
                 raise corrupt_block(offset, exc) from exc
-            # Only the first block may begin below the next offset. Blocks that overlap could give two answers.
+            # Only the first block may start before the expected offset. Overlaps would make reads ambiguous.
             is_next = first_offset == offset or (offset == start and first_offset < start < block.end)
             if not is_next:
                 break
@@ -122,11 +123,11 @@ def blocks_from(connection: sqlite3.Connection, start: int, stop: int) -> Genera
             offset = block.end
             if offset >= stop:
                 return
-    raise CorruptionError(f"the block with offset {offset} is missing", offset=offset)
+    raise CorruptionError(f"the block containing offset {offset} is missing", offset=offset)
 
 
 def decoded_blocks(connection: sqlite3.Connection, start: int, stop: int) -> Generator[Block, None, None]:
-    """Like :func:`blocks_from`, but decode the blocks, and leave out the records outside of the range."""
+    """Like :func:`blocks_from`, but decode the blocks and trim them to the range."""
     with closing(blocks_from(connection, start, stop)) as blocks:
         for encoded in blocks:
             with parsing_block(max(start, encoded.first_offset)):
@@ -135,41 +136,41 @@ def decoded_blocks(connection: sqlite3.Connection, start: int, stop: int) -> Gen
 
 
 def block_at(connection: sqlite3.Connection, offset: int) -> EncodedBlock:
-    """Return the whole block that contains this offset. Raises CorruptionError."""
+    """Return the block containing ``offset``. Raises CorruptionError."""
     [block] = blocks_from(connection, offset, offset + 1)
     return block
 
 
 def check_no_overlap(connection: sqlite3.Connection, start: int, stop: int) -> None:
-    """Raise CorruptionError if a block that begins from ``start`` up to ``stop`` does so inside another one.
+    """Raise CorruptionError if a block that starts in ``[start, stop)`` overlaps an earlier block.
 
-    Reading these records need not show that, but a read that begins at such a block would get its records.
+    A sequential read can miss such a block, but a read that starts at its offset would return its records.
     """
     for (offset,) in connection.execute(_STARTS_BETWEEN_BORDERS, (start, stop, BLOCK_RECORDS)).fetchall():
         if _block_across(connection, offset) is not None:
-            raise CorruptionError(f"the block at offset {offset} begins inside another one", offset=offset)
+            raise CorruptionError(f"the block at offset {offset} overlaps another block", offset=offset)
 
 
 # --- writing --------------------------------------------------------------------------------------------------------
 
 
 class Loose(NamedTuple):
-    """A copy of the loose records, which the writer keeps in memory. So an append reads no block."""
+    """The writer's in-memory copy of the loose records, which saves appends from reading them back."""
 
-    blocks: tuple[Block, ...] = ()  # one for each row
-    size_bytes: int = 0  # of their headers and payloads
+    blocks: tuple[Block, ...] = ()  # one per row
+    size_bytes: int = 0  # combined size of the headers and payloads
 
 
 class BlockChange(NamedTuple):
-    """What an append does to the table."""
+    """The changes that an append makes to the ``blocks`` table."""
 
-    delete_from: int | None  # the offset of the first loose row, if those are replaced
-    rows: dict[int, bytes]  # to insert, by their first offset
+    delete_from: int | None  # offset of the first loose row, if the loose rows are being replaced
+    rows: dict[int, bytes]  # rows to insert, keyed by first offset
     loose: Loose  # after the append
 
 
 def plan_append(loose: Loose, new: Block) -> BlockChange:
-    """Return the change that appends these records, which may be any number."""
+    """Compute the changes needed to append any number of records."""
     if new.end < next_border(new.first_offset):
         size_bytes = loose.size_bytes + new.size_bytes
         if size_bytes < BLOCK_BYTES:
@@ -195,12 +196,12 @@ def _split(records: Block) -> Iterator[Block]:
 
 
 def _cut_at_size(block: Block) -> Block:
-    """Return the records up to the one at which they reach BLOCK_BYTES, or those before one that does so alone."""
+    """Cut the block once it reaches BLOCK_BYTES. A single record of that size goes in a separate block."""
     count = 0
     size_bytes = 0
     while size_bytes < BLOCK_BYTES:
         record_bytes = len(block.headers[count]) + len(block.payloads[count])
-        if count and record_bytes >= BLOCK_BYTES:  # readers of its neighbors should not have to decompress it
+        if count and record_bytes >= BLOCK_BYTES:  # avoid decompressing it just to read its neighbors
             break
         size_bytes += record_bytes
         count += 1
@@ -208,9 +209,9 @@ def _cut_at_size(block: Block) -> Block:
 
 
 def stored_loose(connection: sqlite3.Connection, *, begin: int, size: int) -> Loose:
-    """Read the loose records of a log with the offsets from ``begin`` up to ``size``.
+    """Load the loose records of a log that spans offsets ``[begin, size)``.
 
-    A damaged row, and those before it, do not count. So no append replaces them, and they stay for the repair.
+    A corrupt row and all rows before it are excluded, so that appends leave them in place for repair.
     """
     blocks: list[Block] = []
     end = size
@@ -227,10 +228,11 @@ def stored_loose(connection: sqlite3.Connection, *, begin: int, size: int) -> Lo
 
 
 def splice(connection: sqlite3.Connection, start: int, stop: int, new: Sequence[Block] = ()) -> None:
-    """Replace the records from ``start`` up to ``stop``: by the same offsets for a repair, or by nothing.
+    """Replace the records in ``[start, stop)`` with ``new``, or delete them if ``new`` is empty.
 
-    Nothing may replace only the oldest records (retention) or the newest (truncation). A block across either end of the
-    range is written again, with its records outside of the range. If it is damaged, these stay unreadable.
+    A replacement (repair) must cover the same offsets, and a deletion must be at the start of the log (retention) or at
+    its end (truncation). A block that straddles either boundary is rewritten to preserve its records outside the range.
+    If that block is corrupt, those records remain unreadable.
     """
     parts = list(new)
     delete_from = start
@@ -246,9 +248,9 @@ def splice(connection: sqlite3.Connection, start: int, stop: int, new: Sequence[
 
 
 def _block_across(connection: sqlite3.Connection, offset: int) -> Block | None:
-    """Return the intact block that has both this record and the one before it, if there is one."""
+    """Return the intact block that contains both ``offset - 1`` and ``offset``, if any."""
     with suppress(CorruptionError, ValueError):
-        block = block_at(connection, offset - 1)  # a forged block that begins at the offset must not hide it
+        block = block_at(connection, offset - 1)  # looking up `offset` could find a forged block instead
         if block.end > offset:
             return block.decode()
     return None

@@ -1,11 +1,10 @@
-"""The database file: its paths, its creation, and the connections to it.
+"""Locate, create and connect to the database file.
 
-The database is in WAL mode (https://www.sqlite.org/wal.html). A commit appends the changed pages, as *frames*, to the
-write-ahead log (WAL), a second file. A *checkpoint* later copies them into the database. A *torn* commit is one that a
-power loss interrupted; it was never acknowledged, and SQLite rightly ignores it.
+The database uses WAL mode (https://www.sqlite.org/wal.html): a commit appends the modified pages to the write-ahead log
+as frames, and a WAL checkpoint later copies them into the database. A commit torn by power loss was never acknowledged,
+so SQLite is right to ignore it.
 
-A node's *promise* is the highest epoch (a master's term) that it has accepted, with the master of that epoch.
-PromiseLostError means that it cannot be read, so the node must not vote with this file.
+PromiseLostError indicates that the node's promise is unreadable, so the node must not vote using this file.
 """
 
 from __future__ import annotations
@@ -37,33 +36,33 @@ from replicad.storage.sqlite.wal import WalIndex, ignored_commits
 DATABASE_NAME = "log.db"
 APPLICATION_ID = 0x72706C64  # "rpld", for `file log.db`
 
-# The beginning of every database: SQLite's header, https://www.sqlite.org/fileformat.html#the_database_header
+# The SQLite file header; see https://www.sqlite.org/fileformat.html#the_database_header
 _MAGIC = b"SQLite format 3\0"
 _APPLICATION_ID_AT = 68
 _HEADER_BYTES = 100
 
 _ID_SECRET_BYTES = 16
 
-#: The mode of a connection to a file that nobody changes. SQLite then takes no locks, and ignores the WAL.
+#: Connection mode for a file that will not change. SQLite takes no locks and ignores the WAL.
 IMMUTABLE = "ro&immutable=1"
 
-# Measured on a virtio disk with an fsync of 0.15 ms, with batches of 1 and 4000 records of 250 bytes: with pages of 8
-# and 16 KiB, small commits take 10 to 30 % longer (each writes three whole pages), and large ones 15 % less.
+# With 8 or 16 KiB pages, small commits are 10 to 30% slower (each writes three full pages) and large ones take 15% less
+# time. Measured with batches of 1 and 4000 250-byte records on a virtio disk with 0.15 ms fsync latency.
 PAGE_BYTES = 4096
-# 2, 4 and 8 MB are equally fast: an append changes only neighboring pages of each table.
+# 2, 4 and 8 MB perform equally well because an append touches only adjacent pages in each table.
 WRITER_CACHE_KIB = 4000
-# A reader's cache is invalid after each commit, so it need only hold what one call reads.
+# Every commit invalidates a reader's cache, so it only needs to hold the pages for one call.
 READER_CACHE_KIB = 1000
-# With 16 MiB, a record in a batch of 4000 takes 1.6 us; with SQLite's default of 1000 pages, 2.2 us. 32 MiB is no
-# faster, and doubles the longest pause.
+# In batches of 4000, each record costs 1.6 us with a 16 MiB WAL, versus 2.2 us with SQLite's default of 1000 pages. 32
+# MiB is no faster and doubles the longest pause.
 CHECKPOINT_FRAMES = 4096
-#: The usual size of the write-ahead log (WAL).
+#: The normal WAL size.
 WAL_BYTES = CHECKPOINT_FRAMES * PAGE_BYTES
-_WAL_HEADROOM = 16  # the WAL is enlarged only if this many times its size is free
-# More than the usual size, so that commits overwrite the blocks of the WAL, which syncs faster than growing the file.
-# Space that a very large transaction adds beyond this is freed.
+_WAL_HEADROOM = 16  # preallocate the WAL only if free space is at least this multiple of its size
+# Above the normal size so that commits overwrite existing WAL blocks, which syncs faster than growing the file. Any
+# space that a very large transaction uses beyond this limit is released.
 WAL_KEEP_BYTES = 2 * WAL_BYTES
-# Only another program can hold a lock for long; then an error is better than waiting.
+# Only an external program can hold a lock for long, in which case failing is better than waiting.
 BUSY_TIMEOUT_S = 5.0
 
 
@@ -75,7 +74,9 @@ def existing_database(data_dir: Path) -> Path:
     """Return the database in ``data_dir``, or ``data_dir`` itself if it is a backup. Raises DataDirectoryError."""
     path = data_dir if is_file(data_dir) else database_path(data_dir)
     if not is_file(path):
-        raise DataDirectoryError(f"{data_dir} has no log ({DATABASE_NAME}): give the data_dir of a node that has run")
+        raise DataDirectoryError(
+            f"{data_dir} contains no log ({DATABASE_NAME}); specify the data_dir of a node that has been started"
+        )
     _check_format(path)
     return path
 
@@ -91,38 +92,38 @@ def _check_format(path: Path) -> None:
 
 
 def written_ms(database: Path) -> int:
-    """Return when the database was last written, in ms since 1970; 0 if it is missing.
+    """Return the database's modification time as Unix time in milliseconds, or 0 if it does not exist.
 
-    Retention compares it with the clock at the start, to notice a jump of the clock while the node was stopped.
+    Retention compares this with the clock at startup to detect a clock jump while the node was stopped.
     """
     latest_ns = 0
     for path in (database, wal_path(database)):
         with contextlib.suppress(OSError):
             status = path.stat()
-            if status.st_size:  # an empty WAL says nothing: a mere reader creates one
+            if status.st_size:  # ignore an empty WAL, which even a reader creates
                 latest_ns = max(latest_ns, status.st_mtime_ns)
     return (latest_ns + 999_999) // 1_000_000  # rounded up
 
 
 def reusable_bytes(connection: sqlite3.Connection) -> int:
-    """Return the size of the free pages, which SQLite uses before the file grows."""
+    """Return the total size of the free pages, which SQLite reuses before growing the file."""
     return int(connection.execute("PRAGMA freelist_count").fetchone()[0]) * PAGE_BYTES
 
 
 def wal_path(database: Path) -> Path:
-    """Return the path of SQLite's write-ahead log: beside the database itself, not beside a symbolic link to it."""
+    """Return the WAL path, resolving any symlink to the database as SQLite does."""
     database = database.resolve()
     return database.with_name(database.name + "-wal")
 
 
 def wal_bytes(database: Path) -> int:
-    """Return the size of the database's WAL; 0 if there is none. Then the database file alone has all commits."""
+    """Return the WAL size. A result of 0 (empty or missing) means that the database file contains every commit."""
     wal = wal_path(database)
     return wal.stat().st_size if exists(wal) else 0
 
 
 def connect(path: Path, *, mode: str) -> sqlite3.Connection:
-    """Open a connection without settings, and without automatic transactions.
+    """Open an unconfigured connection in autocommit mode.
 
     ``mode`` is "rw", "ro" or IMMUTABLE. Raises sqlite3.Error.
     """
@@ -131,22 +132,24 @@ def connect(path: Path, *, mode: str) -> sqlite3.Connection:
         uri=True,
         isolation_level=None,
         timeout=BUSY_TIMEOUT_S,
-        check_same_thread=False,  # SQLite is thread-safe; the callers never share a connection at the same time
+        check_same_thread=False,  # SQLite is thread-safe, and callers never use a connection concurrently
     )
 
 
 def open_writer(path: Path, *, cluster: str, node: str) -> tuple[sqlite3.Connection, WalIndex]:
-    """Open the connection that writes, and its WAL's index; create the database if it is missing.
+    """Open the write connection and the WAL index, creating the database if necessary.
 
-    Raises PromiseLostError. Raises DataDirectoryError if the file is no log of replicad, is of another cluster, node or
-    schema version, or is on a file system that does not support WAL.
+    Raises:
+        PromiseLostError: The database file is empty or its WAL is corrupt.
+        DataDirectoryError: The file is not a replicad log, belongs to another cluster or node, has an unsupported
+            schema version, or is on a file system without WAL support.
     """
-    if path.is_symlink():  # SQLite would put its WAL beside the target, and a copy of the directory would miss it
-        raise DataDirectoryError(f"{path} is a symbolic link: move the whole directory instead, and set data_dir to it")
+    if path.is_symlink():  # the WAL would be created next to the target, so a copy of the directory would miss it
+        raise DataDirectoryError(f"{path} is a symbolic link; move the whole directory instead and update data_dir")
     if not exists(path):
         _create_file(path, cluster=cluster, node=node)
     if not path.stat().st_size:
-        raise PromiseLostError(f"{path} is empty, so its content is lost (if this node never ran, delete the file)")
+        raise PromiseLostError(f"{path} is empty, so its data is lost (if this node has never run, delete the file)")
     _check_format(path)
     torn_commits = check_wal(path)
     with opening(path):
@@ -155,7 +158,7 @@ def open_writer(path: Path, *, cluster: str, node: str) -> tuple[sqlite3.Connect
         with opening(path):
             _set_up_writer(connection, path)
         check_meta(connection, path, cluster=cluster, node=node)
-        # A killed daemon may have written commits to the WAL without syncing them. From now on they count as stored.
+        # A killed daemon may have left unsynced commits in the WAL. Sync them before treating them as durable.
         with translated(f"sync {path}"):
             with contextlib.suppress(FileNotFoundError):
                 sync_file(wal_path(path))
@@ -169,26 +172,27 @@ def open_writer(path: Path, *, cluster: str, node: str) -> tuple[sqlite3.Connect
 
 
 def _set_up_writer(connection: sqlite3.Connection, path: Path) -> None:
-    """Apply the settings of the writer: above all, that each commit is synced before it returns."""
+    """Configure the write connection, most importantly to sync each commit before it returns."""
     set_up(connection, cache_kib=WRITER_CACHE_KIB)
     if connection.execute("PRAGMA journal_mode = WAL").fetchone()[0] != "wal":
         raise DataDirectoryError(
-            f"{path} is on a file system that does not support SQLite's WAL mode, probably a network one: "
+            f"{path} is on a file system that does not support SQLite's WAL mode, probably a network mount; "
             "move the data directory to a local disk"
         )
     connection.execute("PRAGMA synchronous = FULL")
-    # The store makes the checkpoints: SQLite's automatic ones ignore errors of fsync.
+    # The store runs WAL checkpoints itself because automatic ones ignore fsync errors.
     connection.execute("PRAGMA wal_autocheckpoint = 0")
     connection.execute(f"PRAGMA journal_size_limit = {WAL_KEEP_BYTES}")
-    # Overwrite what is deleted. Otherwise the copies that a full block replaces would outlast the retention period.
+    # Overwrite deleted data, or the loose rows that a full block replaces would outlive the retention period.
     connection.execute("PRAGMA secure_delete = ON")
 
 
 def grow_wal(connection: sqlite3.Connection, path: Path, *, headroom: int = _WAL_HEADROOM) -> int:
-    """Enlarge the WAL to its usual size, by writing that much in a transaction and rolling it back.
+    """Preallocate the WAL to its normal size by writing filler data in a transaction and rolling it back.
 
-    Later commits overwrite these blocks. So a node can store a promise even if another program has filled the disk, and
-    syncs are faster. Return the new size; 0 if it did nothing: less than ``headroom`` times the usual size is free.
+    Later commits overwrite the preallocated blocks, which speeds up syncs and lets the node persist a promise even if
+    another program fills the disk. Returns the new size, or 0 without doing anything if free space is less than
+    ``headroom`` times the normal size.
     """
     wal = wal_path(path)
     size = wal_bytes(path)
@@ -196,15 +200,15 @@ def grow_wal(connection: sqlite3.Connection, path: Path, *, headroom: int = _WAL
         return size
     if shutil.disk_usage(path.parent).free < headroom * WAL_BYTES:
         return 0
-    # Before a commit, SQLite writes to the WAL only what its cache cannot hold. So two more rows fill the cache.
+    # Until a commit, SQLite spills to the WAL only when its cache is full, so add two rows to fill the cache.
     half_cache = WRITER_CACHE_KIB * 1024 // 2
     rows = (WAL_BYTES - size) // half_cache + 2
     connection.execute("BEGIN IMMEDIATE")
-    with contextlib.suppress(sqlite3.DatabaseError):  # a full disk, or damaged free pages: the node starts nevertheless
+    with contextlib.suppress(sqlite3.DatabaseError):  # a full disk or corrupt free pages must not prevent startup
         connection.execute("CREATE TABLE filler (zeros BLOB)")
         for _ in range(rows):
             connection.execute("INSERT INTO filler VALUES (zeroblob(?))", (half_cache,))
-    if connection.in_transaction:  # SQLite itself may have rolled it back
+    if connection.in_transaction:  # SQLite may already have rolled back
         connection.execute("ROLLBACK")
     with contextlib.suppress(OSError):
         sync_file(wal)
@@ -212,9 +216,9 @@ def grow_wal(connection: sqlite3.Connection, path: Path, *, headroom: int = _WAL
 
 
 def _empty_wal(connection: sqlite3.Connection) -> None:
-    """Move the WAL into the database, and so drop the torn commit at its end.
+    """Checkpoint and truncate the WAL to discard the torn commit at its end.
 
-    Otherwise a second torn commit would look like damage by the disk. If the disk is full, the WAL stays as it is.
+    Otherwise, a second torn commit would look like disk corruption. If the disk is full, the WAL is left unchanged.
     """
     try:
         connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()
@@ -224,7 +228,7 @@ def _empty_wal(connection: sqlite3.Connection) -> None:
 
 
 def open_reader(path: Path) -> sqlite3.Connection:
-    """Open a read-only connection to a log in use. It never waits for the writer. Raises sqlite3.Error."""
+    """Open a read-only connection to a live log. It never blocks on the writer. Raises sqlite3.Error."""
     connection = connect(path, mode="ro")
     try:
         set_up(connection, cache_kib=READER_CACHE_KIB)
@@ -236,10 +240,10 @@ def open_reader(path: Path) -> sqlite3.Connection:
 
 @contextmanager
 def open_read_only(path: Path) -> Iterator[sqlite3.Connection]:
-    """Open a database that may be a copy, damaged or forged, without changing it.
+    """Open a possibly corrupt or forged database, such as a copy, without modifying it.
 
-    Without a WAL, this also works in a read-only directory. With one, SQLite must be able to write the WAL's index
-    beside it. Raises DataDirectoryError, StorageError.
+    The directory may be read-only unless there is a WAL, in which case SQLite must be able to write the WAL index
+    there. Raises DataDirectoryError or StorageError.
     """
     wal = wal_path(path)
     no_wal = not wal_bytes(path)
@@ -250,13 +254,13 @@ def open_read_only(path: Path) -> Iterator[sqlite3.Connection]:
             with opening(path):
                 set_up(connection, cache_kib=WRITER_CACHE_KIB)
                 connection.execute("PRAGMA cell_size_check = ON")
-                connection.execute("SELECT count(*) FROM sqlite_schema").fetchone()  # SQLite opens the file only now
+                connection.execute("SELECT count(*) FROM sqlite_schema").fetchone()  # forces SQLite to open the file
         except DataDirectoryError as exc:
             if no_wal:
                 raise
             raise DataDirectoryError(
-                f"{exc}. The newest batches are in {wal.name}, which SQLite can read only if it may write "
-                f"{path.name}-shm in the same directory: copy the directory to where you may write, and verify the copy"
+                f"{exc}. The newest batches are in {wal.name}, which SQLite can read only if it can write "
+                f"{path.name}-shm in the same directory; copy the directory to a writable location and verify the copy"
             ) from exc
         yield connection
 
@@ -264,20 +268,20 @@ def open_read_only(path: Path) -> Iterator[sqlite3.Connection]:
 def set_up(connection: sqlite3.Connection, *, cache_kib: int) -> None:
     """Apply the settings that readers and the writer share."""
     connection.execute(f"PRAGMA cache_size = -{cache_kib}")
-    connection.execute("PRAGMA temp_store = MEMORY")  # only the rows of one append are sorted
-    connection.execute("PRAGMA trusted_schema = OFF")  # a data directory may come from elsewhere
+    connection.execute("PRAGMA temp_store = MEMORY")  # sorts never exceed the rows of one append
+    connection.execute("PRAGMA trusted_schema = OFF")  # the file may come from an untrusted source
 
 
 def allow_missing_pages(connection: sqlite3.Connection) -> None:
-    """Make SQLite open a file that is shorter than its header says, which it does only for repairs."""
+    """Enable SQLite's repair mode so that it opens a file that is shorter than its header declares."""
     connection.execute("PRAGMA writable_schema = ON")
 
 
 def check_wal(path: Path) -> int:
-    """Return the number of commits in the WAL that SQLite ignores: 0, or 1 for a torn one.
+    """Return the number of WAL commits that SQLite ignores: 1 if the last commit is torn, otherwise 0.
 
-    Raises PromiseLostError if there are more: they were synced, and an earlier damaged commit hides them. Call this
-    before opening a write connection, because closing that connection deletes the ignored commits.
+    Raises PromiseLostError if there are more, because a corrupt commit is then hiding commits that were synced. Call
+    this before opening a write connection, since closing that connection discards the ignored commits.
     """
     wal = wal_path(path)
     if not wal_bytes(path):
@@ -286,29 +290,29 @@ def check_wal(path: Path) -> int:
         with contextlib.closing(connect(path, mode="ro")) as connection:
             allow_missing_pages(connection)
             try:
-                connection.execute("SELECT count(*) FROM sqlite_schema").fetchone()  # makes SQLite check the WAL
+                connection.execute("SELECT count(*) FROM sqlite_schema").fetchone()  # forces WAL recovery
             except sqlite3.DatabaseError as exc:
-                if not is_corruption(exc):  # damage of the database itself is found later
+                if not is_corruption(exc):  # corruption in the main file is detected later
                     raise
             try:
                 index = WalIndex(path.resolve())
-            except FileNotFoundError:  # SQLite keeps the index in memory if it may not write one
+            except FileNotFoundError:  # SQLite keeps the index in memory if it cannot create the file
                 return 0
             frames = index.frames()
-        index.close()  # only after the connection, as WalIndex requires
+        index.close()  # must be closed after the connection; see WalIndex
     ignored = ignored_commits(wal, frames, page_bytes=PAGE_BYTES)
     if ignored > 1:
         raise PromiseLostError(
-            f"{wal} is damaged and its last commits cannot be read, so it is not known what this node promised and "
-            "acknowledged last"
+            f"{wal} is corrupt and its last commits cannot be read, so this node's latest promise and "
+            "acknowledgments are unknown"
         )
     return ignored
 
 
 def _create_file(path: Path, *, cluster: str, node: str) -> None:
-    """Create the database under another name first, so that an interrupted start leaves no incomplete one.
+    """Create the database under a temporary name and rename it, so that a crash cannot leave it incomplete.
 
-    Only its owner can read it; SQLite would apply the umask, and gives the WAL the mode of this file.
+    The file is created explicitly with mode 0600 because SQLite would rely on the umask. The WAL inherits this mode.
     """
     draft = path.with_name(f"{path.name}.unfinished")
     try:
@@ -336,7 +340,7 @@ def _create_file(path: Path, *, cluster: str, node: str) -> None:
 
 
 def sync_file(path: Path) -> None:
-    """Sync a file on which SQLite holds no locks: closing any handle of a file releases its POSIX locks."""
+    """Sync a file. SQLite must not hold locks on it, because closing any descriptor releases its POSIX locks."""
     handle = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         os.fsync(handle)
@@ -345,28 +349,28 @@ def sync_file(path: Path) -> None:
 
 
 def sync_closed(database: Path) -> None:
-    """Check that a database is complete after it was closed, and sync it. Raises DiskFullError, DiskFailedError."""
+    """Check that a closed database is complete, then sync it. Raises DiskFullError or DiskFailedError."""
     with translated(f"write {database}"):
-        # Closing copies the WAL into the database and deletes it. SQLite does not report if that fails.
+        # On close, SQLite checkpoints and deletes the WAL, but does not report failures.
         if wal_bytes(database):
-            raise DiskFullError(f"{database} could not be completed: free some disk space")
+            raise DiskFullError(f"{database} could not be written completely; free some disk space")
         sync_file(database)
 
 
 def check_backup(path: Path) -> None:
-    """Check the header of a backup file. SQLite would report a foreign file and a damaged one alike, as malformed.
+    """Check a backup's file header, because SQLite does not distinguish unrelated files from corrupt ones.
 
-    Raises DataDirectoryError, with the remedy; DiskFailedError.
+    Raises DataDirectoryError with a suggested fix, or DiskFailedError.
     """
     with translated(f"read {path}"):
         try:
             with path.open("rb") as file:
                 header = file.read(_HEADER_BYTES)
         except PermissionError as exc:
-            raise DataDirectoryError(f"{path} cannot be read ({exc.strerror}): check its owner and mode") from exc
+            raise DataDirectoryError(f"{path} cannot be read ({exc.strerror}); check its owner and mode") from exc
     is_ours = header[_APPLICATION_ID_AT:].startswith(APPLICATION_ID.to_bytes(4, "big"))
     if not (header.startswith(_MAGIC) and is_ours):
         raise DataDirectoryError(
-            f"{path} is not a backup of replicad{'' if header else ' (it is empty)'}: "
-            "use a file that `replicad-cli backup` created"
+            f"{path} is not a replicad backup{'' if header else ' (it is empty)'}; "
+            "use a file created by `replicad-cli backup`"
         )

@@ -1,8 +1,6 @@
-"""Compare the indexes and the tree's tiles, which are derived from the log, with verified batches.
+"""Check derived data (indexes and tiles) against verified batches.
 
-A *tile* has up to 256 neighboring hashes of the log's Merkle tree. An *Append* is a batch with the ids and tree hashes
-that a store writes with it. The regular check for damage (scrub.py) and ``verify`` need this, because no signature
-covers these rows.
+No signature covers these rows, so the scrub and ``verify`` must check them separately.
 """
 
 from __future__ import annotations
@@ -24,35 +22,35 @@ _OFFSET_OF_ID = 'SELECT "offset" FROM {table} WHERE id = ?'
 def find_entry_corruption(
     connection: sqlite3.Connection, append: Append, *, begin: int, ids_from: int
 ) -> Corruption | None:
-    """Check the batch's rows in the tables of reserved ids, tiles and times. Return the first missing or wrong one.
+    """Check a batch's reserved ID, tile and time index rows, and report the first that is missing or incorrect.
 
-    ``ids_from`` is from :func:`replicad.storage.sqlite.ids.reserved.complete_from`.
+    ``ids_from`` is the result of :func:`replicad.storage.sqlite.ids.reserved.complete_from`.
     """
-    if damage := _find_id_damage(connection, append, ids_from):
-        return damage
+    if corruption := _find_id_corruption(connection, append, ids_from):
+        return corruption
     for tile in expected_tiles(connection, append):
-        if damage := find_tile_corruption(connection, tile, may_grow=True):
-            return damage
+        if corruption := find_tile_corruption(connection, tile, may_grow=True):
+            return corruption
     return find_time_corruption(connection, append.batch, begin=begin)
 
 
-def _find_id_damage(connection: sqlite3.Connection, append: Append, ids_from: int) -> Corruption | None:
+def _find_id_corruption(connection: sqlite3.Connection, append: Append, ids_from: int) -> Corruption | None:
     for record_id, offset in reserved.reserved_in([append]).items():
         first, copy = (
             connection.execute(_OFFSET_OF_ID.format(table=table), (record_id,)).fetchone() for table in reserved.TABLES
         )
         has_newer_record = first is not None and first == copy and isinstance(first[0], int) and first[0] > offset
-        if has_newer_record and offset < ids_from:  # retention has allowed the id again
+        if has_newer_record and offset < ids_from:  # the ID was reused after the record expired
             continue
         for row in (first, copy):
             if row != (offset,):
-                where = "is missing in the index of ids" if row is None else f"is indexed at offset {row[0]}"
-                return Corruption(offset, f"the id {where}")
+                where = "is missing from the ID index" if row is None else f"is indexed at offset {row[0]}"
+                return Corruption(offset, f"the record {where}")
     return None
 
 
 def expected_tiles(connection: sqlite3.Connection, append: Append) -> list[Tile]:
-    """Return the batch's tiles that must be stored, and those that are nevertheless: proofs would use them."""
+    """Return the batch's required tiles, plus any optional ones that are stored, since proofs would use them."""
     query = 'SELECT 1 FROM tiles WHERE level = ? AND "index" = ?'
     required = tiles_to_store(append)
     return [
@@ -63,11 +61,11 @@ def expected_tiles(connection: sqlite3.Connection, append: Append) -> list[Tile]
 
 
 def repaired_tiles(connection: sqlite3.Connection, append: Append) -> list[TileRow]:
-    """Return the batch's tiles, each followed by the stored hashes that later batches have added.
+    """Return the tile rows to write when repairing a batch, preserving the hashes added by later batches.
 
-    A repair writes an old batch again. If a tile had 10 hashes after that batch and has 40 now, writing only the
-    batch's version would lose 30. Those may be damaged too, so such a tile keeps its checksum, which is right again
-    once all its hashes are.
+    If a tile held 10 hashes after this batch and now holds 40, writing only the batch's version would lose 30. The
+    later hashes may be corrupt too, so the tile keeps its stored checksum, which matches again once every hash is
+    correct.
     """
     rows = []
     for tile in expected_tiles(connection, append):
@@ -80,7 +78,7 @@ def repaired_tiles(connection: sqlite3.Connection, append: Append) -> list[TileR
 
 
 def find_tile_corruption(connection: sqlite3.Connection, tile: Tile, *, may_grow: bool = False) -> Corruption | None:
-    """Compare a tile with the stored one. ``may_grow`` accepts hashes that later batches have added to it."""
+    """Compare a tile with its stored version. ``may_grow`` allows extra hashes from later batches."""
     row = stored_row(connection, tile.level, tile.index)
     if row == tile_row(tile):
         return None
@@ -88,14 +86,14 @@ def find_tile_corruption(connection: sqlite3.Connection, tile: Tile, *, may_grow
     if may_grow and stored and len(tile.hashes) < len(stored) <= _TILE_BYTES and stored.startswith(tile.hashes):
         return None
     what = "is missing" if stored is None else "does not match the log"
-    # Report the first record under the first hash that differs.
+    # Report the first record covered by the first mismatched hash.
     hash_index = tile.index * TILE_WIDTH + _first_difference(stored or b"", tile.hashes) // HASH_BYTES
     records_per_hash = 1 << (TILE_HEIGHT * tile.level)
     return Corruption(hash_index * records_per_hash, f"tile ({tile.level}, {tile.index}) {what}")
 
 
 def _first_difference(stored: bytes, expected: bytes) -> int:
-    """Return the index of the first byte that differs; 0 if only the lengths do."""
+    """Return the index of the first mismatched byte, or 0 if only the lengths differ."""
     for index in range(min(len(stored), len(expected))):
         if stored[index] != expected[index]:
             return index

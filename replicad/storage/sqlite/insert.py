@@ -1,11 +1,8 @@
-"""Insert batches, with their records, ids and tiles and the new state, by one SQL statement that returns no rows.
+"""Write batches, records, IDs, tiles and the new state in a single SQL statement that returns no rows.
 
-The sqlite3 module releases the GIL for every step of a statement, and may wait milliseconds for it while the event loop
-is busy in another thread. So the batches are inserted into a temporary view, a trigger distributes them over the
-tables, and json_each() turns lists into rows inside SQLite.
-
-A *tile* has up to 256 neighboring hashes of the log's Merkle tree. An *Append* is a batch with the ids and tree hashes
-that a store writes with it.
+The sqlite3 module releases the GIL at every statement step, and reacquiring it can take milliseconds while the event
+loop is busy in another thread. To minimize steps, we insert the batches into a temporary view whose triggers distribute
+the data to the tables, using json_each() to expand lists into rows inside SQLite.
 """
 
 from __future__ import annotations
@@ -30,13 +27,13 @@ _HEAD_COLUMNS = ("first_offset", "count", "epoch", "time_ms", "root", "signer", 
 
 
 class Changes(NamedTuple):
-    """The changes of the other tables. They are the view's other columns, and only its first row has them.
+    """Changes to tables other than ``batches``, passed as extra columns in the view's first row.
 
-    None changes nothing. Each pair of places and data is from :func:`replicad.storage.sqlite.rows.pack_rows`.
+    None means no change. Each places/data pair comes from :func:`replicad.storage.sqlite.rows.pack_rows`.
     """
 
-    reserved_ids: str | None = None  # a JSON object of offsets
-    tile_places: str | None = None  # a JSON list of [level, index, start in tile_hashes from 1, length, checksum]
+    reserved_ids: str | None = None  # JSON object mapping IDs to offsets
+    tile_places: str | None = None  # JSON list of [level, index, 1-based start in tile_hashes, length, checksum]
     tile_hashes: bytes | None = None
     delete_blocks_from: int | None = None
     block_places: str | None = None
@@ -47,7 +44,7 @@ class Changes(NamedTuple):
     journal_data: bytes | None = None
     time_places: str | None = None
     time_data: bytes | None = None
-    expired_turn: int | None = None
+    expired_flush: int | None = None
     size: int | None = None
     commit_size: int | None = None
     greatest_id: str | None = None
@@ -57,11 +54,11 @@ class Changes(NamedTuple):
 _VIEW_COLUMNS = (*_HEAD_COLUMNS, *Changes._fields)
 _APPEND_VIEW = "CREATE TEMP VIEW append AS SELECT " + ", ".join(f"0 AS {name}" for name in _VIEW_COLUMNS)
 
-# The statements of each trigger, by its condition. A small append skips most of them. Their order does not matter.
+# Trigger bodies, keyed by condition. They may run in any order, and a small append skips most of them.
 _TRIGGERS = {
     "true": """INSERT INTO batches VALUES (NEW.first_offset, NEW.count, NEW.epoch, NEW.time_ms,
         NEW.root, NEW.signer, NEW.signature, NEW.checksum)""",
-    # An id is there already if retention has allowed it again.
+    # A row may already exist if the ID is being reused after expiring.
     "NEW.reserved_ids NOT NULL": """INSERT OR REPLACE INTO ids SELECT key, value FROM json_each(NEW.reserved_ids);
         INSERT OR REPLACE INTO ids_copy SELECT key, value FROM json_each(NEW.reserved_ids)""",
     "NEW.tile_places NOT NULL": """INSERT INTO tiles
@@ -74,12 +71,12 @@ _TRIGGERS = {
         {store_sql("blocks", places="NEW.block_places", data="NEW.block_data")};
         UPDATE state SET size = NEW.size, commit_size = NEW.commit_size, greatest_id = NEW.greatest_id,
         checksum = NEW.state_checksum""",  # noqa: S608 (constants only)
-    "NEW.expired_turn NOT NULL": f"""{store_sql("id_buckets", places="NEW.bucket_places", data="NEW.bucket_data")};
+    "NEW.expired_flush NOT NULL": f"""{store_sql("id_buckets", places="NEW.bucket_places", data="NEW.bucket_data")};
         {store_sql("id_journal", places="NEW.journal_places", data="NEW.journal_data")};
-        DELETE FROM id_journal WHERE turn <= NEW.expired_turn""",  # noqa: S608 (constants only)
+        DELETE FROM id_journal WHERE turn <= NEW.expired_flush""",  # noqa: S608 (constants only)
 }
 
-#: The most batches in one statement. Python keeps a prepared statement for each number, and more would save little.
+#: Maximum batches per statement. Each count needs its own prepared statement, and a higher limit would gain little.
 MAX_BATCHES = 32
 
 _FIRST_ROW = "(" + ", ".join("?" * len(_VIEW_COLUMNS)) + ")"
@@ -91,7 +88,7 @@ _INSERT_BY_ROWS = {
 
 
 def prepare_inserts(connection: sqlite3.Connection) -> None:
-    """Create the view and its triggers. They belong to the connection, not to the file."""
+    """Create the temporary view and its triggers, which exist only on this connection."""
     connection.execute(_APPEND_VIEW)
     for number, (condition, statements) in enumerate(_TRIGGERS.items()):
         connection.execute(
@@ -108,7 +105,7 @@ def changes_of_append(
     *,
     state: StoredState,
 ) -> Changes:
-    """Return the changes that append these batches, and leave the log in this state."""
+    """Collect the changes that append these batches and update the stored state to ``state``."""
     reserved_ids = reserved_in(appends)
     return Changes(
         json.dumps(reserved_ids) if reserved_ids else None,
@@ -118,7 +115,7 @@ def changes_of_append(
         *pack_rows(index.bucket_rows),
         *pack_rows(index.journal_rows),
         *pack_rows(times.rows),
-        index.expired_turn,
+        index.expired_flush,
         state.size,
         state.commit_size,
         state.greatest_id,
@@ -127,14 +124,14 @@ def changes_of_append(
 
 
 def changes_of_repair(reserved_ids: dict[str, int], tiles: Sequence[TileRow]) -> Changes:
-    """Return the changes that write only these ids and tiles."""
+    """Return changes that write only the given IDs and tiles."""
     return Changes(json.dumps(reserved_ids), *_pack_tiles(tiles))
 
 
 def insert_batches(connection: sqlite3.Connection, appends: Sequence[Append], changes: Changes) -> None:
-    """Insert the heads of these batches, and make the changes.
+    """Insert the batch heads and apply ``changes``.
 
-    Up to MAX_BATCHES take one statement, which is a transaction of its own if none is open. More need an open one.
+    Up to MAX_BATCHES batches are written by one atomic statement. For more, the caller must open a transaction.
     """
     for start in range(0, len(appends), MAX_BATCHES):
         first, *others = appends[start : start + MAX_BATCHES]
@@ -150,12 +147,12 @@ def _head_values(batch: Batch) -> tuple[object, ...]:
 
 
 def _pack_tiles(versions: Sequence[TileRow]) -> tuple[str | None, bytes | None]:
-    """Return the positions (JSON) and the joined hashes of the last version of each tile."""
+    """Pack the latest version of each tile into JSON positions and concatenated hashes."""
     tiles = {(tile.level, tile.index): tile for tile in versions}
     if not tiles:
         return None, None
     places = []
-    start = 1  # SQL's substr() counts from 1
+    start = 1  # substr() is 1-based
     for tile in tiles.values():
         places.append((tile.level, tile.index, start, len(tile.hashes), tile.checksum))
         start += len(tile.hashes)

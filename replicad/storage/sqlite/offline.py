@@ -1,9 +1,4 @@
-"""Read and change the names and the state in a database that no store has open: for init, backup and restore.
-
-A node's *promise* is the highest epoch (a master's term) that it has accepted, with the master of that epoch. The
-*state* is that promise, the number of committed records, and the log's id. A *signed note* states the size and Merkle
-root of the log.
-"""
+"""Access the metadata and state of a database that is not open as a store. Used by init, backup and restore."""
 
 from __future__ import annotations
 
@@ -18,28 +13,28 @@ from replicad.storage.sqlite.state import StoredState, intact_state, write_state
 
 
 class OfflineLog:
-    """A database that only the caller uses. Each change is a transaction of its own."""
+    """A database to which the caller has exclusive access. Each change is a separate transaction."""
 
     def __init__(self, connection: sqlite3.Connection) -> None:
         self._connection = connection
 
     def state(self) -> StoredState:
-        """Return the node's state. Raises PromiseLostError if it is damaged."""
+        """Return the node's state. Raises PromiseLostError if it is corrupt."""
         return intact_state(self._connection)
 
     def set_state(self, state: StoredState) -> None:
-        """Replace the node's state, without the checks of a store."""
+        """Replace the node's state, bypassing the store's invariant checks."""
         write_state(self._connection, state)
 
-    def give_to(self, node: str) -> None:
-        """Turn the copy of a backup into the log of this node. It must have neither a signed note nor old stamps."""
+    def assign_to(self, node: str) -> None:
+        """Assign a copied backup to ``node``, removing its embedded checkpoint and old rollback counters."""
         self._connection.execute("UPDATE meta SET value = ? WHERE key = 'node'", (node,))
         self._connection.execute("DELETE FROM meta WHERE key IN (?, ?)", (schema.CHECKPOINT_KEY, schema.STAMPS_KEY))
 
 
 @contextmanager
 def editing_log(path: Path, *, cluster: str, node: str) -> Iterator[OfflineLog]:
-    """Open a node's log, and create it if it is missing. The caller must hold the lock of the data directory."""
+    """Open a node's log, creating it if necessary. The caller must hold the data directory lock."""
     with translated(f"write {path}"):
         connection, wal = database.open_writer(path, cluster=cluster, node=node)
         with closing(wal), closing(connection):
@@ -48,7 +43,7 @@ def editing_log(path: Path, *, cluster: str, node: str) -> Iterator[OfflineLog]:
 
 @contextmanager
 def editing_copy(path: Path) -> Iterator[OfflineLog]:
-    """Open the copy of a backup. After the block it is one synced file, which may be renamed."""
+    """Open a copied backup for editing. On exit, it is a single synced file that is safe to rename."""
     with opening(path), closing(database.connect(path, mode="rw")) as connection:
         connection.execute("PRAGMA synchronous = FULL")
         yield OfflineLog(connection)
@@ -56,7 +51,7 @@ def editing_copy(path: Path) -> Iterator[OfflineLog]:
 
 
 def store_note(path: Path, note: str) -> None:
-    """Store in a new backup the signed note that proves its records."""
+    """Embed a signed checkpoint in a new backup."""
     with translated(f"write {path}"), closing(database.connect(path, mode="rw")) as connection:
         connection.execute("INSERT INTO meta VALUES (?, ?)", (schema.CHECKPOINT_KEY, note))
 

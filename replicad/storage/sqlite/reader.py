@@ -1,11 +1,7 @@
-"""Read the log from any thread or process, while the node writes to it.
+"""Read the log from any thread or process while the node is writing to it.
 
-Each call takes a connection from a pool, so reads never block the writer or each other. A call sees one committed state
-of the log, which is on disk.
-
-Retention drops old records. The *begin* is the oldest offset that is kept, and the *base* has the hashes that stand for
-the records below it. The *commit size* is the number of records that a majority is known to have. A *root* is the hash
-of the Merkle tree over all records up to some offset.
+Each call borrows a connection from a pool, so reads never block the writer or each other, and sees a consistent
+snapshot of durable data.
 """
 
 from __future__ import annotations
@@ -50,20 +46,20 @@ L = TypeVar("L", bound=Lookup)
 
 
 @contextmanager
-def _up_to_damage(results: Sized) -> Iterator[None]:
-    """End the code inside without an error at damaged or dropped records, if it has added something to ``results``.
+def _stop_at_corruption(results: Sized) -> Iterator[None]:
+    """Suppress errors for corrupt or deleted records once ``results`` is nonempty.
 
-    The caller gets the intact records. Its next read begins with the others, and raises the error.
+    The caller receives the intact records, and the error surfaces when it tries to read further.
     """
     try:
         yield
     except (CorruptionError, OffsetExpired, sqlite3.DatabaseError) as exc:
-        if not results or isinstance(exc, sqlite3.OperationalError):  # the latter is no damage, but e.g. an I/O error
+        if not results or isinstance(exc, sqlite3.OperationalError):  # e.g., an I/O error rather than corruption
             raise
 
 
 def _find_batch(connection: sqlite3.Connection, start: int, until: int, times: range) -> Batch | None:
-    """Return the head of the first batch within these times, from the one that contains ``start`` up to ``until``."""
+    """Return the head of the first batch that overlaps ``[start, until)`` and has a timestamp in ``times``."""
     head = _head_at(connection, start, until)
     if head is None or head.time_ms in times:
         return head
@@ -77,29 +73,29 @@ def _head_at(connection: sqlite3.Connection, offset: int, until: int) -> Batch |
 
 
 def _tree_before(connection: sqlite3.Connection, head: Batch, cache: LeafHashCache) -> Tree | None:
-    """Return the tree over the records before a batch. Raises RootMismatchError if they are edited.
+    """Return the tree of the records preceding a batch. Raises RootMismatchError if they were tampered with.
 
-    Returns None if the disk has damaged them. That must not make the intact batches after them unreadable.
+    Returns None for ordinary disk corruption, which must not make later, intact batches unreadable.
     """
     size = head.first_offset
     try:
-        # Without the cache, each read would hash up to 255 earlier records again, however large they are.
+        # Without the cache, every read would rehash up to 255 earlier records, however large.
         hashes = tree_hashes(connection, intact_state(connection), cache)
         tree = tree_from_edge(size, edge_of(hashes, size))
         return tree if tree.root() == log_end(connection, size).root else read_tree(connection, size)
-    except (RootMismatchError, sqlite3.OperationalError):  # the latter is no damage, but e.g. an I/O error
+    except (RootMismatchError, sqlite3.OperationalError):  # OperationalError (e.g., I/O) is not corruption
         raise
     except (CorruptionError, sqlite3.DatabaseError):
         return None
 
 
 def _kept_offsets(connection: sqlite3.Connection, size: int = MAX_INT64) -> range:
-    """Return the offsets below ``size`` that the log has."""
+    """Return the retained offsets below ``size``."""
     return range(stored_start_offset(connection), min(size, intact_state(connection).size))
 
 
 def _cut_to(block: EncodedBlock, offsets: range) -> EncodedBlock:
-    """Return the block without its records outside of the range."""
+    """Trim the block to the given offset range."""
     if offsets.start <= block.first_offset and block.end <= offsets.stop:
         return block
     common = range(max(offsets.start, block.first_offset), min(offsets.stop, block.end))
@@ -108,24 +104,24 @@ def _cut_to(block: EncodedBlock, offsets: range) -> EncodedBlock:
 
 
 class LogReader:
-    """A thread-safe reader of the log. :class:`replicad.storage.store.Readable` documents the methods."""
+    """A thread-safe log reader. See :class:`replicad.storage.store.Readable` for method documentation."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
         self._idle: list[sqlite3.Connection] = []  # list.append and list.pop are atomic
         self._closed = False
         self._leaf_hashes = LeafHashCache()
-        self._edited: set[range] = set()  # the batches that were found edited, until their repair
-        # A look-up of ids reads the waiting entries, and then the database. A truncation must not come between the two.
+        self._edited: set[range] = set()  # offset ranges of tampered batches awaiting repair
+        # Prevents a truncation between an ID lookup's read of the waiting entries and its read of the database.
         self._lookup_lock = threading.Lock()
 
     def prepare(self, connections: int) -> None:
-        """Open connections now, because later there may be no free file descriptor. Raises sqlite3.Error."""
+        """Open connections in advance, in case file descriptors run out later. Raises sqlite3.Error."""
         self._idle += [database.open_reader(self._path) for _ in range(connections)]
 
     @contextmanager
     def _connection(self) -> Iterator[sqlite3.Connection]:
-        """Lend a connection to the block, and raise the block's errors as replicad's own."""
+        """Borrow a pooled connection and translate any errors into replicad exceptions."""
         invariant(not self._closed, "the store is closed")
         with translated(f"read {self._path}"):
             try:
@@ -138,12 +134,12 @@ class LogReader:
                 if connection.in_transaction:
                     connection.execute("ROLLBACK")
                 self._idle.append(connection)
-                if self._closed:  # by another thread, meanwhile
+                if self._closed:  # closed concurrently by another thread
                     self._close_idle()
 
     @contextmanager
     def snapshot(self) -> Iterator[sqlite3.Connection]:
-        """Open a read transaction, so that several statements see the same state of the log."""
+        """Open a read transaction so that multiple statements see a consistent snapshot."""
         with self._connection() as connection:
             connection.execute("BEGIN")
             yield connection
@@ -158,28 +154,28 @@ class LogReader:
             return stored_base(connection)
 
     def node_name(self, cluster: str) -> str:
-        """Return the name of the node whose log this is. Raises DataDirectoryError if it is of another cluster."""
+        """Return the name of the log's node. Raises DataDirectoryError if the log belongs to another cluster."""
         with self._connection() as connection:
             return schema.read_meta(connection, self._path, cluster=cluster).get("node", "")
 
     def check_owner(self, *, cluster: str, node: str) -> None:
-        """Raise DataDirectoryError unless this is the log of that node."""
+        """Raise DataDirectoryError unless the log belongs to the given cluster and node."""
         with self._connection() as connection:
             schema.check_meta(connection, self._path, cluster=cluster, node=node)
 
     def size_and_state(self) -> tuple[int, StoredState]:
-        """Return the log's size and the node's state at one moment. Raises PromiseLostError if that is damaged."""
+        """Atomically read the log size and node state. Raises PromiseLostError if the state is corrupt."""
         with self._connection() as connection:
             state = intact_state(connection)
         return state.size, state
 
     def commit_size(self) -> int:
-        """Return the stored commit size. Raises PromiseLostError if it is damaged."""
+        """Return the stored commit size. Raises PromiseLostError if the state is corrupt."""
         with self._connection() as connection:
             return intact_state(connection).commit_size
 
     def size(self) -> int:
-        """Return the number of records, also if they are damaged."""
+        """Return the log size, including any corrupt records."""
         with self._connection() as connection:
             state = stored_state(connection)
             return state.size if state.intact else log_end(connection).size
@@ -197,9 +193,9 @@ class LogReader:
         remaining_bytes = max_bytes
         offset = from_offset
         times = range(since_ms, until_ms)
-        with self.snapshot() as connection, _up_to_damage(batches):
+        with self.snapshot() as connection, _stop_at_corruption(batches):
             base_unless_expired(connection, needed_offset=from_offset)  # only to raise OffsetExpired
-            # Find the next match, and read batches in order while they match.
+            # Seek to the next matching batch, then read sequentially for as long as batches match.
             while first := _find_batch(connection, offset, until_offset, times):
                 with closing(records_by_batch(connection, first.first_offset, until=until_offset)) as stored:
                     for head, block in stored:
@@ -215,7 +211,7 @@ class LogReader:
     def verified_batches(self, from_offset: int, *, max_bytes: int, until_offset: int = MAX_INT64) -> list[Batch]:
         batches: list[Batch] = []
         remaining_bytes = max_bytes
-        with _up_to_damage(batches), closing(self._verified(range(from_offset, until_offset))) as verified:
+        with _stop_at_corruption(batches), closing(self._verified(range(from_offset, until_offset))) as verified:
             for head, records in verified:
                 batches.append(with_body(head, records))
                 remaining_bytes -= len(batches[-1].body)
@@ -230,11 +226,11 @@ class LogReader:
         except RootMismatchError:
             raise
         except (CorruptionError, OffsetExpired):
-            return  # a read that needs these records reports that
+            return  # reported by any read that needs these records
 
     def _verified(self, offsets: range) -> Generator[tuple[Batch, Records], None, None]:
-        """Yield the heads and records of the batches with these offsets, if they give their signed roots."""
-        cache = self._leaf_hashes  # before the snapshot, as in with_tree()
+        """Yield the head and records of each batch in ``offsets`` after checking it against its signed root."""
+        cache = self._leaf_hashes  # must precede the snapshot; see with_tree()
         with self.snapshot() as connection:
             base_unless_expired(connection, needed_offset=offsets.start)  # only to raise OffsetExpired
             first = _head_at(connection, offsets.start, offsets.stop)
@@ -249,13 +245,13 @@ class LogReader:
                             append_checked(tree, head, records)
                         yield head, records
             except RootMismatchError as error:
-                # Other records could replace uncommitted ones without a repair.
+                # Remember only committed batches, because uncommitted ones can be replaced without a repair.
                 if error.offsets and error.offsets.stop <= intact_state(connection).commit_size:
                     self._edited.add(error.offsets)
                 raise
 
-    def _refuse_edited(self, block: EncodedBlock) -> None:
-        """Raise RootMismatchError if the block has records of a batch that was found edited."""
+    def _reject_edited(self, block: EncodedBlock) -> None:
+        """Raise RootMismatchError if the block overlaps a batch that is known to have been tampered with."""
         for offsets in self._edited.copy():  # another thread may add one
             if offsets.start < block.end and block.first_offset < offsets.stop:
                 raise edited_batch(offsets)
@@ -270,7 +266,7 @@ class LogReader:
     def blocks(self, ranges: Iterable[range], *, max_bytes: int) -> list[EncodedBlock]:
         blocks: list[EncodedBlock] = []
         remaining_bytes = max_bytes
-        with self.snapshot() as connection, _up_to_damage(blocks):
+        with self.snapshot() as connection, _stop_at_corruption(blocks):
             begin = stored_start_offset(connection)
             size = intact_state(connection).size
             for offsets in ranges:
@@ -278,7 +274,7 @@ class LogReader:
                 with closing(blocks_from(connection, offsets.start, min(offsets.stop, size))) as stored:
                     for block in stored:
                         part = _cut_to(block, offsets)
-                        self._refuse_edited(part)
+                        self._reject_edited(part)
                         blocks.append(part)
                         remaining_bytes -= len(blocks[-1].content)
                         if remaining_bytes <= 0:
@@ -291,16 +287,16 @@ class LogReader:
         return records_from_blocks(self, offsets)
 
     def _waiting_entries(self, connection: sqlite3.Connection) -> WaitingEntries:
-        """Return the part of the index of ids that is not in its buckets. Only the writing subclass keeps it."""
+        """Load the unflushed ID index entries. Only the writable subclass caches them."""
         return WaitingEntries(connection, begin=stored_start_offset(connection), size=intact_state(connection).size)
 
     @contextmanager
     def _looking_up(self, start: Callable[[WaitingEntries], L]) -> Iterator[tuple[sqlite3.Connection, L]]:
-        """Start a look-up in memory, and finish it in a read transaction that stays open for the caller."""
+        """Search the in-memory entries, then the database, leaving the read transaction open for the caller."""
         with self.snapshot() as connection:
             with self._lookup_lock:
                 lookup = start(self._waiting_entries(connection))
-                begin = stored_start_offset(connection)  # the transaction sees the state of the log at its first read
+                begin = stored_start_offset(connection)  # the first read establishes the snapshot
             lookup.fetch(connection, begin=begin)
             yield connection, lookup
 
@@ -309,7 +305,7 @@ class LogReader:
             return confirmed_ids(connection, lookup, ids)
 
     def offsets_with_key(self, key: str, *, limit: int, streams: Streams = ALL_STREAMS) -> list[int]:
-        invariant(limit <= MAX_KEY_OFFSETS, f"the index of ids need not have {limit} records of one key")
+        invariant(limit <= MAX_KEY_OFFSETS, f"limit {limit} exceeds the ID index's per-key limit")
         names = names_for(key, streams)
         with self._looking_up(lambda waiting: lookup_of(waiting, names)) as (_, lookup):
             return sorted({offset for index in range(len(names)) for offset in lookup.key_offsets(index)})[:limit]
@@ -322,7 +318,7 @@ class LogReader:
         return self.with_tree(size, lambda hashes: root_at(hashes, size))
 
     def with_tree(self, size: int, use: Callable[[Hashes], T]) -> T:
-        cache = self._leaf_hashes  # before the snapshot: a repair replaces it, and the new one must get no old hashes
+        cache = self._leaf_hashes  # must precede the snapshot, or stale hashes could enter a post-repair cache
         with self.snapshot() as connection:
             state = intact_state(connection)
             invariant(0 <= size <= state.size, f"no root at size {size}: the log has {state.size} records")
@@ -330,7 +326,7 @@ class LogReader:
             return use(tree_hashes(connection, state, cache))
 
     def close(self) -> None:
-        """Close idle connections; a connection in use is closed at the end of its call."""
+        """Close idle connections immediately, and busy ones as soon as they are released."""
         self._closed = True
         self._close_idle()
 

@@ -1,7 +1,8 @@
-"""Read and write many rows in one step of one statement, for tables that have a number and a column ``data``.
+"""Bulk reads and writes in a single statement step, for tables with an integer key and a ``data`` column.
 
-The sqlite3 module releases the GIL for every row, and may have to wait for it again while the event loop is busy in
-another thread. So the rows travel as two values: a JSON text with their numbers and lengths, and their joined data.
+The sqlite3 module releases the GIL for every row and may have to wait to reacquire it while the event loop is busy in
+another thread. To avoid this, all rows are transferred as two values: a JSON string with their numbers and lengths, and
+their concatenated data.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from typing import NamedTuple
 
 from replicad.errors import CorruptionError
 
-# The casts keep a value whose type is damaged from shifting the data of the other rows.
+# The casts prevent a value with a corrupt type from misaligning the other rows' data.
 _FETCH = """SELECT json_group_array(sought.value), json_group_array(ifnull(length(CAST(data AS BLOB)), 0)),
   CAST(ifnull(group_concat(data, ''), '') AS BLOB)
 FROM json_each(?) AS sought CROSS JOIN {table} ON {table}.rowid = sought.value"""
@@ -21,20 +22,20 @@ FROM json_each(?) AS sought CROSS JOIN {table} ON {table}.rowid = sought.value""
 _STORE = """INSERT INTO {table} SELECT CAST(key AS INTEGER), substr({data}, value >> 32, value & 0xffffffff)
 FROM json_each({places}) WHERE true ON CONFLICT DO UPDATE SET data = excluded.data"""
 
-# The second part does not search by the key, which misses rows in a damaged table. It reads more than one page's rows.
+# Key lookups can miss rows in a corrupt table, so the second SELECT scans the last rows, more than a page's worth.
 _ANY_FROM = """SELECT 1 FROM {table} WHERE rowid >= :number
 UNION ALL SELECT 1 FROM (SELECT rowid AS stored FROM {table} ORDER BY rowid DESC LIMIT 1000) WHERE +stored >= :number"""
 
 
 class PackedRows(NamedTuple):
-    """The two arguments of :func:`store_sql`; both are None for no rows."""
+    """The two parameters for a :func:`store_sql` statement. Both are None if there are no rows."""
 
-    places: str | None  # a JSON object; by the row's number, its start in ``data`` times 2**32 plus its length
+    places: str | None  # JSON object mapping each row number to (start in ``data``) * 2**32 + length
     data: bytes | None
 
 
 def fetch_rows(connection: sqlite3.Connection, table: str, numbers: Iterable[int]) -> dict[int, bytes]:
-    """Return the data of those of these rows that exist."""
+    """Return the requested rows' data, keyed by row number and omitting rows that do not exist."""
     query = _FETCH.format(table=table)
     existing, lengths, data = connection.execute(query, (json.dumps(list(numbers)),)).fetchone()
     rows = {}
@@ -43,22 +44,22 @@ def fetch_rows(connection: sqlite3.Connection, table: str, numbers: Iterable[int
         rows[number] = data[start : start + length]
         start += length
     if start != len(data):
-        raise CorruptionError(f"the rows of the table {table} do not have their stated lengths: the file is damaged")
+        raise CorruptionError(f"inconsistent row lengths in table {table}: the file is corrupt")
     return rows
 
 
 def check_deleted_from(connection: sqlite3.Connection, table: str, number: int) -> None:
-    """Raise CorruptionError if rows from this number on are left. SQLite skips some if their keys are out of order."""
+    """Raise CorruptionError if rows at or above ``number`` remain. DELETE can skip rows with out-of-order keys."""
     if connection.execute(_ANY_FROM.format(table=table), {"number": number}).fetchall():
-        raise CorruptionError(f"the rows of the table {table} from {number} on cannot be deleted: the file is damaged")
+        raise CorruptionError(f"rows {number} and above in table {table} cannot be deleted: the file is corrupt")
 
 
 def pack_rows(rows: Mapping[int, bytes]) -> PackedRows:
-    """Pack rows by their numbers. No row may be empty."""
+    """Pack a mapping from row number to data. The data must not be empty."""
     if not rows:
         return PackedRows(None, None)
     places = []
-    start = 1  # SQL's substr() counts from 1
+    start = 1  # substr() is 1-based
     for number, data in rows.items():
         places.append(f'"{number}":{start << 32 | len(data)}')
         start += len(data)
@@ -66,7 +67,7 @@ def pack_rows(rows: Mapping[int, bytes]) -> PackedRows:
 
 
 def store_sql(table: str, *, places: str, data: str) -> str:
-    """Return the statement that inserts or replaces packed rows. ``places`` and ``data`` are expressions of SQL."""
+    """Return a statement that upserts packed rows. ``places`` and ``data`` are SQL expressions."""
     return _STORE.format(table=table, places=places, data=data)
 
 

@@ -1,10 +1,6 @@
-"""Read what is left of a damaged database, so that a new one can be built from it.
+"""Read the surviving data from a corrupt database in order to rebuild it.
 
-Lost batches can come from other nodes. The node's promise (the highest epoch that it has accepted) cannot, so nothing
-is salvaged without it.
-
-Retention drops old records. The *begin* is the oldest offset that is kept, and the *base* has the hashes that stand for
-the records below it. The *WAL* is SQLite's write-ahead log, a second file with the newest commits.
+Lost batches can be fetched from other nodes, but the node's promise cannot, so salvage fails if it is unreadable.
 """
 
 from __future__ import annotations
@@ -28,7 +24,7 @@ from replicad.storage.sqlite.state import intact_state, stored_base, stored_stam
 
 @dataclass(frozen=True, slots=True)
 class Salvaged:
-    """The readable content of a damaged database."""
+    """The readable content of a corrupt database."""
 
     connection: sqlite3.Connection
     node: str
@@ -36,34 +32,34 @@ class Salvaged:
     promised_to: str
     commit_size: int
     membership: Membership
-    size: int  # of the old log, whose records may all have been acknowledged
+    size: int  # size of the old log, all of which may have been acknowledged
 
     def is_superseded(self, *, size: int, last_epoch: int) -> bool:
-        """Return whether a log of committed records can replace the old one, even if it is shorter.
+        """Return whether a log of committed records can replace the old log even if it is shorter.
 
-        The node has acknowledged nothing in an epoch above its promise. Once a record of such an epoch is committed,
-        all records of earlier epochs that can ever be committed precede it (the Raft paper, section 5.4).
+        The node has not acknowledged anything in an epoch above its promise. Once a record from such an epoch is
+        committed, it is preceded by every earlier-epoch record that can ever be committed (Raft paper, section 5.4).
         """
         return last_epoch > self.promised_epoch and size >= self.commit_size
 
     def base(self) -> Base | None:
-        """Return the base, if there is one and it is intact."""
+        """Return the log base, or None if it is absent or corrupt."""
         with suppress(sqlite3.DatabaseError, CorruptionError):
             return stored_base(self.connection)
         return None
 
     def stamps(self) -> Stamps:
-        """Return the stamps; those of a new disk if they cannot be read."""
+        """Return the rollback counters, or the defaults for a new disk if they are unreadable."""
         with suppress(sqlite3.DatabaseError):
             return stored_stamps(self.connection)
         return NO_STAMPS
 
     def batch_at(self, offset: int) -> Batch | None:
-        """Return the batch that begins at ``offset``, if it is intact."""
+        """Return the batch that starts at ``offset``, if it is intact."""
         return intact_batch(self.connection, offset)
 
     def next_after(self, offset: int) -> int:
-        """Return the offset of the next intact batch; MAX_INT64 if there is none."""
+        """Return the offset of the next intact batch, or MAX_INT64 if there is none."""
         with suppress(sqlite3.DatabaseError, CorruptionError):
             return next_intact(self.connection, offset)
         return MAX_INT64
@@ -71,9 +67,9 @@ class Salvaged:
 
 @contextmanager
 def salvaging(path: Path, *, cluster: str, node: str) -> Iterator[Salvaged]:
-    """Open a damaged database without changing it. This ignores its WAL, so call :func:`apply_wal` first.
+    """Open a corrupt database read-only. The WAL is ignored, so call :func:`apply_wal` first.
 
-    Raises PromiseLostError if the promise cannot be read; DataDirectoryError if it is the log of another node.
+    Raises PromiseLostError if the promise is unreadable, or DataDirectoryError if the log belongs to another node.
     """
     with opening(path), closing(database.connect(path, mode=database.IMMUTABLE)) as connection:
         try:
@@ -81,17 +77,17 @@ def salvaging(path: Path, *, cluster: str, node: str) -> Iterator[Salvaged]:
             database.set_up(connection, cache_kib=database.READER_CACHE_KIB)
             schema.check_meta(connection, path, cluster=cluster, node=node)
             state = intact_state(connection)
-        except PromiseLostError:  # a CorruptionError that has the right text already
+        except PromiseLostError:  # a CorruptionError subclass that needs no wrapping
             raise
         except (sqlite3.DatabaseError, UnicodeDecodeError, CorruptionError) as exc:
-            raise PromiseLostError(f"the stored promise of this node cannot be read ({exc})") from exc
+            raise PromiseLostError(f"this node's stored promise cannot be read ({exc})") from exc
         yield Salvaged(
             connection, node, state.promised_epoch, state.promised_to, state.commit_size, state.membership, state.size
         )
 
 
 def apply_wal(path: Path) -> None:
-    """Move the write-ahead log into the database. SQLite does not parse the pages, so damage does not prevent it."""
+    """Checkpoint the WAL into the database. This works despite corruption because SQLite does not parse the pages."""
     wal = database.wal_path(path)
     if not database.wal_bytes(path):
         return
@@ -100,4 +96,4 @@ def apply_wal(path: Path) -> None:
         database.allow_missing_pages(connection)
         busy, frames, copied = connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()
     if busy or frames != copied or database.wal_bytes(path):
-        raise CorruptionError(f"{wal}, which has the newest records, cannot be applied to {path.name}")
+        raise CorruptionError(f"{wal}, which contains the newest records, cannot be applied to {path.name}")

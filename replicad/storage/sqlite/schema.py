@@ -1,9 +1,6 @@
-"""The tables of the database, and the checks that a file has these tables and belongs to this node.
+"""The database schema, and checks that a file matches it and belongs to this node.
 
-:mod:`replicad.storage.sqlite` describes what the tables contain and how they are written.
-
-A *tile* has up to 256 neighboring hashes of the log's Merkle tree. Retention drops old records. The *begin* is the
-oldest offset that is kept, and the *base* has the hashes that stand for the records below it.
+See :mod:`replicad.storage.sqlite` for a description of the tables and the write path.
 """
 
 from __future__ import annotations
@@ -17,16 +14,16 @@ from typing import Any
 from replicad.errors import CorruptionError, DataDirectoryError
 from replicad.storage.errors import opening
 
-META_KEYS = frozenset({"schema_version", "cluster", "node"})  # the rows of meta in every database
-CHECKPOINT_KEY = "checkpoint"  # one more row, only in a backup: the signed note that proves it
-BASE_KEY = "base"  # the row with the base
-NO_BASE = "none"  # its value in a log that begins at offset 0, so that a lost row does not look like such a log
-ID_SECRET_KEY = "id_secret"  # noqa: S105 - the row with the random text with which ids are hashed
-STAMPS_KEY = "stamps"  # the row by which a node notices a rollback; it is missing until the node has heard another
+META_KEYS = frozenset({"schema_version", "cluster", "node"})  # present in every database
+CHECKPOINT_KEY = "checkpoint"  # backups only: the embedded signed checkpoint
+BASE_KEY = "base"  # the log base
+NO_BASE = "none"  # explicit value for a log that starts at offset 0, so that a lost row is detectable
+ID_SECRET_KEY = "id_secret"  # noqa: S105 - the random secret used to hash IDs
+STAMPS_KEY = "stamps"  # rollback counters; absent until the node first hears from a peer
 SCHEMA_VERSION = 5
 
 
-# STRICT makes SQLite refuse values of a wrong type when they are written.
+# STRICT makes SQLite reject writes of the wrong type.
 SCHEMA = (
     """CREATE TABLE meta (
   key TEXT PRIMARY KEY,
@@ -75,17 +72,17 @@ AND NOT EXISTS (SELECT 1 FROM sqlite_schema WHERE name = 'blocks')"""
 
 
 def check_types(row: tuple[Any, ...], types: tuple[type, ...], table: str) -> tuple[Any, ...]:
-    """Check the types of a row's values, which SQLite checks only on writing. Raises CorruptionError."""
+    """Validate a row's value types, which SQLite enforces only on write. Raises CorruptionError."""
     if tuple(map(type, row)) != types:
         names = ", ".join(type(value).__name__ for value in row)
-        raise CorruptionError(f"the table {table} has a row of ({names}): the file is damaged")
+        raise CorruptionError(f"table {table} contains a row with unexpected types ({names}): the file is corrupt")
     return row
 
 
 def read_meta(connection: sqlite3.Connection, path: Path, *, cluster: str | None = None) -> dict[str, str]:
-    """Return the rows of ``meta`` but base, secret and stamps, after a check of the schema version and a given cluster.
+    """Read the ``meta`` table, validating the schema version and, if specified, the cluster name.
 
-    Raises DataDirectoryError, CorruptionError.
+    The log base, ID secret and rollback counters are omitted. Raises DataDirectoryError or CorruptionError.
     """
     with opening(path):
         try:
@@ -93,22 +90,22 @@ def read_meta(connection: sqlite3.Connection, path: Path, *, cluster: str | None
                 "SELECT key, value FROM meta WHERE key NOT IN (?, ?, ?)", (BASE_KEY, ID_SECRET_KEY, STAMPS_KEY)
             )
             meta = dict(rows.fetchall())
-        except sqlite3.OperationalError as exc:  # SQLITE_ERROR: no such table; others: damage, or the disk failed
+        except sqlite3.OperationalError as exc:  # SQLITE_ERROR: no such table; otherwise corruption or disk failure
             if getattr(exc, "sqlite_errorcode", None) != sqlite3.SQLITE_ERROR:
                 raise
-            raise DataDirectoryError(f"{path} is not a log of replicad: {exc}; correct data_dir") from exc
+            raise DataDirectoryError(f"{path} is not a replicad log: {exc}; correct data_dir") from exc
     if not all(isinstance(text, str) for row in meta.items() for text in row):
-        raise CorruptionError(f"{path}: the table meta has values that are not text: the file is damaged")
+        raise CorruptionError(f"{path}: table meta contains values that are not text: the file is corrupt")
     version = meta.get("schema_version")
     if version != str(SCHEMA_VERSION):
         reject_old_format(connection, path)
         raise DataDirectoryError(
-            f"{path} has schema version {version}, but this release supports only {SCHEMA_VERSION}: "
+            f"{path} has schema version {version}, but this release supports only {SCHEMA_VERSION}; "
             "run the release that wrote it; older data must be upgraded one release at a time"
         )
     if cluster is not None and meta.get("cluster") != cluster:
         raise DataDirectoryError(
-            f"{path} belongs to cluster {meta.get('cluster')!r}, not {cluster!r}: use another file, or correct the name"
+            f"{path} belongs to cluster {meta.get('cluster')!r}, not {cluster!r}; use another file or correct the name"
         )
     return meta
 
@@ -125,13 +122,13 @@ def reject_old_format(connection: sqlite3.Connection, path: Path) -> None:
 
 
 def check_meta(connection: sqlite3.Connection, path: Path, *, cluster: str, node: str) -> None:
-    """Raise DataDirectoryError, with the remedy, if the database is of another cluster or node."""
+    """Raise DataDirectoryError with a suggested fix if the database belongs to another cluster or node."""
     meta = read_meta(connection, path)
     for key, configured in (("cluster", cluster), ("node", node)):
         if meta.get(key) != configured:
             raise DataDirectoryError(
-                f"{path} belongs to {key} {meta.get(key)!r}, but the config has {configured!r}: "
-                f"give this node its own data_dir, or correct {key} in the config"
+                f"{path} belongs to {key} {meta.get(key)!r}, but the config specifies {configured!r}; "
+                f"use a separate data_dir for this node, or correct {key} in the config"
             )
 
 
@@ -142,7 +139,7 @@ def check_schema(connection: sqlite3.Connection) -> None:
     actual = {_without_spaces(str(sql)) for (sql,) in rows}
     if actual != expected:
         differing = sorted(sql.split("(")[0].strip() for sql in actual ^ expected)
-        raise CorruptionError(f"the schema is not that of version {SCHEMA_VERSION}: {', '.join(differing)}")
+        raise CorruptionError(f"the schema does not match version {SCHEMA_VERSION}: {', '.join(differing)}")
 
 
 def _without_spaces(sql: str) -> str:

@@ -1,10 +1,9 @@
-"""Check the log for damage by the disk, step by step, while it is in use.
+"""Incrementally check a live log for disk corruption.
 
-A scrub checks the checksums of each batch, that its records give its root, and its entries in the indexes and tiles. It
-changes nothing. It does not check signatures, which detect forged records: :mod:`replicad.storage.verify` does that.
+The scrub verifies each batch's checksums, Merkle root, index entries and tiles without modifying anything. It does not
+verify signatures; use :mod:`replicad.storage.verify` to detect forged records.
 
-A *tile* has up to 256 neighboring hashes of the log's Merkle tree. The *begin* is the oldest offset that retention has
-kept. A ``tree`` covers the records that are checked so far, so its size is the next offset to check.
+Progress is tracked by a ``tree`` of the records checked so far, whose size is the next offset to check.
 """
 
 from __future__ import annotations
@@ -38,9 +37,9 @@ from replicad.storage.store import Corruption, Gap, ScrubStep
 def check_batches(
     connection: sqlite3.Connection, tree: Tree, *, until: int, max_bytes: int
 ) -> tuple[ScrubStep, list[Append]]:
-    """Check the batches that follow ``tree``. Stop at offset ``until``, after ``max_bytes``, or at the first damage.
+    """Check the batches after ``tree``, stopping at offset ``until``, after ``max_bytes``, or on corruption.
 
-    Also returns the batches that have passed. The caller must check that the buckets have their ids.
+    Also returns the batches that passed, which the caller must still check against the ID index buckets.
     """
     begin = start_offset_of(base_unless_expired(connection, needed_offset=tree.size))
     checked_bytes = 0
@@ -55,34 +54,34 @@ def check_batches(
                 checked_bytes += len(append.batch.body)
                 fault = find_entry_corruption(connection, append, begin=begin, ids_from=ids_from)
                 if fault:
-                    # The batch is intact, so the repair needs no other node. A damaged hash in a tile may be that of a
-                    # dropped record, so report a kept offset.
+                    # The batch is intact, so it can be repaired locally. A corrupt tile hash may belong to a deleted
+                    # record, so clamp the reported offset to the start offset.
                     fault = Corruption(max(fault.offset, begin), fault.reason, append)
                     break
                 passed.append(append)
                 tree = after
                 if checked_bytes >= max_bytes:
                     break
-    except sqlite3.OperationalError:  # no damage of the file, but e.g. an I/O error
+    except sqlite3.OperationalError:  # e.g., an I/O error rather than corruption
         raise
     except (sqlite3.DatabaseError, CorruptionError) as exc:
         fault = Corruption(tree.size, str(exc))
     if not fault and not passed and tree.size < until:
-        fault = Corruption(tree.size, f"the batch with offset {tree.size} is missing")
+        fault = Corruption(tree.size, f"the batch containing offset {tree.size} is missing")
     return ScrubStep(tree, checked_bytes, fault), passed
 
 
 def _checked(tree: Tree, head: Batch, block: Block) -> tuple[Append, Tree]:
-    """Return the batch, and a new tree that includes it. Raises CorruptionError."""
+    """Verify a batch against ``tree`` and return it with the extended tree. Raises CorruptionError."""
     if head.first_offset != tree.size:
-        raise CorruptionError(f"no batch begins at offset {tree.size}")
+        raise CorruptionError(f"no batch starts at offset {tree.size}")
     if any(arrival.epoch != head.epoch or arrival.time_ms != head.time_ms for arrival in set(block.arrivals)):
-        raise CorruptionError("the batch has another epoch or time than its records")
+        raise CorruptionError("the batch's epoch or timestamp does not match its records")
     records = block.records()
     after = tree.copy()
     tiles = after.append(leaf_hashes(records.leaves))
     if after.root() != head.root:
-        raise CorruptionError("the batch does not have the root that was signed")
+        raise CorruptionError("the batch does not match its signed root")
     ids = [record_id.decode("ascii", "replace") for record_id in block.ids]
     return Append(with_body(head, records), ids, tiles, records), after
 
@@ -90,12 +89,12 @@ def _checked(tree: Tree, head: Batch, block: Block) -> tuple[Append, Tree]:
 def check_ids(
     connection: sqlite3.Connection, check: IndexCheck, appends: Sequence[Append], *, tree: Tree, step: ScrubStep
 ) -> ScrubStep:
-    """Complete the result of :func:`check_batches`, which began at ``tree``, with a look-up of the batches' ids."""
+    """Add the ID index check to the result of a :func:`check_batches` call that started at ``tree``."""
     fault = min(check.missing(), key=lambda fault: fault.offset, default=None)
     if fault is None:
         duplicates = check.duplicates(connection, unique_from=reserved.complete_from(connection))
         return replace(step, duplicates=tuple(duplicates))
-    # The step ends before the batch with the fault, so that the scrub checks it again after the repair.
+    # Stop before the faulty batch so that the scrub rechecks it after the repair.
     before = [append for append in appends if append.batch.end <= fault.offset]
     tree = tree.copy()
     for append in before:
@@ -104,13 +103,13 @@ def check_ids(
 
 
 def gap_at(connection: sqlite3.Connection, offset: int, *, size: int) -> Gap:
-    """Return the damaged range around the batch with ``offset``, which counts as damaged, in a log of ``size``.
+    """Return the corrupt range around the batch containing ``offset``, which is assumed to be corrupt.
 
-    node/repairer.py fetches that range from another node, and writes it with the store's ``replace``. In the result,
-    ``last_epoch`` is 0 if no intact batch precedes the range, and ``after`` is None if none follows it.
+    ``size`` is the log size. In the result, ``last_epoch`` is 0 if no intact batch precedes the range, and ``after`` is
+    None if none follows it. node/repairer.py fetches the range from a peer and passes it to the store's ``replace``.
     """
     begin = stored_start_offset(connection)
-    if offset < begin:  # dropped meanwhile: nothing is left to repair
+    if offset < begin:  # since deleted by retention, so there is nothing to repair
         return Gap(start=begin, end=begin, last_epoch=0, after=None)
     before = _batch_before_gap(connection, offset, begin=begin)
     start = before.end if before else begin
@@ -121,20 +120,21 @@ def gap_at(connection: sqlite3.Connection, offset: int, *, size: int) -> Gap:
 
 
 def _batch_before_gap(connection: sqlite3.Connection, offset: int, *, begin: int) -> Batch | None:
-    """Return the last intact batch below ``offset`` at whose end the tree can be read; None if there is none.
+    """Return the last intact batch before ``offset`` for which the tree can be rebuilt, or None.
 
-    A repair needs that tree, and it is computed from up to 255 records. If they are damaged too, the gap includes them.
+    Repair requires that tree, which is computed from up to 255 records. If those are also corrupt, the gap is widened
+    to include them.
     """
     for batch in intact_before(connection, offset + 1):
-        if batch.first_offset < begin:  # dropped, but not swept yet
+        if batch.first_offset < begin:  # deleted but not yet swept
             return None
         if batch.end > offset:
             continue
         try:
             read_tree(connection, batch.end)
         except CorruptionError as exc:
-            if exc.offset is not None:  # otherwise a tile is damaged, and a wider gap would not help
-                offset = exc.offset  # skip the batches down to that damage
+            if exc.offset is not None:  # otherwise a tile is corrupt, and widening the gap would not help
+                offset = exc.offset  # skip back past the corrupt record
                 continue
         return batch
     return None

@@ -1,13 +1,6 @@
-"""The node's own state: the one row of the table ``state``, and the stamps and the base in the table ``meta``.
+"""Node-local state: the single row in the ``state`` table, plus the rollback counters and log base in ``meta``.
 
-No signature covers them, and other nodes have no copy of the state. So each has a checksum.
-
-The *promise* is the highest epoch that the node has accepted, with the master of that epoch. The *base* stands for the
-records that retention has dropped (:mod:`replicad.log.base`).
-
-The *commit size* is the number of records that a majority is known to have. The *begin* is the oldest offset that
-retention has kept. A *retain record* is the record in the log that allows nodes to drop the records below an offset.
-The *edge* of a Merkle tree is its rightmost hashes, which are enough to append to it.
+These values are not signed, and the state row is not replicated, so each is protected by a checksum.
 """
 
 from __future__ import annotations
@@ -26,19 +19,19 @@ from replicad.log.limits import MAX_INT64
 from replicad.log.state import NEW_MEMBER, NO_STAMPS, Membership, Stamps
 from replicad.storage.sqlite.schema import BASE_KEY, NO_BASE, STAMPS_KEY, check_types
 
-_COLUMN_TYPES = (int, str, int, int, int, int, int, str)  # of the columns between `one` and `checksum`
+_COLUMN_TYPES = (int, str, int, int, int, int, int, str)  # the columns between `one` and `checksum`
 
 
 class StoredState(NamedTuple):
-    """The row of the table ``state``. :class:`replicad.log.state.StoreState` describes the fields."""
+    """The row in the ``state`` table. See :class:`replicad.log.state.StoreState` for field descriptions."""
 
     promised_epoch: int
     promised_to: str
     commit_size: int
     membership: Membership
-    size: int  # stored here too, so that the loss of the last batches does not look like a shorter log
+    size: int  # stored redundantly so that losing the last batches is detectable
     greatest_id: str
-    intact: bool = True  # False if it was read with a wrong checksum
+    intact: bool = True  # False on checksum mismatch
 
 
 #: The state in a new data directory.
@@ -46,7 +39,7 @@ NEW_STATE = StoredState(promised_epoch=0, promised_to="", commit_size=0, members
 
 
 def _columns(state: StoredState) -> tuple[int | str, ...]:
-    """Return the columns that the checksum covers, in the order of the table."""
+    """Return the checksummed columns in table order."""
     membership = state.membership
     return (
         state.promised_epoch,
@@ -65,27 +58,27 @@ def _checksum(columns: tuple[int | str, ...]) -> int:
 
 
 def state_checksum(state: StoredState) -> int:
-    """Return the checksum of the state's row: a CRC-32 of its columns as lines of text."""
+    """Return the state row's checksum, a CRC-32 of its columns joined with newlines."""
     return _checksum(_columns(state))
 
 
 def write_state(connection: sqlite3.Connection, state: StoredState) -> None:
-    """Replace the state, with a valid checksum."""
+    """Replace the state row and update its checksum."""
     values = (*_columns(state), state_checksum(state))
     connection.execute("INSERT OR REPLACE INTO state VALUES (1, ?, ?, ?, ?, ?, ?, ?, ?, ?)", values)
 
 
 def stored_state(connection: sqlite3.Connection) -> StoredState:
-    """Read the state, even if its checksum is wrong. Raises CorruptionError if there is none, or its types are wrong."""
+    """Read the state, tolerating a checksum mismatch. Raises CorruptionError if the row is missing or malformed."""
     try:
         rows = connection.execute("SELECT * FROM state").fetchall()
     except sqlite3.OperationalError as exc:
         if getattr(exc, "sqlite_errorcode", None) is not None:
             raise
-        # An error without a code is from Python's module: a text is not UTF-8.
-        raise CorruptionError("the table state has a text that is not UTF-8: the file is damaged") from exc
+        # An error without a code comes from the sqlite3 module and indicates invalid UTF-8.
+        raise CorruptionError("table state contains text that is not UTF-8: the file is corrupt") from exc
     if len(rows) != 1:
-        raise CorruptionError(f"the table state has {len(rows)} rows, expected one: the file is damaged")
+        raise CorruptionError(f"table state has {len(rows)} rows, expected one: the file is corrupt")
     [row] = rows
     columns = check_types(row[1:-1], _COLUMN_TYPES, "state")
     checksum = row[-1]
@@ -95,25 +88,25 @@ def stored_state(connection: sqlite3.Connection) -> StoredState:
 
 
 def intact_state(connection: sqlite3.Connection) -> StoredState:
-    """Read the state. Raises PromiseLostError if it is damaged."""
+    """Read the state. Raises PromiseLostError if it is corrupt."""
     try:
         state = stored_state(connection)
     except CorruptionError as exc:
         raise PromiseLostError(str(exc)) from exc
     if not state.intact:
-        raise PromiseLostError("the stored promise of this node is damaged: its checksum is wrong")
+        raise PromiseLostError("this node's stored promise is corrupt: checksum mismatch")
     return state
 
 
 def write_stamps(connection: sqlite3.Connection, stamps: Stamps) -> None:
-    """Store the stamps as one line: a CRC-32, then JSON."""
+    """Store the rollback counters as a CRC-32 followed by JSON, on one line."""
     text = json.dumps(asdict(stamps), separators=(",", ":"))
     line = f"{zlib.crc32(text.encode()):08x} {text}"
     connection.execute("INSERT OR REPLACE INTO meta VALUES (?, ?)", (STAMPS_KEY, line))
 
 
 def stored_stamps(connection: sqlite3.Connection) -> Stamps:
-    """Read the stamps. Damaged ones count as missing: the node writes new ones within seconds."""
+    """Read the rollback counters. Corrupt ones are treated as missing, since they are rewritten within seconds."""
     row = connection.execute("SELECT CAST(value AS BLOB) FROM meta WHERE key = ?", (STAMPS_KEY,)).fetchone()
     if row is None:
         return NO_STAMPS
@@ -128,7 +121,7 @@ def stored_stamps(connection: sqlite3.Connection) -> Stamps:
 
 
 def _are_valid(stamps: Stamps) -> bool:
-    """Return whether stamps from JSON have the right types, and fit into a ping and a status."""
+    """Return whether decoded rollback counters have the right types and can be sent in ping and status messages."""
     if (type(stamps.heard), type(stamps.excused), type(stamps.rollback)) != (dict, dict, str):
         return False
     numbers = [stamps.own, stamps.log_id, *stamps.heard.values(), *stamps.excused.values()]
@@ -136,46 +129,46 @@ def _are_valid(stamps: Stamps) -> bool:
 
 
 def write_base(connection: sqlite3.Connection, base: Base) -> None:
-    """Store the base as one line: a CRC-32, then the retain record's payload and each level of the edge in base64."""
+    """Store the log base on one line: a CRC-32, then the retention record payload and edge tiles in base64."""
     text = b" ".join(base64.b64encode(part) for part in (base.retain.encode(), *base.edge))
     connection.execute(
         "INSERT OR REPLACE INTO meta VALUES (?, ?)", (BASE_KEY, f"{zlib.crc32(text):08x} {text.decode()}")
     )
 
 
-@lru_cache(2)  # every read of the log needs the base, which seldom changes
+@lru_cache(2)  # every read needs the log base, which rarely changes
 def parse_base(stored: bytes) -> Base:
-    """Parse what :func:`write_base` has stored. Raises CorruptionError."""
+    """Parse the format written by :func:`write_base`. Raises CorruptionError."""
     checksum, _, text = stored.partition(b" ")
     try:
         if checksum != b"%08x" % zlib.crc32(text):
-            raise ValueError("its checksum is wrong")
+            raise ValueError("checksum mismatch")
         retain, *edge = map(base64.b64decode, text.split(b" "))
         base = Base(parse_retention_record(retain), tuple(edge))
-        base.tree()  # checks the lengths of the edge
+        base.tree()  # validates the edge
     except ValueError as exc:
-        raise CorruptionError(f"the base, which says where the log begins, is damaged: {exc}") from exc
+        raise CorruptionError(f"the log base, which stores the start offset, is corrupt: {exc}") from exc
     return base
 
 
 def stored_base(connection: sqlite3.Connection) -> Base | None:
-    """Read the base, if there is one. Raises CorruptionError."""
-    # As a blob, because a damaged text may not be UTF-8.
+    """Read the log base, if any. Raises CorruptionError."""
+    # Read as a blob because corrupt text may not be valid UTF-8.
     row = connection.execute("SELECT CAST(value AS BLOB) FROM meta WHERE key = ?", (BASE_KEY,)).fetchone()
     if row is None:
-        raise CorruptionError("the base, which says where the log begins, is missing")
+        raise CorruptionError("the log base, which stores the start offset, is missing")
     if row[0] == NO_BASE.encode():
         return None
     return parse_base(row[0] or b"")
 
 
 def stored_start_offset(connection: sqlite3.Connection) -> int:
-    """Return the oldest offset that is kept. Raises CorruptionError."""
+    """Read the start offset. Raises CorruptionError."""
     return start_offset_of(stored_base(connection))
 
 
 def base_unless_expired(connection: sqlite3.Connection, *, needed_offset: int) -> Base | None:
-    """Like :func:`stored_base`, but raise OffsetExpired if the record at ``needed_offset`` was dropped."""
+    """Like :func:`stored_base`, but raise OffsetExpired if ``needed_offset`` is below the start offset."""
     base = stored_base(connection)
     check_kept(needed_offset, start_offset_of(base))
     return base

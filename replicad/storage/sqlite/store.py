@@ -1,19 +1,12 @@
-"""The store of a node: the calls that change its log. The docstring of this package describes the tables.
+"""The write side of the SQLite store.
 
-:mod:`replicad.storage.store` has the contract, and documents the public methods. Each writing call takes the same
-steps:
+:mod:`replicad.storage.store` defines the contract and documents the public methods, and the package docstring describes
+the tables. Every write follows the same steps:
 
-1. It checks its arguments against the sizes and the state, of which the store has copies in memory.
-2. It writes one transaction.
-3. It updates the copies. So they always match the disk, also if the transaction fails.
-4. It lets the writer copy SQLite's write-ahead log (WAL) into the database, if that is due.
-
-Retention drops old records. The *begin* is the oldest offset that is kept, and the *base* has the hashes that stand for
-the records below it. A *retain record* is the record in the log that allows nodes to drop the records below an offset.
-A node's *promise* is the highest epoch (a master's term) that it has accepted, with the master of that epoch. The
-*commit size* is the number of records that a majority is known to have. A *tile* has up to 256 neighboring hashes of
-the log's Merkle tree. A *sweep* deletes dropped rows, a *scrub* looks for damage, and a *gap* is a damaged range. A
-*checkpoint* here is SQLite's: step 4.
+1. Validate the arguments against the sizes and state cached in memory.
+2. Write a single transaction.
+3. Update the cached values. Doing this after the commit keeps them consistent with the disk if the transaction fails.
+4. Run a WAL checkpoint if one is due.
 """
 
 from __future__ import annotations
@@ -78,27 +71,27 @@ from replicad.storage.store import (
 
 
 class SqliteStore(LogReader):
-    """A node's log in ``data_dir``. The directory is locked until :meth:`close`.
+    """A node's log in ``data_dir``. The directory stays locked until :meth:`close` is called.
 
-    After a DiskFailedError, every later writing call raises one too.
+    After a DiskFailedError, all subsequent writes also raise DiskFailedError.
 
     Attributes:
-        written_ms: When the log was last written before it was opened, in ms since 1970; 0 for a new one.
+        written_ms: The Unix time of the last write before the log was opened, or 0 for a new log.
     """
 
     def __init__(self, data_dir: Path, *, cluster: str, node: str, reserve_bytes: int = 0) -> None:
-        """Open the log, and create it if it is missing.
+        """Open the log, creating it if necessary.
 
         Args:
             data_dir: The node's data directory.
-            cluster: The name of the cluster to which the log must belong.
-            node: The name of the node to which it must belong.
-            reserve_bytes: With less free disk space than this, appends fail. Other changes are still stored.
+            cluster: The expected cluster name.
+            node: The expected node name.
+            reserve_bytes: The free disk space below which appends fail. Other writes are still allowed.
 
         Raises:
-            DataDirectoryError: The directory is in use or writable by others, or the log is of another cluster, node or
-                schema.
-            StorageError: The log is damaged, or the disk is full or has failed.
+            DataDirectoryError: The directory is in use or writable by other users, or the log's cluster, node or
+                schema version does not match.
+            StorageError: The log is corrupt, or the disk is full or has failed.
         """
         super().__init__(database.database_path(data_dir))
         self.written_ms = database.written_ms(self._path)
@@ -119,22 +112,22 @@ class SqliteStore(LogReader):
             raise
 
     def _set_up(self) -> None:
-        """Read and check the sizes and the state, and prepare the connections."""
+        """Load and validate the stored state, and prepare the connections."""
         connection = self._writer.connection
-        schema.check_schema(connection)  # otherwise a damaged schema would look like a bug
+        schema.check_schema(connection)  # otherwise a corrupt schema would look like a bug
         self._state = intact_state(connection)
         commit_size = self._state.commit_size
         if not 0 <= commit_size <= self._size:
             raise CorruptionError(f"{self._path} has {self._size} records, but the commit size is {commit_size}")
         self._begin = stored_start_offset(connection)
-        if self._begin and self._begin >= commit_size:  # the first kept batch is always committed
-            raise CorruptionError(f"{self._path} begins at {self._begin}, but the commit size is {commit_size}")
-        self._loose: Loose | None = None  # None if the next append must read them from the disk
+        if self._begin and self._begin >= commit_size:  # the first retained batch is always committed
+            raise CorruptionError(f"{self._path} starts at offset {self._begin}, but the commit size is {commit_size}")
+        self._loose: Loose | None = None  # None forces the next append to reload from disk
         self._open_spans: OpenSpans | None = None  # likewise
-        self._open_tile_bytes = 0  # an estimate, which decides only whether the next tile of leaves is stored
-        # The part of the index of ids that is in memory; None while records that it needs are damaged.
+        self._open_tile_bytes = 0  # an estimate, used only to decide whether to store the next leaf tile
+        # The in-memory part of the ID index, or None while corrupt records prevent loading it.
         self._waiting: WaitingEntries | None = None
-        with suppress(CorruptionError):  # load() raises it again, and its caller can repair the records
+        with suppress(CorruptionError):  # load() will raise the same error, and its caller can repair the records
             self._writable_entries(connection)
         self._writer.grow_wal()
         self._count_free_pages()
@@ -142,8 +135,8 @@ class SqliteStore(LogReader):
         self.prepare(READ_THREADS)
 
     def _writable_entries(self, connection: sqlite3.Connection) -> WaitingEntries:
-        """Return the waiting entries of the index of ids, after restoring them if necessary. Raises CorruptionError."""
-        if self._waiting is None or self._waiting.has_uncommitted:  # the latter after an append that has failed
+        """Return the ID index's waiting entries, reloading them if necessary. Raises CorruptionError."""
+        if self._waiting is None or self._waiting.has_uncommitted:  # not loaded yet, or the last append failed
             self._waiting = WaitingEntries(connection, begin=self._begin, size=self._size)
         return self._waiting
 
@@ -167,18 +160,18 @@ class SqliteStore(LogReader):
         return self._reserve.reusable_bytes
 
     def set_reserve(self, reserve_bytes: int) -> None:
-        """Change the constructor's ``reserve_bytes``."""
+        """Update the ``reserve_bytes`` setting."""
         self._reserve.size_bytes = reserve_bytes
 
     def _count_free_pages(self) -> None:
-        """Tell the reserve how much space within the file is free. That grows when records are dropped."""
+        """Update the reserve with the free space inside the file, which grows as retention deletes records."""
         with translated(f"read {self._path}"):
             self._reserve.reusable_bytes = database.reusable_bytes(self._writer.connection)
 
     def load(self) -> StoreState:
-        """Return the core's start state. This reads only the last records, and one tile on each level of the tree.
+        """Return the core's startup state, reading only the latest records and one tile per level.
 
-        Raises CorruptionError if the root of the tree is not the last batch's.
+        Raises CorruptionError if the computed root does not match the last batch.
         """
         with translated(f"read {self._path}"):
             connection = self._writer.connection
@@ -208,7 +201,7 @@ class SqliteStore(LogReader):
             return
         check_appends(appends, size=self._size, commit_size=commit_size)
         state = self._state_after(appends, commit_size)
-        # The usual case is one statement, which needs no BEGIN and COMMIT.
+        # Most appends are a single statement and need no explicit transaction.
         writing = self._writer.writing if len(appends) <= MAX_BATCHES else self._writer.transaction
         with writing("append") as connection:
             self._reserve.check(sum(len(append.batch.body) for append in appends))
@@ -237,7 +230,7 @@ class SqliteStore(LogReader):
         )
 
     def check_disk_space(self) -> None:
-        with translated(f"check the free space for {self._path}"):
+        with translated(f"check free space for {self._path}"):
             self._reserve.measure()
 
     def set_promise(self, epoch: int, master: str, membership: Membership | None = None) -> None:
@@ -245,7 +238,7 @@ class SqliteStore(LogReader):
         membership = membership or self._state.membership
         if (epoch, membership) != (self._state.promised_epoch, self._state.membership):
             state = self._state._replace(promised_epoch=epoch, promised_to=master, membership=membership)
-            self._write_state("promise", state)
+            self._write_state("store the promise", state)
 
     def stamps(self) -> Stamps:
         with self.snapshot() as connection:
@@ -253,7 +246,7 @@ class SqliteStore(LogReader):
 
     def set_stamps(self, stamps: Stamps, *, makes_partial: bool = False) -> None:
         state = self._state
-        with self._writer.transaction("stamps") as connection:
+        with self._writer.transaction("store the rollback counters") as connection:
             write_stamps(connection, stamps)
             if makes_partial:
                 state = state._replace(membership=Membership(state.membership.log_id, partial=True))
@@ -264,7 +257,7 @@ class SqliteStore(LogReader):
     def set_commit_size(self, commit_size: int) -> None:
         invariant(commit_size <= self._size, f"commit size {commit_size} exceeds the log's size {self._size}")
         if commit_size > self._state.commit_size:
-            self._write_state("commit size", self._state._replace(commit_size=commit_size))
+            self._write_state("store the commit size", self._state._replace(commit_size=commit_size))
 
     def _write_state(self, what: str, state: StoredState) -> None:
         with self._writer.writing(what) as connection:
@@ -273,22 +266,22 @@ class SqliteStore(LogReader):
         self._writer.checkpoint_if_due()
 
     def drop(self, base: Base) -> None:
-        """Hide the records below the base's begin, for retention. :meth:`sweep` deletes their rows later."""
+        """Hide the records below the new start offset. :meth:`sweep` removes their rows later."""
         check_drop(base, commit_size=self._state.commit_size)
         if base.begin > self._begin:
-            with self._writer.writing("drop") as connection:
+            with self._writer.writing("advance the start offset") as connection:
                 write_base(connection, base)
             self._begin = base.begin
 
     def install(self, base: Base, first: Append) -> None:
-        """Replace the whole log by the master's base and first kept batch, on a node that is too far behind."""
+        """Replace the log of a node that has fallen too far behind with the master's log base and first batch."""
         end = check_install(base, first, size=self._size)
         state = self._state_after([first], commit_size=end)
         appends = [replace(first, tiles=[*base.tiles(), *first.tiles])]
         new = block_of(first)
         blocks = plan_append(Loose(), new)
-        with self._writer.transaction("store the base") as connection:
-            write_base(connection, base)  # all former rows are below its begin, so they now count as dropped
+        with self._writer.transaction("store the log base") as connection:
+            write_base(connection, base)  # hides all existing rows, which are below the new start offset
             waiting = WaitingEntries(connection, begin=base.begin, size=base.begin)
             index = waiting.add(connection, new, begin=base.begin, commit_size=end)
             times = plan_times(stored_open_spans(connection, begin=base.begin, size=base.begin), [first.batch])
@@ -313,25 +306,25 @@ class SqliteStore(LogReader):
     @contextmanager
     def _sweeping(self) -> Iterator[sqlite3.Connection]:
         """Open a transaction for one step of a sweep."""
-        self._loose = None  # dropped records among them must not be written again
-        with self._writer.transaction("delete dropped records") as connection:
+        self._loose = None  # the cache may hold deleted records, which must not be rewritten
+        with self._writer.transaction("delete expired records") as connection:
             yield connection
         self._writer.checkpoint_if_due()
         self._count_free_pages()
 
     def truncate(self, size: int) -> Tree:
-        """Delete the uncommitted records from offset ``size`` on, which the caller has copied to quarantine."""
+        """Delete the uncommitted records from offset ``size`` onward. The caller must have quarantined them."""
         check_truncate(size, log_size=self._size, commit_size=self._state.commit_size)
         state = self._state._replace(size=size)
         with self._lookup_lock:
             with self._writer.transaction("truncate") as connection:
                 reserved_ids = self._delete_from(connection, size)
                 write_state(connection, state)
-                # Both are read before the commit, so that damage rolls everything back. The entries of kept
-                # records that the undone turns had written now wait again.
+                # Read both before committing, so that corruption rolls back the truncation. Undoing the flushes returns
+                # the surviving records' entries to the waiting set.
                 tree = read_tree(connection, size)
                 waiting = WaitingEntries(connection, begin=self._begin, size=size)
-                self._index_reusable_ids(connection, waiting, reserved_ids)  # an older record may have one of them
+                self._index_reusable_ids(connection, waiting, reserved_ids)  # an older record may share one of the IDs
             self._waiting = waiting
         self._loose = None
         self._open_spans = None
@@ -340,12 +333,12 @@ class SqliteStore(LogReader):
         return tree
 
     def _delete_from(self, connection: sqlite3.Connection, size: int) -> list[str]:
-        """Delete the rows of all records from offset ``size`` on. Return their reserved ids."""
+        """Delete all rows for records from offset ``size`` onward and return their reserved IDs."""
         row = connection.execute("SELECT 1 FROM batches WHERE first_offset = ?", (size,)).fetchone()
         if row is None and size < self._size:
             is_inside = any(head.first_offset < size for head in heads_from(connection, size, until=size + 1))
-            invariant(not is_inside, f"truncate to {size}: no batch begins there")
-            raise CorruptionError(f"the batch with offset {size} is missing", offset=size)
+            invariant(not is_inside, f"cannot truncate to {size}: no batch starts there")
+            raise CorruptionError(f"the batch containing offset {size} is missing", offset=size)
         reserved_ids = []
         for block in decoded_blocks(connection, size, self._size):
             ids = (record_id.decode("ascii", "replace") for record_id in block.ids)
@@ -355,9 +348,9 @@ class SqliteStore(LogReader):
         connection.execute("DELETE FROM times WHERE number >= ?", (size,))
         splice(connection, size, self._size)
         forget_journal(connection, size, self._size)
-        Buckets(connection).undo_turns(connection, range(size, self._size))
+        Buckets(connection).undo_flushes(connection, range(size, self._size))
         cut_tiles(connection, size)
-        # A row that is left has a valid checksum, and would be taken for that of the records which come in its place.
+        # A leftover row would have a valid checksum and be mistaken for data of the replacement records.
         for table, number in {"batches": size, "blocks": size, "times": size, "id_journal": size + 1}.items():
             check_deleted_from(connection, table, number)
         return reserved_ids
@@ -365,17 +358,17 @@ class SqliteStore(LogReader):
     def _index_reusable_ids(
         self, connection: sqlite3.Connection, waiting: WaitingEntries, ids: list[str], *, replacing: range = range(0)
     ) -> None:
-        """Index reserved ids that retention may have allowed again, each at its newest record, which the buckets know.
+        """Reindex reserved IDs that may have been reused, pointing each at its newest record in the hash buckets.
 
-        The rows with the offsets ``replacing`` are deleted first. If damage prevents the look-up, nothing changes, and
-        a later scrub finds the ids missing.
+        Rows with offsets in ``replacing`` are deleted first. If corruption prevents the lookup, nothing changes, and a
+        later scrub detects the missing IDs.
         """
         try:
             lookup = lookup_of(waiting, ids)
             lookup.fetch(connection, begin=self._begin)
             offsets = confirmed_ids(connection, lookup, ids)
         except (CorruptionError, sqlite3.DatabaseError) as exc:
-            if isinstance(exc, sqlite3.OperationalError):  # no damage, but e.g. an I/O error
+            if isinstance(exc, sqlite3.OperationalError):  # e.g., an I/O error rather than corruption
                 raise
             return
         if replacing:
@@ -396,7 +389,7 @@ class SqliteStore(LogReader):
         with self.snapshot() as connection:
             step, appends = scrub.check_batches(connection, tree, until=until, max_bytes=max_bytes)
         if step.fault is not None:
-            with suppress(RootMismatchError):  # if the fault is an edit, reads refuse the batch from now on
+            with suppress(RootMismatchError):  # if the batch was tampered with, this blocks further reads of it
                 self.check_unedited(range(step.tree.size, step.tree.size + 1))
         if not appends or self._waiting is None:
             return step
@@ -405,14 +398,14 @@ class SqliteStore(LogReader):
 
     def repair_state(self) -> None:
         with self._writer.transaction("repair the state") as connection:
-            connection.execute("DELETE FROM state")  # the damaged row may have another key
+            connection.execute("DELETE FROM state")  # the corrupt row may have a different key
             write_state(connection, self._state)
-            intact_state(connection)  # raises if the page is damaged
+            intact_state(connection)  # raises if the page is corrupt
         self._writer.checkpoint_if_due()
 
     def id_repair(self) -> IdRepair:
         with self.snapshot() as connection:
-            # Look-ups go on with the secret in memory, also if the stored one was damaged since the start.
+            # Lookups keep using the in-memory secret even if the stored one has been corrupted since startup.
             waiting = self._waiting
             return _IdRepair(self, self._writer, BucketRepair(waiting.buckets if waiting else Buckets(connection)))
 
@@ -425,25 +418,25 @@ class SqliteStore(LogReader):
             return read_tree(connection, size)
 
     def replace(self, gap: Gap, appends: Sequence[Append]) -> None:
-        """Repair a damaged range with batches that the caller has verified, usually those of another node."""
+        """Repair a corrupt range with batches that the caller has verified, usually fetched from a peer."""
         first = appends[0].batch.first_offset
         end = appends[-1].batch.end
         fills = (first, end) == (gap.start, gap.end)
-        invariant(fills, f"batches of {first} to {end} do not fill {gap.start} to {gap.end}")
-        if first < self._begin:  # dropped meanwhile; damage among the other records is found again
+        invariant(fills, f"batches for offsets {first} to {end} do not fill the gap {gap.start} to {gap.end}")
+        if first < self._begin:  # retention has advanced; any remaining corruption will be detected again
             return
-        # Committed records are the same on all nodes. Above the commit size, another node may have different records at
-        # these offsets. Its batch is taken only if our damaged row still shows that it was the same one.
+        # Committed records are identical on all nodes, but a peer may have different records beyond the commit size.
+        # Accept such a batch only if enough of our corrupt row survives to show that it is the same batch.
         if end > self._state.commit_size and not all(self._matches_stored_row(append.batch) for append in appends):
             raise CorruptionError(
-                f"the damaged records from offset {first} on may not have been committed, so other nodes may have "
+                f"the corrupt records starting at offset {first} may not have been committed, so other nodes may have "
                 "different ones",
                 offset=first,
             )
         self._replace(gap, appends)
 
     def _matches_stored_row(self, batch: Batch) -> bool:
-        """Return whether the damaged row was this batch: it has the same root or the same signature."""
+        """Return whether the corrupt row still matches this batch's root or signature."""
         query = "SELECT root, signature FROM batches WHERE first_offset = ?"
         with translated(f"read {self._path}"):
             row = self._writer.connection.execute(query, (batch.first_offset,)).fetchone()
@@ -453,12 +446,12 @@ class SqliteStore(LogReader):
         return bool(root == batch.root or signature == batch.signature)
 
     def _replace(self, gap: Gap, appends: Sequence[Append]) -> None:
-        """Delete the rows of the gap, and insert the batches with their ids and tiles, in one transaction."""
+        """Replace the gap's rows with the given batches, IDs and tiles in a single transaction."""
         with self._writer.transaction("repair") as connection:
             connection.execute("DELETE FROM batches WHERE first_offset >= ? AND first_offset < ?", (gap.start, gap.end))
             splice(connection, gap.start, gap.end, [block_of(append) for append in appends])
             reserved.check_separate(connection)
-            # Below `ids_from`, a newer record may have the same id, and must keep its row.
+            # IDs below `ids_from` may have been reused by newer records, whose rows must be preserved.
             ids_from = reserved.complete_from(connection)
             reserved.delete_offsets(connection, max(gap.start, ids_from), gap.end)
             for append in appends:
@@ -477,19 +470,19 @@ class SqliteStore(LogReader):
         self._writer.checkpoint_if_due()
 
     def _repair_entries(self, connection: sqlite3.Connection, appends: Sequence[Append]) -> WaitingEntries | None:
-        """Make sure that no id of these repaired batches looks new. Return the waiting entries to use from now on.
+        """Ensure that no ID in the repaired batches can be mistaken for new. Return the updated waiting entries.
 
-        Entries are missing only if somebody has edited a record or the index, and has corrected its checksum.
+        Entries can be missing only if someone modified a record or the index and also updated its checksum.
         """
         waiting = self._waiting
-        # If other records or buckets are damaged too, look-ups fail, and the scrub checks the ids after their repair.
+        # If other records or buckets are also corrupt, lookups fail, and the scrub rechecks the IDs after repair.
         with suppress(CorruptionError):
             if waiting is not None and not self._incomplete_rows(connection, waiting, appends):
                 return waiting  # the usual case
-            # Without their rows in the journal, the entries in memory are computed from the repaired records.
+            # Deleting the journal rows forces the waiting entries to be recomputed from the repaired records.
             forget_journal(connection, appends[0].batch.first_offset, appends[-1].batch.end)
             waiting = WaitingEntries(connection, begin=self._begin, size=self._size)
-            # What is still missing belongs in stored buckets. Mark those as damaged, so that they are rebuilt.
+            # Any entries still missing belong in stored buckets. Mark those as corrupt to trigger a rebuild.
             rows = self._incomplete_rows(connection, waiting, appends)
             store_rows(connection, buckets.TABLE, dict.fromkeys(rows, buckets.INCOMPLETE))
         return waiting
@@ -502,7 +495,7 @@ class SqliteStore(LogReader):
         return check.incomplete_rows()
 
     def close(self) -> None:
-        """Close the database and unlock the directory. May be called twice."""
+        """Close the database and unlock the directory. Idempotent."""
         if self._closed:
             return
         super().close()
@@ -511,7 +504,7 @@ class SqliteStore(LogReader):
 
 
 class _IdRepair:
-    """Gives a repair of buckets its transactions. :class:`replicad.storage.store.IdRepair` documents the methods."""
+    """Implements :class:`replicad.storage.store.IdRepair` by running each BucketRepair step in a transaction."""
 
     def __init__(self, reader: LogReader, writer: Writer, repair: BucketRepair) -> None:
         self._reader = reader
@@ -529,6 +522,6 @@ class _IdRepair:
             return self._repair.step(connection, kept, commit_size=state.commit_size)
 
     def write(self) -> None:
-        with self._writer.transaction("repair the index of ids") as connection:
+        with self._writer.transaction("repair the ID index") as connection:
             self._repair.write(connection, range(stored_start_offset(connection), intact_state(connection).size))
         self._writer.checkpoint_if_due()

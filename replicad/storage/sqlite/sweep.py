@@ -1,11 +1,7 @@
-"""Delete the rows of dropped records: those below ``begin``, the oldest kept offset.
+"""Reclaim space by removing rows below the start offset, which retention has so far only hidden.
 
-Posts wait while the writer deletes, so it works in steps of about 10 ms. Each step is in the caller's transaction.
-Most tables are ordered by offset, so a step deletes their oldest rows. The reserved ids are not, so their sweep walks
-through the whole table.
-
-A *tile* has up to 256 neighboring hashes of the log's Merkle tree. Retention *drops* records by raising ``begin``,
-which only hides them. This *sweep* frees their space.
+Sweeping blocks posts, so it proceeds in steps of about 10 ms, each within the caller's transaction. Most tables are
+ordered by offset, so a step simply deletes their oldest rows. The reserved ID tables are not and require a full scan.
 """
 
 from __future__ import annotations
@@ -17,14 +13,14 @@ from replicad.storage.sqlite.blocks import block_at, splice
 from replicad.storage.sqlite.ids import reserved, schedule
 from replicad.storage.tiles import partial_tiles
 
-# A step ends at the first of its limits.
+# A step stops as soon as it reaches any of these limits.
 STEP_ROWS = 512
-STEP_BYTES = 1 << 20  # of blocks, as they are stored
-STEP_TILES = 128  # of each level; a tile has 8 KiB
-STEP_IDS = 20_000  # that a step looks at
+STEP_BYTES = 1 << 20  # stored block bytes
+STEP_TILES = 128  # per level; each tile is 8 KiB
+STEP_IDS = 20_000  # IDs scanned
 STEP_DELETED_IDS = 2_000
 
-# The last block of a step. `before` is the size of all blocks before a block.
+# Finds the last block to delete in this step. `before` is the total size of the preceding blocks.
 _OLDEST_BLOCKS = """SELECT max(first_offset) FROM (
   SELECT first_offset, sum(size) OVER (ORDER BY first_offset) - size AS before FROM (
     SELECT first_offset, length(data) AS size FROM blocks WHERE first_offset < ? ORDER BY first_offset LIMIT ?))
@@ -33,13 +29,13 @@ _DELETE_OLDEST = "DELETE FROM {table} WHERE rowid IN (SELECT rowid FROM {table} 
 _DELETE_TILES = """DELETE FROM tiles WHERE level = :level
 AND "index" < min(:kept, :count + (SELECT min("index") FROM tiles WHERE level = :level))"""
 _LATER_ID = "SELECT id FROM ids WHERE id > ? ORDER BY id LIMIT 1 OFFSET ?"
-_DROPPED_ID = 'SELECT id FROM ids WHERE id > ? AND id <= ? AND "offset" < ? ORDER BY id LIMIT 1 OFFSET ?'
+_EXPIRED_ID = 'SELECT id FROM ids WHERE id > ? AND id <= ? AND "offset" < ? ORDER BY id LIMIT 1 OFFSET ?'
 _DELETE_IDS = 'DELETE FROM {table} WHERE id > ? AND id <= ? AND "offset" < ?'
-_AFTER_ALL = "\x7f"  # ids are printable ASCII
+_AFTER_ALL = "\x7f"  # IDs are printable ASCII
 
 
 def delete_records(connection: sqlite3.Connection, begin: int) -> bool:
-    """Delete the oldest rows that only records below ``begin`` need. Return whether there were any."""
+    """Delete the oldest rows that are no longer needed at start offset ``begin``. Return whether there were any."""
     if _delete_blocks(connection, begin):
         return True
     first_kept_rows = {
@@ -51,17 +47,18 @@ def delete_records(connection: sqlite3.Connection, begin: int) -> bool:
     for table, first_kept in first_kept_rows.items():
         if connection.execute(_DELETE_OLDEST.format(table=table), (first_kept, STEP_ROWS)).rowcount:
             return True
-    # On each level, the tile in which the log begins is the oldest one that proofs need.
+    # At each level, proofs need only the tile containing the start offset and later tiles.
     places = [{"level": tile.level, "kept": tile.number, "count": STEP_TILES} for tile in partial_tiles(begin)]
     return connection.executemany(_DELETE_TILES, places).rowcount > 0
 
 
 def _delete_blocks(connection: sqlite3.Connection, begin: int) -> bool:
-    """Delete the oldest blocks. Return whether any had dropped records. Raises CorruptionError."""
+    """Delete the oldest blocks below ``begin`` and return whether there were any. Raises CorruptionError."""
     (last,) = connection.execute(_OLDEST_BLOCKS, (begin, STEP_ROWS, STEP_BYTES)).fetchone()
     if last is None:
         return False
-    # The last block may have kept records too. If the block with the begin is damaged, its repair comes first.
+    # The last block may also hold retained records. If the block containing the start offset is corrupt, it must be
+    # repaired first.
     if next_border(last) <= begin or block_at(connection, begin).first_offset > last:
         connection.execute("DELETE FROM blocks WHERE first_offset <= ?", (last,))
     else:
@@ -70,14 +67,14 @@ def _delete_blocks(connection: sqlite3.Connection, begin: int) -> bool:
 
 
 def delete_ids(connection: sqlite3.Connection, begin: int, after: str) -> str | None:
-    """Delete ids that follow ``after`` and have an offset below ``begin``. Return the next step's ``after``.
+    """Delete the next chunk of IDs that sort after ``after`` and have offsets below ``begin``.
 
-    The first step has "", and the last one returns None.
+    Pass "" to start. Returns the ``after`` value for the next step, or None when finished.
     """
-    last = _AFTER_ALL  # the id at which this step ends
+    last = _AFTER_ALL  # last ID covered by this step
     if row := connection.execute(_LATER_ID, (after, STEP_IDS)).fetchone():
         (last,) = row
-    if row := connection.execute(_DROPPED_ID, (after, last, begin, STEP_DELETED_IDS)).fetchone():
+    if row := connection.execute(_EXPIRED_ID, (after, last, begin, STEP_DELETED_IDS)).fetchone():
         (last,) = row
     for table in reserved.TABLES:
         connection.execute(_DELETE_IDS.format(table=table), (after, last, begin))

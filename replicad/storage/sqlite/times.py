@@ -1,12 +1,13 @@
-"""The index by time: the table ``times``. Each function takes the caller's connection.
+"""The time index, stored in the ``times`` table.
 
-The clock may have been set back, so the times of the log need not ascend. The offsets are divided into *spans* of 256,
-of 64 times as many, and so on. The append that fills a span writes its row: a CRC-32, and the times of its oldest and
-newest record (i64, big-endian). So most appends write nothing here.
+Timestamps in the log are not necessarily monotonic, because the clock may have been set back. The index therefore
+divides the offsets into a hierarchy of *spans*, 256 records wide at the lowest level and 64 times wider at each level
+above. A span's row holds a CRC-32 and its minimum and maximum timestamps (i64, big-endian). The row is written only
+when the span is complete, so most appends do not touch this table.
 
-A reader walks over the widest spans, and looks inside only those that matter to it, down to the heads of the batches.
-It also looks inside a span whose row is damaged or missing. So a damaged row only costs time. The scrub finds
-it, and writes the row again.
+Readers scan the widest spans and descend only into relevant ones, ultimately reaching the batch heads. They also
+descend into any span whose row is corrupt or missing, so a bad row merely slows reads until the scrub finds and
+rewrites it.
 """
 
 from __future__ import annotations
@@ -27,16 +28,16 @@ from replicad.storage.sqlite.rows import fetch_rows, store_rows
 from replicad.storage.store import Corruption
 
 TABLE = "times"
-#: The number of records in a span of each level. They are part of the file's format; only tests use smaller ones.
+#: Records per span at each level. These values are part of the file format; only tests use smaller ones.
 WIDTHS = (1 << 8, 1 << 14, 1 << 20)
 
 _ROW = struct.Struct(">Iqq")
-_CHECKED = struct.Struct(">qqq")  # the row's number and its times
-_UNKNOWN = b"\0"  # the row of a span with dropped or damaged batches, which fails the checks
+_CHECKED = struct.Struct(">qqq")  # checksum input: row number and timestamps
+_UNKNOWN = b"\0"  # deliberately invalid row for a span with deleted or corrupt batches
 
 
 class Span(NamedTuple):
-    """The records from ``start`` up to ``stop``, with their lowest and highest time."""
+    """The offset range ``[start, stop)`` with its minimum and maximum timestamps."""
 
     start: int
     stop: int
@@ -53,7 +54,7 @@ def _joined(first: Span, second: Span) -> Span:
 
 
 def _row_number(level: int, stop: int) -> int:
-    """Return the number of a span's row. It is one of its last offsets, so rows are deleted like those of records."""
+    """Return a span's row number. It is one of the span's last offsets, so rows can be deleted by offset."""
     return stop - 1 - level
 
 
@@ -63,7 +64,7 @@ def _encode(level: int, span: Span) -> bytes:
 
 
 def _stored(connection: sqlite3.Connection, level: int, stops: range) -> dict[int, Span]:
-    """Return those spans with these stops whose rows are intact, by their starts."""
+    """Load the intact spans that end at ``stops``, keyed by their first offset."""
     spans = {}
     rows = fetch_rows(connection, TABLE, [_row_number(level, stop) for stop in stops]) if stops else {}
     for stop in stops:
@@ -77,7 +78,7 @@ def _stored(connection: sqlite3.Connection, level: int, stops: range) -> dict[in
 
 
 def _stops_in(level: int, start: int, stop: int) -> range:
-    """Return the stops of the spans whose last records are among those from ``start`` up to ``stop``."""
+    """Return the end offset of each span whose last record is in ``[start, stop)``."""
     width = WIDTHS[level]
     return range(start - start % width + width, stop + 1, width)
 
@@ -92,9 +93,9 @@ def _walk(
     look_inside: Callable[[Span], bool] = lambda _: False,
     level: int = len(WIDTHS) - 1,
 ) -> Generator[Span, None, None]:
-    """Yield, in order, stored spans and parts of single batches that have exactly these offsets.
+    """Yield a sequence of stored spans and batch fragments that exactly covers ``offsets``.
 
-    Raises CorruptionError if it needs a damaged head.
+    Raises CorruptionError if a required batch head is corrupt.
     """
     if not offsets:
         return
@@ -115,28 +116,28 @@ def _walk(
 
 
 def first_within(connection: sqlite3.Connection, offsets: range, times: range) -> int | None:
-    """Return the first of these offsets whose record has one of these times. Raises CorruptionError."""
+    """Return the first offset in ``offsets`` with a timestamp in ``times``. Raises CorruptionError."""
     with closing(_walk(connection, offsets, look_inside=lambda span: span.overlaps(times))) as spans:
         return next((span.start for span in spans if span.overlaps(times)), None)
 
 
 # --- writing --------------------------------------------------------------------------------------------------------
 
-#: The last span of each level, which is not full; None if it is empty. The writer keeps them, so appends read nothing.
+#: The incomplete last span at each level, or None if it is empty. The writer caches these to avoid reads on append.
 OpenSpans = tuple[Span | None, ...]
 
 
 class TimesChange(NamedTuple):
-    """What an append does to the table."""
+    """The changes that an append makes to the ``times`` table."""
 
-    rows: dict[int, bytes]  # to store, by their numbers
+    rows: dict[int, bytes]  # rows to store, keyed by row number
     open_spans: OpenSpans  # after the append
 
 
 def stored_open_spans(connection: sqlite3.Connection, *, begin: int, size: int) -> OpenSpans:
-    """Read the open spans of a log with the offsets from ``begin`` up to ``size``. Each has only full lower spans.
+    """Load the open spans for offsets ``[begin, size)``. Each includes only complete spans from the level below.
 
-    One with a damaged head counts as empty. It then never has all its records, so it gets no valid row.
+    A span with a corrupt batch head is treated as empty. It can then never be complete, so no valid row is written.
     """
     spans = []
     stop = size
@@ -152,7 +153,7 @@ def stored_open_spans(connection: sqlite3.Connection, *, begin: int, size: int) 
 
 
 def plan_times(open_spans: OpenSpans, batches: Iterable[Batch]) -> TimesChange:
-    """Return the change that appends these batches."""
+    """Compute the changes needed to append these batches."""
     spans = list(open_spans)
     rows = {}
     for batch in batches:
@@ -162,7 +163,7 @@ def plan_times(open_spans: OpenSpans, batches: Iterable[Batch]) -> TimesChange:
             start = stop
             stop = min(end, start - start % WIDTHS[0] + WIDTHS[0])
             span = Span(start, stop, batch.time_ms, batch.time_ms)
-            # Like a carry in an addition, a span that becomes full moves into the open one of the next level.
+            # A completed span merges into the next level's open span, like a carry in addition.
             for level, width in enumerate(WIDTHS):
                 before = spans[level]
                 if before is not None and before.stop == span.start:
@@ -176,27 +177,27 @@ def plan_times(open_spans: OpenSpans, batches: Iterable[Batch]) -> TimesChange:
 
 
 def _computed_rows(connection: sqlite3.Connection, batch: Batch, begin: int) -> Iterator[tuple[int, bytes]]:
-    """Yield the number and the data of each row that the batch has filled, computed from the level below it."""
+    """Yield (row number, data) for each span that the batch completes, computed from the level below."""
     for level, width in enumerate(WIDTHS):
         for stop in _stops_in(level, batch.first_offset, batch.end):
-            if stop - width < begin:  # no reader uses it
+            if stop - width < begin:  # readers never use a partly deleted span
                 continue
             try:
                 span = reduce(_joined, _walk(connection, range(stop - width, stop), level=level - 1))
-            except CorruptionError:  # the check of that head reports it
+            except CorruptionError:  # reported when the corrupt head itself is checked
                 continue
             yield _row_number(level, stop), _encode(level, span)
 
 
 def find_time_corruption(connection: sqlite3.Connection, batch: Batch, *, begin: int) -> Corruption | None:
-    """Check the rows that the batch has filled. The earlier batches must have been checked."""
+    """Check the rows for the spans that the batch completes. Earlier batches must already have been checked."""
     for number, data in _computed_rows(connection, batch, begin):
         if fetch_rows(connection, TABLE, [number]) != {number: data}:
-            return Corruption(batch.first_offset, f"row {number} of the index by time does not match the log")
+            return Corruption(batch.first_offset, f"row {number} of the time index does not match the log")
     return None
 
 
 def repair_times(connection: sqlite3.Connection, batch: Batch, *, begin: int) -> None:
-    """Write the rows that the batch has filled again."""
+    """Rewrite the rows for the spans that the batch completes."""
     for number, data in _computed_rows(connection, batch, begin):
         store_rows(connection, TABLE, {number: data})

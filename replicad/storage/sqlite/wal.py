@@ -1,9 +1,9 @@
-"""Inspect SQLite's write-ahead log (WAL), which Python's module cannot do: its size, its readers, and lost commits.
+"""Inspect the size, readers and lost commits of SQLite's write-ahead log, which the sqlite3 module does not expose.
 
-A WAL is a header followed by *frames*, each with one changed page. When SQLite begins the file again, it changes the
-*salts* in the header. Each frame repeats them, so frames with other salts are left over from before.
+A WAL consists of a header followed by frames, each containing one modified page. SQLite changes the salts in the header
+whenever it restarts the WAL. Every frame repeats them, so a frame with different salts is stale.
 
-The positions are from the file format: https://www.sqlite.org/walformat.html
+Byte positions are taken from https://www.sqlite.org/walformat.html
 """
 
 from __future__ import annotations
@@ -14,27 +14,27 @@ import os
 import struct
 from pathlib import Path
 
-# mxFrame and nPage in the machine's byte order: section "WAL-Index Header", bytes 16 to 23.
+# mxFrame and nPage, in native byte order; see "WAL-Index Header", bytes 16 to 23.
 _COUNT = struct.Struct("=I")
 _FRAMES_AT = 16
 _PAGES_AT = 20
 
-# The bytes of the index that a connection locks while it reads: section "WAL Locks", WAL_READ_LOCK(0) to (4).
+# The WAL index bytes that readers lock; see "WAL Locks", WAL_READ_LOCK(0) to (4).
 _READ_LOCKS_AT = 123
 _READ_LOCKS = 5
 _FLOCK = struct.Struct("@hhqqi0q")  # struct flock, fcntl(2): type, whence, start, length, pid
 
-_HEADER = struct.Struct(">16x8sII")  # the two salts together, and two checksums
-_FRAME = struct.Struct(">4xI8s")  # the size of the database if the frame ends a commit (else 0), and the salts
-_FRAME_BYTES = 24  # before its page
-_BIG_ENDIAN = 1  # the lowest bit of the magic number: the byte order of the checksums' input
+_HEADER = struct.Struct(">16x8sII")  # both salts as one field, then two checksums
+_FRAME = struct.Struct(">4xI8s")  # database size for a commit frame (otherwise 0), then the salts
+_FRAME_BYTES = 24  # frame header size
+_BIG_ENDIAN = 1  # the magic number's lowest bit selects the checksum byte order
 
 
 class WalIndex:
-    """The shared index of an open database's WAL. It is mapped into memory, so that reading it needs no system call.
+    """An open database's shared WAL index, memory-mapped so that reads need no system calls.
 
-    Open it after a connection has read from the database, and close it after the last connection: SQLite's POSIX locks
-    are on this file, and a process loses them when it closes any handle of it. Raises OSError.
+    Open it after a connection has read from the database, and close it only after the last connection. SQLite holds
+    POSIX locks on this file, and closing any descriptor for it releases them. Raises OSError.
     """
 
     def __init__(self, database: Path) -> None:
@@ -46,18 +46,18 @@ class WalIndex:
             raise
 
     def frames(self) -> int:
-        """Return the number of committed frames in the WAL. It is exact in the thread that writes."""
+        """Return the number of committed frames in the WAL. The value is exact in the writer thread."""
         frames: int = _COUNT.unpack_from(self._map, _FRAMES_AT)[0]
         return frames
 
     def pages(self) -> int:
-        """Return the database's number of pages after a checkpoint; 0 if nothing was written since the start."""
+        """Return the database's page count after a WAL checkpoint, or 0 if nothing has been written since startup."""
         pages: int = _COUNT.unpack_from(self._map, _PAGES_AT)[0]
         return pages
 
     def reader_pid(self) -> int:
-        """Return the id of another process that is reading the database; 0 if there is none."""
-        # F_GETLK takes no lock. It describes a lock of another process that would prevent this one.
+        """Return the PID of another process that is reading the database, or 0 if there is none."""
+        # F_GETLK reports a conflicting lock held by another process without acquiring one.
         request = _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, _READ_LOCKS_AT, _READ_LOCKS, 0)
         kind, _, _, _, pid = _FLOCK.unpack(fcntl.fcntl(self._file, fcntl.F_GETLK, request))
         return 0 if kind == fcntl.F_UNLCK else int(pid)
@@ -68,7 +68,7 @@ class WalIndex:
 
 
 def truncate_wal(wal: Path, frames: int, *, page_bytes: int) -> None:
-    """Truncate ``wal`` after its first ``frames`` and sync it, so that a restart does not apply the others.
+    """Truncate the WAL to ``frames`` frames and sync it, so that the rest are not replayed on restart.
 
     Raises OSError.
     """
@@ -81,11 +81,12 @@ def truncate_wal(wal: Path, frames: int, *, page_bytes: int) -> None:
 
 
 def ignored_commits(wal: Path, frames: int, *, page_bytes: int) -> int:
-    """Count the commits in the file ``wal`` after its first ``frames``, which are those that SQLite found to be valid.
+    """Count the commits that follow the first ``frames`` frames, which are the ones that SQLite considers valid.
 
-    After a clean stop or a kill there are none. After a power loss there may be one, the last, which is torn. Commits
-    are synced one by one, so if there are two, the disk has damaged data that was synced, and SQLite silently ignores
-    everything after it. A damaged header counts as one more commit: nothing follows a torn header.
+    There are none after a clean shutdown or a kill, and at most one torn commit after a power loss. Commits are synced
+    individually, so two or more mean that synced data was corrupted and SQLite is silently ignoring everything after
+    it. A corrupt header counts as an additional commit, because a header that was merely torn would have nothing after
+    it.
     """
     try:
         file = wal.open("rb")
@@ -98,7 +99,7 @@ def ignored_commits(wal: Path, frames: int, *, page_bytes: int) -> int:
         salts, first_checksum, second_checksum = _HEADER.unpack(header)
         header_is_valid = _header_checksums(header) == (first_checksum, second_checksum)
         if not header_is_valid:
-            salts = None  # take those of the first frame instead
+            salts = None  # fall back to the first frame's salts
         commits = 0
         position = _HEADER.size + frames * (_FRAME_BYTES + page_bytes)
         while len(head := os.pread(file.fileno(), _FRAME.size, position)) == _FRAME.size:
@@ -114,7 +115,7 @@ def ignored_commits(wal: Path, frames: int, *, page_bytes: int) -> int:
 
 
 def _header_checksums(header: bytes) -> tuple[int, int]:
-    """Return the checksums over the first six words of a WAL's header, by SQLite's "Checksum Algorithm"."""
+    """Checksum the first six words of a WAL header using SQLite's "Checksum Algorithm"."""
     words = struct.unpack(">6I" if header[3] & _BIG_ENDIAN else "<6I", header[:24])
     first = 0
     second = 0

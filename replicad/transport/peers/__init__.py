@@ -1,6 +1,6 @@
-"""The connections between nodes.
+"""Connections between nodes.
 
-Every node keeps a replication stream to every other node (``dialer``), and accepts the streams of the others
-(``acceptor``). The side that has connected sends the frames of a master or candidate, and the other side answers as a
-worker or voter. Single requests to another node use ``calls``.
+Every node maintains an outgoing replication stream to each peer (``dialer``) and accepts their incoming streams
+(``acceptor``). The dialing side sends master or candidate frames, and the accepting side responds as a worker or voter.
+One-off requests to another node use ``calls``.
 """

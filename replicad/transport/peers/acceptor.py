@@ -1,8 +1,7 @@
-"""Accept the replication streams of other nodes.
+"""Accept replication streams from other nodes.
 
-A *frame* is one message of such a stream. The caller is a master or a node that looks for one, and the *runtime* passes
-its frames to this node's state machine. With TLS, a frame's sender must be named in the caller's certificate, so that
-one node cannot pose as another.
+The remote end is a master or a node that is looking for one, and the runtime passes its frames to this node's state
+machine. With TLS, a frame's sender must match the client certificate, so that one node cannot impersonate another.
 """
 
 from __future__ import annotations
@@ -29,10 +28,10 @@ from replicad.wire.frames import decode_master_frame, encode_worker_frame
 
 
 class Acceptor:
-    """Passes the frames of incoming streams to the runtime, and sends its answers."""
+    """Passes incoming frames to the runtime and sends back its responses."""
 
     def __init__(self, runtime: Runtime, *, has_tls: bool, on_peer: Callable[[str], None], logger: Logger) -> None:
-        """``on_peer`` gets the name of each node that connects."""
+        """``on_peer`` is called with the name of each node that connects."""
         self._runtime = runtime
         self._has_tls = has_tls
         self._on_peer = on_peer
@@ -41,7 +40,7 @@ class Acceptor:
 
     async def replicate(self, call: Call) -> AsyncGenerator[bytes, None]:
         """Handle Replicate."""
-        # Each stream is a separate peer to the state machine. No node can have such a name.
+        # The state machine treats each stream as a separate peer. This name cannot collide with a node name.
         peer = f"stream #{next(self._stream_numbers)}"
         outbox = Outbox(encode_worker_frame)
         self._runtime.peer_up(peer, outbox)
@@ -54,8 +53,8 @@ class Acceptor:
             self._runtime.peer_down(peer, outbox, outbox.reason or "the master's stream ended")
 
     async def _receive(self, call: Call, peer: str, outbox: Outbox) -> None:
-        """Pass frames to the runtime until the stream ends or a frame is invalid. Then hang up."""
-        reason = "the master ended the stream"
+        """Pass frames to the runtime until the stream closes or a frame is invalid, then hang up."""
+        reason = "the master closed the stream"
         knows_sender = False
         try:
             while (encoded := await call.read()) is not None:
@@ -69,7 +68,7 @@ class Acceptor:
                 self._runtime.frame_arrived(peer, outbox, frame)
         except PeerError as error:
             reason = f"{error.reason}: {error}"
-            self._logger.error("refused", f"refused a frame from {call.context.peer()}: {error}", reason=error.reason)
+            self._logger.error("refused", f"rejected a frame from {call.context.peer()}: {error}", reason=error.reason)
             outbox.send(Refused(error.reason, str(error), promised_epoch=0))
         except (grpc.RpcError, asyncio.CancelledError):
             reason = "the connection to the master was lost"
@@ -78,7 +77,7 @@ class Acceptor:
 
 
 def _sender(frame: MasterFrame) -> str | None:
-    """Return the name of the sending node, if the frame has it."""
+    """Return the sender's node name, if the frame includes it."""
     match frame:
         case Prepare():
             return frame.master

@@ -1,4 +1,4 @@
-"""Connect to another node, and call it with this node's credentials."""
+"""Connect to another node and send it RPCs with this node's credentials."""
 
 from __future__ import annotations
 
@@ -17,20 +17,20 @@ from replicad.transport.tls import NodeTls
 from replicad.wire.errors import error_of_call
 from replicad.wire.rpcs import Rpc
 
-PEER_TIMEOUT_S = 10.0  # for a connection to another node, and for each of its answers
+PEER_TIMEOUT_S = 10.0  # timeout for connecting to another node and for each response
 
 
 async def connect(node: NodeEntry, tls: NodeTls | None, *, timeout_s: float) -> aio.Channel:
-    """Connect to another node. Over TLS its certificate must have the node's name.
+    """Connect to another node. With TLS, its certificate must be valid for its node name.
 
-    Raises ConnectionError with the reason if there is no connection within ``timeout_s``.
+    Raises ConnectionError with the reason if no connection is established within ``timeout_s``.
     """
     dial = Dial(
         node.mutual_address if tls else node.address,
         name=node.name if tls else "",
         credentials=tls.channel_credentials() if tls else None,
         shows_certificate=True,
-        options=[("grpc.http2.max_pings_without_data", 0)],  # 0: no limit for pings on an idle connection
+        options=[("grpc.http2.max_pings_without_data", 0)],  # allow unlimited pings on an idle connection
     )
     try:
         async with asyncio.timeout(timeout_s):
@@ -41,13 +41,13 @@ async def connect(node: NodeEntry, tls: NodeTls | None, *, timeout_s: float) -> 
 
 @asynccontextmanager
 async def connected(node: NodeEntry, tls: NodeTls | None, *, timeout_s: float) -> AsyncIterator[aio.Channel]:
-    """Keep a connection to another node during the block. Raises as :func:`connect` does."""
+    """Like :func:`connect`, but as a context manager that closes the connection on exit."""
     async with await connect(node, tls, timeout_s=timeout_s) as channel:
         yield channel
 
 
 def token_metadata(config: Config) -> tuple[tuple[str, str], ...]:
-    """Return the metadata that sends the shared token to another node; empty without one."""
+    """Return the metadata that carries the shared token, or an empty tuple if none is configured."""
     return (("authorization", f"Bearer {config.auth_token}"),) if config.auth_token else ()
 
 
@@ -55,7 +55,7 @@ def token_metadata(config: Config) -> tuple[tuple[str, str], ...]:
 async def calling(
     config: Config, name: str, tls: NodeTls | None, *, timeout_s: float = PEER_TIMEOUT_S
 ) -> AsyncIterator[aio.Channel]:
-    """Connect to the node ``name``. Failed calls and timeouts within the block are raised as ServiceError."""
+    """Connect to node ``name``, converting RPC failures and timeouts within the block to ServiceError."""
     node = node_named(config, name)
     if node is None:
         raise Unavailable(f"{name} is not in the config of {config.node}")
@@ -67,7 +67,7 @@ async def calling(
     except ConnectionError as exc:
         raise Unavailable(str(exc)) from exc
     except TimeoutError as exc:
-        raise Unavailable(f"no answer from {name} within {timeout_s:g} s") from exc
+        raise Unavailable(f"no response from {name} within {timeout_s:g} s") from exc
 
 
 async def call_node(
@@ -79,7 +79,7 @@ async def call_node(
     tls: NodeTls | None,
     timeout_s: float = PEER_TIMEOUT_S,
 ) -> bytes:
-    """Return the response of node ``name`` to a unary call, over a new connection. Raises ServiceError."""
+    """Send a unary RPC to node ``name`` over a new connection and return the response. Raises ServiceError."""
     async with calling(config, name, tls, timeout_s=timeout_s) as channel, asyncio.timeout(timeout_s):
         method: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(rpc.path)
         return await method(request, metadata=token_metadata(config))

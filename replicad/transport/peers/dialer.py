@@ -1,11 +1,10 @@
-"""Keep a replication stream to each other node.
+"""Maintain a replication stream to every other node.
 
-A dialer connects, passes frames between the stream and the runtime until the stream ends, waits, and connects again.
-The wait doubles while the other node is unreachable or refuses. It is cut short when that node connects to this one,
-or when this node needs votes.
+A dialer connects, relays frames between the stream and the runtime until the stream closes, and then reconnects. It
+backs off exponentially while the peer is unreachable or rejects it. The backoff is cut short when the peer connects to
+this node or when this node needs votes.
 
-A *frame* is one message of the stream. The *runtime* passes frames to this node's state machine, and puts those to send
-into the stream's *outbox*.
+The runtime passes incoming frames to the state machine and queues outgoing frames in the stream's outbox.
 """
 
 from __future__ import annotations
@@ -44,29 +43,29 @@ from replicad.transport.tls import NodeTls
 from replicad.wire import rpcs
 from replicad.wire.frames import decode_worker_frame, encode_master_frame
 
-RECONNECT_MIN_S = 0.1  # the first wait between two attempts; nothing cuts a wait shorter than this
-ELECTION_RECONNECT_S = 1.0  # the longest wait of a node without a master
-DENIED_S = 60.0  # the wait of a worker whose credentials were refused: the other node does not list it yet, or any more
-REDIAL_EVERY_S = 2.0  # between the renewals of two connections; a worker on the same machine needs a tenth of it
-HURRIED_S = 1.0  # left for a connection attempt from before a repair of the network; TCP would wait longer to retry
-HANG_UP_S = 1.0  # to send the last frames; a peer that hangs would otherwise keep the stream open
+RECONNECT_MIN_S = 0.1  # initial backoff, and the minimum delay even when the backoff is cut short
+ELECTION_RECONNECT_S = 1.0  # maximum backoff while there is no master
+DENIED_S = 60.0  # backoff for a worker whose credentials were rejected because the peer's config does not list it
+REDIAL_EVERY_S = 2.0  # delay between redialing successive peers; a local worker reconnects in a tenth of this
+HURRIED_S = 1.0  # time left to an attempt that predates a network recovery; TCP would take longer to retry
+HANG_UP_S = 1.0  # timeout for flushing the last frames; a hung peer would otherwise keep the stream open
 
 _DENIED = (grpc.StatusCode.UNAUTHENTICATED, grpc.StatusCode.PERMISSION_DENIED)
 
 
 @dataclass(slots=True)
 class StreamResult:
-    """How a stream, or the attempt to open one, has ended."""
+    """The outcome of a stream or of the attempt to open it."""
 
-    #: The other node's last answer was that of a working worker or voter. A node that refuses, or that promises and
-    #: never acknowledges, would do so again at once, so it is dialled with a growing delay.
+    #: Whether the peer's last response showed it to be a functioning worker or voter. A peer that rejects us, or
+    #: promises but never acknowledges, would do the same on an immediate retry, so it is redialed with backoff.
     was_useful: bool = False
     reason: str = "the stream ended"
-    was_denied: bool = False  # the other node has refused this node's token or certificate
+    was_denied: bool = False  # the peer rejected this node's token or certificate
 
 
 class Dialer:
-    """Keeps a stream to one other node."""
+    """Maintains a replication stream to one peer."""
 
     def __init__(
         self,
@@ -87,24 +86,25 @@ class Dialer:
         self._encode = encode
         self._port_watch = PortWatch(node, runtime, has_tls=tls is not None)
         self._outbox: Outbox | None = None  # while a stream is open
-        self._attempt: asyncio.Timeout | None = None  # while it connects; a deadline on this ends the attempt
-        self._must_redial = False  # redial() was called since the current attempt began
+        self._attempt: asyncio.Timeout | None = None  # set while connecting; giving it a deadline aborts the attempt
+        self._must_redial = False  # whether redial() was called during the current attempt
         self._skip_wait = asyncio.Event()
         self._rng = random.Random()  # noqa: S311 - jitter
 
     def redial(self, reason: str) -> None:
-        """End the current stream, also one that is being opened; the next one uses a new connection.
+        """Close the current stream, even if it is still being opened, and reconnect.
 
-        TLS checks a certificate only when it connects, so this is needed after a CA was removed.
+        This is required after a CA is removed, because TLS verifies certificates only during the handshake.
         """
         self._must_redial = True
         if self._outbox is not None:
             self._outbox.hang_up(reason)
 
     def reconnect_now(self, *, has_called: bool = False) -> None:
-        """Skip the rest of the wait before the next attempt.
+        """Skip the remaining backoff.
 
-        If the node ``has_called`` this one, the network works, so an attempt in progress gets little more time.
+        ``has_called`` means that the peer has just connected to this node. The network is evidently working, so any
+        attempt in progress is given a short deadline.
         """
         if self._outbox is None:
             self._skip_wait.set()
@@ -112,9 +112,9 @@ class Dialer:
             self._attempt.reschedule(asyncio.get_running_loop().time() + HURRIED_S)
 
     async def run(self) -> None:
-        """Connect again and again, until cancelled."""
+        """Keep reconnecting until canceled."""
         failures = 0
-        logged_reason = ""  # a failure is logged once, not at each attempt
+        logged_reason = ""  # log a failure once rather than on every attempt
         while True:
             result = await self._stream()
             if result.was_useful:
@@ -129,7 +129,7 @@ class Dialer:
             await self._wait(self._delay_s(failures, was_denied=result.was_denied))
 
     def _delay_s(self, failures: int, *, was_denied: bool) -> float:
-        """Return the wait before the next attempt, after so many failures in a row."""
+        """Return the backoff after ``failures`` consecutive failures."""
         state = self._runtime.machine.state
         if was_denied and state is State.FOLLOWING:
             return DENIED_S
@@ -139,7 +139,7 @@ class Dialer:
         return backoff_s(failures, low_s=RECONNECT_MIN_S, high_s=longest_s, rng=self._rng)
 
     async def _wait(self, delay_s: float) -> None:
-        """Wait for the delay. :meth:`reconnect_now` ends all but its first RECONNECT_MIN_S."""
+        """Sleep for ``delay_s``. :meth:`reconnect_now` can interrupt the sleep after RECONNECT_MIN_S."""
         await asyncio.sleep(min(delay_s, RECONNECT_MIN_S))
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(delay_s - RECONNECT_MIN_S):
@@ -147,20 +147,20 @@ class Dialer:
         self._skip_wait.clear()
 
     async def _stream(self) -> StreamResult:
-        """Run one stream, from the connection attempt to its end, and report that end to the runtime."""
+        """Connect, run one stream until it closes, and report the outcome to the runtime."""
         result = StreamResult()
         outbox = Outbox(self._encode)
         self._must_redial = False
-        async with AsyncExitStack() as stack:  # the connection is closed last, when the runtime knows of the end
+        async with AsyncExitStack() as stack:  # close the connection only after the runtime has been notified
             try:
                 call = self._start_call(await self._connect(stack), outbox)
                 port_watch = asyncio.create_task(self._port_watch.run())
                 stack.callback(port_watch.cancel)
                 await self._receive(call, outbox, result)
             except asyncio.CancelledError:
-                if is_cancelled():  # this task was, because the node stops
+                if is_cancelled():  # this task was canceled because the node is stopping
                     raise
-                result.reason = "hung up"  # gRPC reports it as a cancellation if we end the stream first
+                result.reason = "hung up"  # gRPC reports a cancellation if we close the stream first
             except ConnectionError as error:
                 result.reason = str(error)
             except PeerError as error:
@@ -168,7 +168,7 @@ class Dialer:
             except aio.AioRpcError as error:
                 result.was_denied = error.code() in _DENIED and outbox.reason is None
                 result.reason = f"{error.code().name}: {error.details()}"
-                if _is_refusal_of_unknown_node(error):
+                if _is_unknown_node_rejection(error):
                     self._report_unknown(error, outbox)
             finally:
                 self._report_end(outbox, result.reason)
@@ -176,19 +176,19 @@ class Dialer:
         return result
 
     async def _connect(self, stack: AsyncExitStack) -> aio.Channel:
-        """Return a channel that ``stack`` closes. Raises ConnectionError, also if the attempt was ended early."""
+        """Connect and register the channel with ``stack``. Raises ConnectionError on failure or if aborted."""
         connection = connected(self._node, self._tls, timeout_s=self._live.config.timeouts.unhealthy_s)
         try:
             async with asyncio.timeout(None) as attempt:
                 self._attempt = attempt
                 return await stack.enter_async_context(connection)
         except TimeoutError:
-            raise ConnectionError("no answer to a connection attempt") from None
+            raise ConnectionError("the connection attempt timed out") from None
         finally:
             self._attempt = None
 
     def _start_call(self, channel: aio.Channel, outbox: Outbox) -> aio.StreamStreamCall[bytes, bytes]:
-        """Begin the call that sends the outbox, and give the outbox to the runtime."""
+        """Start the Replicate RPC that drains the outbox, and register the outbox with the runtime."""
         loop = asyncio.get_running_loop()
         replicate: aio.StreamStreamMultiCallable[bytes, bytes] = channel.stream_stream(rpcs.REPLICATE.path)
         call = replicate(aiter(outbox), metadata=token_metadata(self._live.config))
@@ -196,11 +196,11 @@ class Dialer:
         self._outbox = outbox
         self._runtime.peer_up(self.name, outbox)
         if self._must_redial:
-            outbox.hang_up("the connection must be renewed")
+            outbox.hang_up("the connection must be reestablished")
         return call
 
     async def _receive(self, call: aio.StreamStreamCall[bytes, bytes], outbox: Outbox, result: StreamResult) -> None:
-        """Pass the other node's frames to the runtime. Keep ``result`` current, since an error may end this."""
+        """Pass the peer's frames to the runtime, updating ``result`` in place so that it survives an exception."""
         while (encoded := await next_message(call)) is not aio.EOF:
             frame = decode_worker_frame(cast(bytes, encoded))
             if isinstance(frame, (Ack, PreVoteReply)):
@@ -211,17 +211,17 @@ class Dialer:
         result.reason = await call.details() or result.reason
 
     def _report_unknown(self, error: aio.AioRpcError, outbox: Outbox) -> None:
-        """Give the state machine the frame that a node without TLS sends to a node that it does not know.
+        """Synthesize the rejection frame that a peer without TLS would send to an unknown node.
 
-        With TLS, the other node refuses the certificate before it reads any frame. The state machine needs the same
-        news in both cases, to notice that this node was removed from the cluster.
+        With TLS, the peer rejects the certificate before reading any frames. The state machine needs the same signal in
+        both cases to detect that this node has been removed from the cluster.
         """
         text = f"{self._live.config.node} is not listed under nodes in the config of {self.name}"
         outbox.hang_up(f"{error.code().name}: {text}")
         self._runtime.frame_arrived(self.name, outbox, Refused("unknown", text, promised_epoch=0))
 
     def _report_end(self, outbox: Outbox, reason: str) -> None:
-        """Tell the runtime that the stream has ended or, if it never opened, that the node is unreachable."""
+        """Notify the runtime that the stream has closed or, if it never opened, that the peer is unreachable."""
         was_open = self._outbox is not None
         self._outbox = None
         if was_open:
@@ -231,16 +231,16 @@ class Dialer:
             self._runtime.peer_unreachable(self.name, reason)
 
 
-def _is_refusal_of_unknown_node(error: aio.AioRpcError) -> bool:
-    """Return whether the other node's gate has refused this node's certificate, before it read any frame.
+def _is_unknown_node_rejection(error: aio.AioRpcError) -> bool:
+    """Return whether the peer's gate rejected this node's certificate as unknown, before reading any frames.
 
-    NODE_REFUSAL is a part of the protocol: the status code alone could also mean an expired certificate.
+    The message text is part of the protocol, because the status code alone could also indicate an expired certificate.
     """
     return NODE_REFUSAL in (error.details() or "")
 
 
 class Peers:
-    """The dialers of all other nodes."""
+    """The dialers for all other nodes."""
 
     def __init__(self, live: LiveConfig, runtime: Runtime, *, tls: NodeTls | None, logger: Logger) -> None:
         config = live.config
@@ -252,17 +252,17 @@ class Peers:
         ]
 
     def redial(self, reason: str) -> None:
-        """Renew all connections, one after the other so that posts continue."""
+        """Reestablish all connections, one at a time so that posts can continue."""
         for index, dialer in enumerate(self.dialers):
             asyncio.get_running_loop().call_later(index * REDIAL_EVERY_S, dialer.redial, reason)
 
     def reconnect_all(self) -> None:
-        """Connect soon to all nodes without a stream, because this node needs their answers now."""
+        """Skip the backoff for all disconnected peers, because this node urgently needs their responses."""
         for dialer in self.dialers:
             dialer.reconnect_now()
 
     def connect_back(self, name: str) -> None:
-        """Connect soon to the node ``name``, which has just connected to this one."""
+        """Skip the backoff for node ``name``, which has just connected to this node."""
         for dialer in self.dialers:
             if dialer.name == name:
                 dialer.reconnect_now(has_called=True)

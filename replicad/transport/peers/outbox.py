@@ -1,7 +1,6 @@
-"""The frames that wait to be sent on a replication stream.
+"""The send queue of a replication stream.
 
-A *frame* is one message between two nodes. The state machine cannot wait for the network, so it puts frames here, and
-gRPC takes them out. A worker's *window* is the limit for the bytes that it was sent and has not acknowledged.
+The state machine cannot block on the network, so it queues frames here for gRPC to consume.
 """
 
 from __future__ import annotations
@@ -20,33 +19,33 @@ from replicad.wire.frames import encode_master_frame
 
 
 class Outbox:
-    """Frames to send on one stream.
+    """Outgoing frames for one stream.
 
-    Their number is bounded by the worker's window and the answers to it.
+    The worker's flow control window bounds the number of queued frames, and hence the number of responses to them.
     """
 
     def __init__(self, encode: Callable[[Any], bytes]) -> None:
         self._encode = encode
         self._frames: deque[bytes] = deque()
         self._wake = asyncio.Event()
-        self.reason: str | None = None  # why no more frames are accepted; None while they are
+        self.reason: str | None = None  # why the outbox was closed; None while it is open
         self.on_hang_up: Callable[[], object] = lambda: None
 
     def send(self, frame: MasterFrame | WorkerFrame) -> None:
-        """Queue the frame, unless the stream is hung up."""
+        """Queue the frame, unless the outbox is closed."""
         if self.reason is None:
             self._frames.append(self._encode(frame))
             self._wake.set()
 
     def hang_up(self, reason: str) -> None:
-        """End the stream after the queued frames. The first reason counts."""
+        """Close the stream once the queued frames have been sent. Only the first reason is kept."""
         if self.reason is None:
             self.reason = reason
             self._wake.set()
             self.on_hang_up()
 
     async def __aiter__(self) -> AsyncIterator[bytes]:
-        """Yield the frames as they come. End when the stream is hung up and all frames are sent."""
+        """Yield frames as they are queued, until the outbox is closed and drained."""
         while True:
             while self._frames:
                 yield self._frames.popleft()
@@ -57,9 +56,9 @@ class Outbox:
 
 
 class BatchEncoder:
-    """Encode a batch once for all workers that get it.
+    """Encodes a batch once for all workers.
 
-    The master sends a new batch to one worker right after another, so it is enough to remember the last one.
+    The master sends a new batch to the workers in immediate succession, so caching the last batch is sufficient.
     """
 
     def __init__(self) -> None:

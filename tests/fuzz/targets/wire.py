@@ -46,6 +46,7 @@ from replicad.log.parsing import ParseError, parse, parse_request
 from replicad.log.record import MAX_ID_BYTES, decode_headers, encode_headers, id_fault
 from replicad.log.results import FrameResult, Run
 from replicad.log.splice import bytes_field, integer_field
+from replicad.query.words import check_texts
 from replicad.services.audit.events import (
     AuditEvent,
     AuditRequest,
@@ -138,6 +139,7 @@ def public_requests(data: bytes) -> None:
         with suppress(BadRequest):
             query = decode(data)
             assert all(0 <= time_ms < 1 << 63 for time_ms in (query.filter.since_ms, query.filter.until_ms))
+            check_texts(query.filter.texts)
 
 
 def _public_requests() -> Iterable[bytes]:
@@ -270,7 +272,7 @@ _REFLECTION = Reflection([module.DESCRIPTOR for module in (log_pb2, replication_
 
 
 def reflection(data: bytes) -> None:
-    response = reflection_pb2.ServerReflectionResponse.FromString(_REFLECTION.answer(data))
+    response = reflection_pb2.ServerReflectionResponse.FromString(_REFLECTION.respond(data))
     assert response.WhichOneof("message_response")
 
 

@@ -407,7 +407,7 @@ async def test_the_total_rate_and_the_byte_rate_are_limited(one_node: Make) -> N
     node = one_node(limits={"total_bytes": 100}, tuning={"burst_s": 100.0})
     async with RawLog(node.address, token=TOKENS["writer"]) as log:
         await log.post(bytes(9 << 10))
-        with pytest.raises(RateLimited, match="bytes per second of all"):
+        with pytest.raises(RateLimited, match="bytes per second for all"):
             await log.post(bytes(9 << 10))
 
 
@@ -415,11 +415,11 @@ async def test_ids_and_changes_of_consumers_count_for_the_byte_rate(one_node: Ma
     node = one_node(limits={"principal_bytes": 1}, tuning={"burst_s": 1000.0})
     async with RawLog(node.address, token=TOKENS["writer"]) as log:
         await log.post(b"", id="a" * 128)
-        with pytest.raises(RateLimited, match="bytes per second of"):
+        with pytest.raises(RateLimited, match="bytes per second for"):
             await log.post(b"", id="b" * 128)
     async with AsyncClient(node.address, token=TOKENS["admin"], timeout_s=PATIENCE_S) as admin:
         await admin.add_consumer("first", "start")
-        with pytest.raises(RateLimited, match="bytes per second of"):
+        with pytest.raises(RateLimited, match="bytes per second for"):
             await admin.add_consumer("second", "start")
 
 
@@ -578,11 +578,11 @@ async def test_unauthenticated_calls_are_limited_in_number_and_time(one_node: Ma
         watching = [watch(b"") for _ in range(2)]
         for call in watching:
             await call.read()
-        assert "this address has half of the 3" in await _refused(watch(b""))
+        assert "this address is already using half of the 3" in await _refused(watch(b""))
         watch_elsewhere: aio.UnaryStreamMultiCallable[bytes, bytes] = elsewhere.unary_stream(HEALTH_WATCH)
         from_elsewhere = watch_elsewhere(b"")  # held: older releases of gRPC end a call that nobody has
         await from_elsewhere.read()
-        assert "this method has 3 open calls" in await _refused(watch_elsewhere(b""))
+        assert "this method is at its limit of 3 active requests" in await _refused(watch_elsewhere(b""))
         check: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary("/grpc.health.v1.Health/Check")
         assert await check(b"", timeout=CALL_S)  # counted for itself
 

@@ -217,8 +217,8 @@ async def test_a_reload_reads_the_files_at_once_and_accepts_new_paths(tmp_path: 
             node.config_file.write_text(text)
             await asyncio.to_thread(daemon.reload)
             assert "tls.certificate: " in daemon.log
-            assert "the node keeps its former certificate" in daemon.log
-            assert "certificate refused: tls.certificate: " in last_status(daemon)
+            assert "keeping the previous certificate" in daemon.log
+            assert "certificate rejected: tls.certificate: " in last_status(daemon)
             shutil.copy(ca.directory / "node-1.crt", moved)
             await asyncio.to_thread(daemon.reload)
             assert await certificate_at(node.address) == renewed.certificate

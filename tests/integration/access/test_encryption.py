@@ -253,7 +253,7 @@ async def test_a_payload_that_is_too_large_once_encrypted_is_refused_with_both_s
 ) -> None:
     async with client_of(cluster, NEW) as client, client_of(cluster, None) as clear:
         await clear.post(bytes(900_000))
-        with pytest.raises(TooLarge, match="its 900000 bytes are 1200100 bytes if encrypted") as caught:
+        with pytest.raises(TooLarge, match="encryption expands its 900000 bytes to 1200100") as caught:
             await client.post(bytes(900_000))
         assert caught.value.applied is Applied.NO
         large = await client.post(bytes(700_000))
@@ -374,7 +374,7 @@ def test_lines_are_encrypted_one_by_one_and_a_run_is_resumed_after_a_change_of_k
         1,
         "unknown",
     )
-    assert "the client has no key for it" in new_alone.error["message"]
+    assert "the client has no key that decrypts the record" in new_alone.error["message"]
     assert f"--id {first_id}" in new_alone.error["remedy"]
 
     lines[150] = b"changed"

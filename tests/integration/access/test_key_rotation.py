@@ -127,7 +127,7 @@ async def test_the_masters_and_a_workers_key_are_replaced_step_by_step_and_no_po
         new = load_signer(node.directory / "key.next", name)
         assert prepared["public_key"] == new.verifier.line
         assert prepared["former_keys"] == [{"public_key": old.verifier.line}]
-        await refused(cluster, node, "activate", because="this node's config does not have the new key")
+        await refused(cluster, node, "activate", because="this node's config does not list the new key")
 
         for each in (name, others[0]):
             introduce(cluster, node, prepared, to=each)
@@ -181,7 +181,7 @@ async def verifies_up_to(cluster: DevCluster, node: DevNode, until: int) -> None
     """Check that each directory verifies, and that it fails if the key's limit is one record lower."""
     for each in cluster.nodes:
         await asyncio.to_thread(verified, cluster, each)
-        assert CommandLine({}).good("verify", "--config", str(each.config_file)).out.startswith("undamaged, ")
+        assert CommandLine({}).good("verify", "--config", str(each.config_file)).out.startswith("intact but ")
     if until:
         config = load_config(node.config_file, env={})
         keys = {each.name: keys_of(each) for each in config.nodes}
@@ -294,7 +294,7 @@ async def test_a_key_is_not_activated_until_a_majority_knows_it(cluster: DevClus
     await reload(cluster, "node-1")
     for name in ("node-2", "node-3"):
         await asyncio.to_thread(cluster.kill, name)
-    await refused(cluster, master, "activate", because="only 1 of 3 voters answer")
+    await refused(cluster, master, "activate", because="only 1 of 3 voters responded")
     for name in ("node-2", "node-3"):
         await asyncio.to_thread(cluster.start, name)
 
@@ -363,7 +363,7 @@ async def test_a_key_file_that_the_config_does_not_trust_is_refused(cluster: Dev
         key.unlink()
         await reload(cluster, "node-1")
         [line] = [line for line in log_lines(master) if " event=reload_refused " in line]
-        assert "the node would have no key to sign with" in line
+        assert "the node would be left without a signing key" in line
         assert (await logs["node-1"].post(b"goes on", w="all", timeout_s=PATIENCE_S)).nodes == 3
 
 

@@ -178,7 +178,7 @@ async def test_a_compromised_worker_signs_only_as_itself_and_changes_no_committe
             forged = history.batch(forged_id := new_id())
             await thief.append(forged, commit_size=forged.end)
             await deposed(logs[MASTER])
-            with pytest.raises(Unavailable, match="hears no master"):
+            with pytest.raises(Unavailable, match="has no contact with a master"):
                 await logs[MASTER].post(b"while the thief is master")
 
         await promote_master(own)
@@ -288,7 +288,10 @@ async def test_a_node_cannot_impersonate_another_by_taking_its_address(tmp_path:
         async def told() -> bool:
             lines = [line for line in log_lines(cluster.master) if " event=unreachable " in line]
             return all(
-                any(f" peer={name} " in line and "its certificate is not valid for the name" in line for line in lines)
+                any(
+                    f" peer={name} " in line and "its certificate is not valid for the requested name" in line
+                    for line in lines
+                )
                 for name in (VICTIM, STOLEN)
             )
 

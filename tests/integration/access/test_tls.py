@@ -140,14 +140,14 @@ async def test_a_tls_error_names_its_cause(cluster: DevCluster, ca: Authority, o
     assert "the node may require TLS" in await said(node.address)
     assert "its certificate is not from a CA in the bundle" in await said(node.address, ca=strange_bundle)
     assert "it requires a client certificate" in await said(node.mutual_address, ca=bundle)
-    assert "it refuses our certificate" in await said(
+    assert "it rejected our certificate" in await said(
         node.mutual_address, ca=bundle, certificate=stranger.certificate, key=stranger.key
     )
     misnamed = node.address.replace("127.0.0.1", "127.0.0.2")  # not among its names
     port = int(misnamed.rpartition(":")[2])
     server = await asyncio.start_server(lambda r, w: _forward(r, w, node.address), "127.0.0.2", port)
     async with server:
-        assert "its certificate is not valid for the name" in await said(misnamed, ca=bundle)
+        assert "its certificate is not valid for the requested name" in await said(misnamed, ca=bundle)
 
 
 async def test_without_a_token_the_first_port_answers_nothing(cluster: DevCluster) -> None:

@@ -118,7 +118,7 @@ class Audited:
     def refuse_login(self, node: str) -> None:
         assert self.call(node, "/replicad.v1.Log/Status", b"", token="guessed") is grpc.StatusCode.UNAUTHENTICATED
 
-    def refused_logins(self, node: str) -> int:
+    def rejected_logins(self, node: str) -> int:
         return sum(each["reasons"]["wrong"] for each in self.payloads("logins", node))
 
 
@@ -155,7 +155,7 @@ async def _changes_and_logins(audited: Audited) -> None:
     assert audited.payloads("tokens", "node-2")[-1]["added"] == [{"name": "shop", "roles": ["writer"]}]
     for _ in range(5):
         audited.refuse_login("node-3")
-    eventually_true(lambda: audited.refused_logins("node-3") == 5, what="the refused logins are counted")
+    eventually_true(lambda: audited.rejected_logins("node-3") == 5, what="the refused logins are counted")
 
 
 async def _a_switchover_and_a_killed_master(audited: Audited) -> None:
@@ -220,7 +220,7 @@ async def _calls_to_the_master_that_fail(audited: Audited) -> None:
     authority, _ = pki.Authority.create(cluster.layout.pki, name="unused", days=pki.CA_DAYS, now=now)
     authority.issue(node.name, kind=pki.NODE, hosts=HOSTS, days=pki.LEAF_DAYS, now=now, force=True)
     await reload(cluster, node.name)
-    eventually_true(lambda: "audit events wait for" in node.log_file.read_text(), what="node-3 says why it waits")
+    eventually_true(lambda: "audit events are waiting for" in node.log_file.read_text(), what="node-3 logs the delay")
     set_tuning(node.config_file, TUNING)
     await reload(cluster, node.name)
     audited.expect("keys", on=(node.name,))
@@ -235,7 +235,7 @@ async def _a_stop_and_audit_switched_off(audited: Audited) -> None:
     await reload(cluster, "node-3")
     audited.refuse_login("node-3")
     cluster.stop("node-3", timeout_s=PATIENCE_S)
-    assert audited.refused_logins("node-3") == 6
+    assert audited.rejected_logins("node-3") == 6
     set_tuning(file, TUNING)
     edit(cluster.node("node-3"), audit={"events": []})
     cluster.start("node-3", timeout_s=PATIENCE_S)

@@ -128,7 +128,7 @@ def test_a_wrong_token_is_reported_and_loses_nothing(
     handler.close()
     assert ([kind for kind, _ in handler.errors], handler.dropped) == ([Unauthorized], 0)
     assert b'"kept"' in spooled(spool)
-    assert f"were not posted yet, and stay in {spool} " in caplog.text
+    assert f"unsent log records remain in {spool} " in caplog.text
 
 
 def test_a_record_whose_id_another_writer_took_gets_a_new_id(host: Host, new_handler: NewHandler, spool: Path) -> None:
@@ -141,7 +141,7 @@ def test_a_record_whose_id_another_writer_took_gets_a_new_id(host: Host, new_han
     wait_until_sent(spool)
     _, record = host.records()
     assert (record.text, handler.dropped) == ("evidence", 0)
-    assert set(handler.errors) == {(IdConflict, f"another message has the id {taken}; posting as {record.id}")}
+    assert set(handler.errors) == {(IdConflict, f"ID {taken} is used by another message; posting as {record.id}")}
 
 
 def test_a_strict_handler_waits_and_raises(host: Host, new_handler: NewHandler) -> None:
@@ -178,7 +178,7 @@ def test_a_hanging_cluster_blocks_no_program_and_the_next_run_sends_the_spool(
 ) -> None:
     for node in cluster.nodes:
         cluster.send_signal(node.name, signal.SIGSTOP)
-    assert "were not posted yet" in host.run("-c", CONFIGURED % "float('inf')" + "logging.info('exits')").stderr
+    assert "unsent log records" in host.run("-c", CONFIGURED % "float('inf')" + "logging.info('exits')").stderr
     killed = (
         "import threading\n"
         "warned = threading.Event()\n"
@@ -240,7 +240,7 @@ def test_each_record_is_posted_once_wherever_the_program_logs(host: Host, spool:
 
 
 def test_a_record_at_interpreter_shutdown_stays_in_the_spool_with_a_warning(host: Host, spool: Path) -> None:
-    assert "were not posted yet" in host.run("-m", PROGRAMS, "last_words").stderr
+    assert "unsent log records" in host.run("-m", PROGRAMS, "last_words").stderr
     assert b'"last words"' in spooled(spool)
 
 
@@ -278,7 +278,7 @@ def test_records_in_memory_are_counted_and_reported_if_the_disk_hangs_at_exit(ho
         "logging.error('one'), logging.error('two')\n"
     )
     done = host.run("-c", program)
-    assert (done.stdout, done.stderr.count("dropped: the program ends")) == ("2\n", 2)
+    assert (done.stdout, done.stderr.count("dropped: the program is exiting")) == ("2\n", 2)
 
 
 def test_a_handle_error_that_logs_causes_no_loop(new_handler: NewHandler) -> None:
@@ -303,7 +303,7 @@ def test_a_strict_call_ends_although_the_clients_thread_is_blocked(
 
 
 def test_a_handler_needs_a_spool_or_strict() -> None:
-    with pytest.raises(ValueError, match="give spool=DIRECTORY or strict=True"):
+    with pytest.raises(ValueError, match="pass spool=DIRECTORY or strict=True"):
         AuditHandler(NOBODY, token="")
 
 

@@ -294,7 +294,7 @@ def test_an_unreachable_cluster_is_reported_with_a_remedy(dead: CommandLine) -> 
     ran = dead.run("list", "--timeout", "300ms")
     assert ran.out == ""
     assert ran.err.startswith("error: ")
-    assert "\ntry: check that the nodes run" in ran.err
+    assert "\ntry: check that the nodes are running" in ran.err
 
 
 @pytest.mark.parametrize("token", ["wrong", ""])
@@ -388,7 +388,7 @@ def test_a_full_disk_under_standard_output_is_an_error(cli: CommandLine) -> None
             [*PROGRAM, "list", "--include-system"], env=cli.env, stdout=full, stderr=subprocess.PIPE, check=False
         )
     assert done.returncode == 11
-    assert done.stderr == b"error: standard output cannot be written: No space left on device\n"
+    assert done.stderr == b"error: cannot write to standard output: No space left on device\n"
 
 
 def test_a_closed_standard_input_is_bad_usage(cli: CommandLine) -> None:

@@ -116,7 +116,7 @@ def test_a_refused_line_is_named_and_the_run_can_be_resumed(cli: CommandLine) ->
     assert "message 0" not in told["message"]
     assert told["remedy"] == (
         "split long lines with --line-max SIZE, or raise limits.payload in every node's config (maximum: 64MiB); "
-        f"then post the input again from line 701 on, with --id {told['id']}"
+        f"then post the input again from line 701, with --id {told['id']}"
     )
     assert len(error.objects) == 700
 
@@ -147,7 +147,7 @@ def test_a_line_whose_id_another_writer_took_gets_a_new_id(cli: CommandLine, opt
         out, err = process.communicate(b"its id is taken\nafter the theft\n")
     assert process.returncode == 0
     assert json.loads(out.splitlines()[0])["id"].startswith(f"{taken}.")
-    assert f"another writer took the id of 1 line, first {taken} at offset {first['offset'] + 1}" in err.decode()
+    assert f"used by another writer for 1 line, starting with {taken} at offset {first['offset'] + 1}" in err.decode()
     assert sorted(payloads(cli, since=first["offset"] + 1)) == [b"after the theft", b"its id is taken", b"thief"]
 
 

@@ -212,18 +212,21 @@ async def test_the_command_line_explains_its_answers(cluster: DevCluster, client
     assert "user.name\t1\tmira\n" in cli.run("fields", "verb:delete").out
 
     wrong_clock = cli.run("list", "--since", "2023-07-10", "--until", "2023-07-11", *start)
-    assert wrong_clock.err.startswith("note: no record matches: ")
-    assert "use the clock 'event'" in wrong_clock.err
+    assert wrong_clock.err.startswith("note: no records match: ")
+    assert "use the 'event' clock" in wrong_clock.err
     wrong_case = cli.run("count", "verb:Delete", "--text", "user:mira", *start)
     assert (wrong_case.code, wrong_case.out) == (0, "0\n")
-    assert all(text in wrong_case.err for text in ("verb:Delete", "with its case", "give the QUERY"))
+    assert all(text in wrong_case.err for text in ("verb:Delete", "case-sensitive", "as the QUERY"))
     invalid = cli.run("tail", "mira or li")
     assert (invalid.code, invalid.err.splitlines()[1:3]) == (2, ["  mira or li", "       ^"])
 
     await client.post('{"verb": "delete", cut')
     doubtful = cli.run("list", "NOT user.nam:mira", "--clock", "event", "--since", "2023-01-01", *start)
     assert len(doubtful.out.splitlines()) == 2
-    assert all(text in doubtful.err for text in ("similar: 'user.name'", "@undated:true", "the range has encrypted or"))
+    assert all(
+        text in doubtful.err
+        for text in ("similar fields: 'user.name'", "@undated:true", "the range contains encrypted or")
+    )
 
 
 async def test_a_count_is_exact_although_its_node_is_killed(cluster: DevCluster, client: AsyncClient) -> None:

@@ -184,7 +184,7 @@ def test_a_failing_command_gets_the_same_records_and_status_names_the_consumer(
     offset = admin.post("hello").offset
     cli.good("consumers", "reset", name, "--warn-after", "1ms")
     with cli.started("consume", name, "--exec", "test -e repaired && cat") as consuming:
-        assert f"status 1 for offsets {offset} to {offset}; trying again" in lines_from(consuming.stderr, 1)[0]
+        assert f"status 1 for offsets {offset} to {offset}; retrying" in lines_from(consuming.stderr, 1)[0]
         assert f"warning: the consumer {name} is late" in cli.good("status").out
         (tmp_path / "repaired").touch()
         assert json.loads(lines_from(consuming.stdout, 1)[0])["text"] == "hello"

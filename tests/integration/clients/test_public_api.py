@@ -253,3 +253,17 @@ async def test_a_forwarded_post_whose_master_fails_is_unknown(
         cluster.send_signal("node-1", number)
     assert await verdict(waiting) == "UNAVAILABLE OUTCOME_UNKNOWN APPLIED_UNKNOWN"
     assert await verdict(log.post()) == "ABORTED UNAVAILABLE APPLIED_NO"
+
+
+async def test_a_node_limits_text_filters(log: PublicLog) -> None:
+    for method in "List", "Count", "Fields":
+        status, detail = await failure(log.call(method, filter={"text": ["a"] * 17}))
+        assert status == "INVALID_ARGUMENT"
+        assert "too many text filters" in detail.message
+
+
+async def test_a_node_sends_coded_hints_alongside_notes(log: PublicLog) -> None:
+    page = await log.call("List", filter={"streams": ["typo"]})
+    [hint] = page.explanation.hints
+    assert (hint.code, dict(hint.values)) == ("empty_stream", {"stream": "typo"})
+    assert page.explanation.notes == ["the log has no committed record in the stream typo; check its name"]

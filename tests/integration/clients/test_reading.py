@@ -294,7 +294,7 @@ async def test_only_a_confirmed_master_says_that_an_id_does_not_exist(cluster: D
     await asyncio.to_thread(cluster.kill, "node-1")
     await asyncio.to_thread(cluster.start, "node-1", wait=False)
     await eventually(lambda: _answers(logs["node-1"]), what="node-1 is back")
-    with pytest.raises(Unavailable, match="node-1 hears no master"):
+    with pytest.raises(Unavailable, match="node-1 has no contact with a master"):
         await logs["node-1"].outcome(nowhere)
 
     for worker in ("node-2", "node-3"):

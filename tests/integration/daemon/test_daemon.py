@@ -245,7 +245,7 @@ def test_a_second_daemon_on_a_data_directory_is_refused_and_the_first_keeps_runn
 
         assert status == EXIT_TRY_AGAIN
         assert (
-            f"data directory {worker.data_dir} is in use by process {first.process.pid}: stop that process first" in err
+            f"data directory {worker.data_dir} is in use by process {first.process.pid}; stop that process first" in err
         )
         assert first.process.poll() is None
         first.terminate()
@@ -259,7 +259,7 @@ def test_a_busy_port_is_reported_and_the_data_directory_is_released(idle: DevClu
         holder.wait_ready()
         status, _, err = run("--config", str(worker.config_file), env={"PORT": port})
         assert status == EXIT_TRY_AGAIN
-        assert f"cannot listen on 127.0.0.1:{port}: another program uses the port, or" in err
+        assert f"cannot listen on 127.0.0.1:{port}: the port is already in use, or" in err
         assert "Traceback" not in err
 
     with Daemon(worker.config_file) as daemon:
@@ -367,7 +367,7 @@ def test_a_worker_exits_with_0_on_a_signal(worker: DevNode, number: signal.Signa
 def test_a_node_that_is_not_ready_exits_with_0_on_a_signal(idle: DevCluster) -> None:
     set_tuning(idle.master.config_file, {"ready_s": LONG_S})
     with Daemon(idle.master.config_file) as daemon:
-        daemon.wait_status("a new cluster needs all voters")
+        daemon.wait_status("a new cluster requires all configured voters")
         daemon.terminate()
         assert daemon.process.returncode == EXIT_OK
         assert "READY" not in daemon.names()
@@ -428,7 +428,7 @@ async def stopped_by_itself(cluster: DevCluster, name: str) -> None:
     pid = cluster.pid(name)
     assert pid is not None
     await asyncio.to_thread(cluster.stop, name, timeout_s=PATIENCE_S)
-    assert cluster.describe_exit(pid) == "ended with status 0"
+    assert cluster.describe_exit(pid) == "exited with status 0"
 
 
 @pytest.mark.slow

@@ -114,7 +114,7 @@ async def test_keys_that_need_a_restart_are_reported_and_the_others_are_applied(
 
         told = logged(daemon, "needs_restart")
         assert [re.findall(r" key=(\S+) ", line) for line in told] == [["listen"], ["limits.payload"], ["reflection"]]
-        assert f"listen stays {listen} until a restart; the config file has 127.0.0.1:1" in told[0]
+        assert f"listen remains {listen} until a restart; the config specifies 127.0.0.1:1" in told[0]
         assert all("level=warning" in line for line in told)
         with pytest.raises(Unavailable, match="min_nodes"):
             await log.post(b"the rest is taken")
@@ -141,10 +141,10 @@ async def test_an_invalid_config_changes_nothing_and_each_error_is_logged(idle: 
             ["limits.window"],
         ]
         statuses = [value for name, value in daemon.told if name == "STATUS"]
-        assert "; reload refused, nothing changed: 2 errors, first: " in statuses[-1]
+        assert "; reload rejected, nothing changed: 2 errors, first: " in statuses[-1]
         assert "colour: no such key" in statuses[-1]
         problems = {each.reason: each.text for each in (await log.status()).problems}
-        assert "tokens still apply, also revoked ones" in problems["reload_refused"]
+        assert "tokens still apply, including revoked tokens" in problems["reload_refused"]
         assert (await log.post(b"min_nodes is as it was")).nodes == 2
 
         for content in (b"", b"\xff\x00", b"cluster: [", b"- 1"):

@@ -59,10 +59,10 @@ def started(cluster: DevCluster, name: str, *, watchdog_s: float = 0.0) -> Daemo
 
 async def test_a_master_is_ready_as_soon_as_it_is_open(idle: DevCluster) -> None:
     with started(idle, "node-1") as master:
-        status = await asyncio.to_thread(master.wait_status, "no answer")
+        status = await asyncio.to_thread(master.wait_status, "no response")
         assert status == (
-            "worker waiting, epoch 0, size 0, committed 0; no master has connected yet; a new cluster needs all voters "
-            "in the config; no answer from node-2, node-3"
+            "worker waiting, epoch 0, size 0, committed 0; no master has connected yet; a new cluster requires all "
+            "configured voters; no response from node-2, node-3"
         )
         async with RawLog(idle.master.address, token=TOKEN) as log:
             with pytest.raises(Unavailable) as caught:
@@ -88,7 +88,7 @@ async def test_a_master_is_ready_as_soon_as_it_is_open(idle: DevCluster) -> None
             assert master.names().count("READY") == 1
             assert set(master.names()[master.names().index("STOPPING") + 1 :]) <= {"EXTEND_TIMEOUT_USEC", "STATUS"}
             status = await asyncio.to_thread(worker.wait_status, "waiting")
-            assert "lost node-1" in status
+            assert "lost connection to node-1" in status
 
 
 def test_a_start_without_a_majority_becomes_ready_and_names_the_missing_nodes(idle: DevCluster) -> None:
@@ -97,7 +97,7 @@ def test_a_start_without_a_majority_becomes_ready_and_names_the_missing_nodes(id
     idle.kill()
     set_tuning(idle.master.config_file, {})
     with started(idle, "node-1") as master:
-        master.wait_status("worker waiting", "2 of 3 voters must answer; waiting for node-2, node-3")
+        master.wait_status("worker waiting", "2 of 3 voters must respond; waiting for node-2, node-3")
         if "READY" not in master.names():
             master.wait_ready()
         idle.start("node-3")
@@ -243,7 +243,7 @@ def test_a_node_waits_for_a_port_that_a_connection_holds(idle: DevCluster) -> No
     with ExitStack() as stack:
         with held_by_a_connection(address):
             daemon = stack.enter_context(started(idle, "node-2"))
-            daemon.wait_status(f"waiting to start: a connection holds the port of {address}")
+            daemon.wait_status(f"waiting to start: the port of {address} is in use by a connection")
         daemon.wait_ready()
         assert daemon.log.count("ip_local_reserved_ports") == 1
 
@@ -253,7 +253,7 @@ def test_a_busy_port_is_the_status_of_the_failed_start(idle: DevCluster) -> None
     with socket.create_server((host, int(port))), started(idle, "node-2") as daemon:
         status, last = daemon.wait_end()
     assert status == ExitCode.TRY_AGAIN
-    why = "another program uses the port, or this host does not have the address"
+    why = "the port is already in use, or the address does not belong to this host"
     assert last == f"not started: cannot listen on {host}:{port}: {why}; change listen or PORT"
     assert daemon.log.splitlines()[-1].endswith(last.removeprefix("not started: "))
 

@@ -53,7 +53,7 @@ def blocks(page: Path) -> list[Block]:
     return [Block(each["note"] or "", each["language"], dedent(each["text"])) for each in found]
 
 
-PAGES = [*sorted(ROOT.glob("docs/use/*.md")), *sorted(ROOT.glob("docs/operate/*.md"))]
+PAGES = [page for section in ("use", "operate", "reference") for page in sorted(ROOT.glob(f"docs/{section}/*.md"))]
 
 
 class Terminal:
@@ -72,7 +72,7 @@ class Terminal:
         """Have all nodes run, and change to a new directory for the files of this page."""
         if stopped := [node.name for node in self.cluster.nodes if self.cluster.pid(node.name) is None]:
             self.cluster.start(*stopped, timeout_s=PATIENCE_S)
-        self.directory = self._home / page.stem
+        self.directory = self._home / f"{page.parent.name}-{page.stem}"
         self.directory.mkdir()
         (self.directory / "replicad-dev").symlink_to(self._home / "replicad-dev")
         (self.directory / "image.png").write_bytes(b"\x89PNG\r\n\x1a\n" + bytes(range(256)))

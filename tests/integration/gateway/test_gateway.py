@@ -172,7 +172,9 @@ async def test_each_form_of_an_answer_has_its_explanation(http: Http) -> None:
 
     for path in "records", "count", "fields":
         by_arrival = (await http.get(f"/v1/{path}?header=run={run}&until=2024-01-01")).json
-        assert "use the clock 'event'" in by_arrival["explanation"]["notes"][0]
+        assert "use the 'event' clock" in by_arrival["explanation"]["notes"][0]
+        hint = by_arrival["explanation"]["hints"][0]
+        assert (hint["code"], hint["values"]) == ("other_clock", {"clock": "event"})
 
 
 @pytest.mark.parametrize("path", ["/v1/records", "/v1/stream", "/v1/count", "/v1/fields"])

@@ -168,7 +168,7 @@ async def test_slow_clients_are_dropped_and_slow_counts_fail(cluster: DevCluster
         async with gateway.client() as http:
             slow_count = await http.get(f"/v1/count?min_offset={1 << 40}")
             assert slow_count.verdict == "503 UNAVAILABLE -"
-            assert "not complete after 0.1 s" in slow_count.json["detail"]
+            assert "timed out after 0.1 s" in slow_count.json["detail"]
 
         async with AsyncClient(cluster.master.address, token=TOKEN, timeout_s=PATIENCE_S) as client:
             large = [await client.post(bytes(1 << 20)) for _ in range(2)]  # 15 MB as JSON: more than sockets hold

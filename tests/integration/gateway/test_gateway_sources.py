@@ -146,7 +146,7 @@ async def test_a_sender_finds_its_event_by_its_own_id(stage: Stage, http: Http) 
             with pytest.raises(NotFound, match=f"stored as {own.id}$"):
                 writer.receipt(key)
             assert writer.receipt(own.id).record == client.get(own.id)
-        with pytest.raises(NotFound, match=r"is not in the log; a record in a stream has the id STREAM:ID$"):
+        with pytest.raises(NotFound, match=r"is not in the log; IDs in a stream have the form STREAM:ID$"):
             writer.receipt("ev-10")
         with pytest.raises(NotFound, match=r"stored as ev-10~\w+$"):
             client.outcome("ev-10")
@@ -163,7 +163,7 @@ async def test_a_sender_finds_its_event_by_its_own_id(stage: Stage, http: Http) 
     [record] = client.list(id="ev-10", level="linearizable")
     for path in ("/v1/records?id=ev-10&level=linearizable", "/v1/records/ev-10", "/v1/receipts/ev-10"):
         assert record.id in json.dumps((await http.get(path)).json)
-    assert "use the whole id" in CommandLine.of(stage.cluster).fails(5, "receipt", "ev-10")["remedy"]
+    assert "use the full record ID" in CommandLine.of(stage.cluster).fails(5, "receipt", "ev-10")["remedy"]
     client.post({"exact": True}, id="ev-10")
     assert list(client.list(id="ev-10", level="linearizable")) == [client.get("ev-10")]
 
@@ -216,7 +216,7 @@ async def test_only_a_gateway_with_the_id_key_of_the_nodes_derives_ids(tmp_path:
         ) as gateway_without_key,
     ):
         async with gateway.client() as http, gateway_without_key.client() as http_without_key:
-            await assert_refuses(http, "but a node names none")
+            await assert_refuses(http, "but a node has none configured")
 
             edit(cluster.nodes[0], id_key_fingerprint=second_key.fingerprint)
             await reload(cluster, "node-1")
@@ -260,7 +260,7 @@ async def test_the_answer_and_the_records_show_unrecognized_entries(stage: Stage
 
     logs = b'{"resourceLogs": [{"scopeLogs": [{"logRecords": [{}, 7]}]}]}'
     answer = await http.call("POST", "/v1/logs", token=token, data=logs, headers={"Content-Type": "application/json"})
-    assert answer.json["partialSuccess"]["errorMessage"].startswith("1 of 2 entries are stored, but not recognized")
+    assert answer.json["partialSuccess"]["errorMessage"].startswith("1 of 2 entries were stored but not recognized")
 
 
 async def test_a_file_above_the_limit_of_a_batch_is_imported_once_after_an_interruption(

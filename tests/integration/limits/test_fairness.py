@@ -410,7 +410,7 @@ FLOODS: dict[str, tuple[str, str, int, Callable[[], Callable[[], bytes]]]] = {
     "empty messages": ("writer", f"{PUBLIC}/PostStream", 16, lambda: always(filled(b"\x12\x00"))),
     "a large map": ("writer", f"{PUBLIC}/Post", 16, lambda: always(header_entries(3, 1 << 20))),
     "small messages": ("writer", f"{LOG}/PostStream", 256, lambda: new_frames("1")),
-    # Neither the number of calls nor the work for a frame reaches RestRules.crowd_calls or long_work_s.
+    # Neither the number of calls nor the work for a frame reaches CooldownRules.flood_calls or long_work_s.
     "medium frames": ("writer", f"{LOG}/PostStream", 120, lambda: new_frames("1", messages=BATCH_RECORDS // 2)),
     "timeouts": ("writer", f"{LOG}/PostStream", 256, lambda: new_frames("all", 1)),
     "conflicts": ("writer", f"{LOG}/PostStream", 256, conflicts),

@@ -174,7 +174,7 @@ def test_one_node_still_accepts_a_revoked_token(prometheus: Prometheus, three: D
     (alert,) = prometheus.wait_for_alerts("ReplicadNodeProblem")
     assert (alert["labels"]["instance"], alert["labels"]["reason"]) == (node.metrics_address, "settings_differ")
 
-    text = "its settings differ from those of node-1, node-3: principals"
+    text = "its settings do not match node-1, node-3: principals"
     assert cli.objects("status")[0]["verdict"]["summary"] == f"node-2 needs attention: {text}"
     doctor = cli.run("doctor", "--config", str(three.master.config_file), "--timeout", "30s", "--output", "json")
     assert any(each["result"] == "warning" and text in each["message"] for each in doctor.objects)

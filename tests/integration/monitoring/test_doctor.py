@@ -89,9 +89,9 @@ async def test_a_healthy_cluster_passes_without_a_token_and_nothing_changes(clus
     pytest.LineMatcher(ran.out.splitlines()).fnmatch_lines(
         [
             "ok       certificate  *node-2.crt is valid until *",
-            "ok       node         node-2 runs as a worker, and follows node-1",
-            "ok       outbound     this host reaches node-3 at *",
-            "ok       peers        node-3 reports no problem",
+            "ok       node         node-2 is running as a worker, following node-1",
+            "ok       outbound     this host can reach node-3 at *",
+            "ok       peers        node-3 reports no problems",
             "ok       cluster      all is well: node-1 is the master, *; failover: automatic, one more node may fail",
             "* 0 failed, *",
         ]
@@ -123,7 +123,7 @@ def test_a_new_node_reports_that_the_others_do_not_list_it_yet(tmp_path: Path) -
         edit(new, timeouts={"failover": "30s", "unhealthy": "1m"})  # node-1 delays its refusals after the tenth
         made.start(old.name)
         made.start(new.name)
-        eventually_true(lambda: "is not listed under nodes" in new.log_file.read_text(), what="a refusal")
+        eventually_true(lambda: "is not listed under `nodes`" in new.log_file.read_text(), what="a refusal")
         _, said = cli_on(new.config_file, "status")
         assert "node-1 does not list this node yet\ntry: add node-2 to `nodes` on the other nodes" in said
         assert not re.search(r"\binit\b|certificate of|\?", said + new.log_file.read_text())
@@ -150,9 +150,9 @@ async def test_a_config_that_differs_from_the_running_nodes_is_reported(cluster:
     other_key = first | {"public_key": signing_key.generate("node-1", tmp_path / "key")}
     await expect(
         copy_of(node, tmp_path, nodes=[other_key, second, third], listen=node.address.replace(".1:", ".2:")),
-        "failed log: the config lacks a public key of node-1* -> add under `former_keys` *",
-        "failed listen: the node runs, but does not listen on 127.0.0.2:* (listen) -> restart it *",
-        "warning node: node-2 runs with other entries in `nodes` than this config has: node-1 -> *",
+        "failed log: the config is missing a public key for node-1* -> add the following under `former_keys` *",
+        "failed listen: the node is running but not listening on 127.0.0.2:* (listen) -> restart it *",
+        "warning node: node-2 is running with `nodes` entries that differ from this config: node-1 -> *",
     )
     swapped = [first | {"mutual_address": third["mutual_address"]}, second]
     await expect(copy_of(node, tmp_path, nodes=swapped), "failed outbound: no usable connection to node-1 at *")
@@ -162,22 +162,24 @@ async def test_without_a_usable_certificate_a_token_is_needed(cluster: DevCluste
     foreign = node_of(new_ca(tmp_path / "pki"), "node-2")
     config = copy_of(cluster.node("node-2"), tmp_path, tls={"certificate": str(foreign.certificate)})
     refused = refusals(cluster)
-    await expect(config, "failed certificate: *", "skipped peers: node-1 reports its status only with a token -> set *")
+    await expect(
+        config, "failed certificate: *", "skipped peers: node-1 requires a token to report its status -> set *"
+    )
     assert refusals(cluster) == refused, "it does not call without credentials"
 
     arguments = ("doctor", "--config", str(config), "--output", "json", *TIMEOUT)
     ran = await asyncio.to_thread(CommandLine({"AUTH_TOKEN": TOKEN}).run, *arguments)
     assert (ran.code, ran.err) == (ExitCode.CHECK_FAILED, "")
-    assert {"check": "peers", "result": "ok", "message": "node-1 reports no problem", "remedy": ""} in ran.objects
+    assert {"check": "peers", "result": "ok", "message": "node-1 reports no problems", "remedy": ""} in ran.objects
     assert TOKEN not in ran.out
     assert not any(line in ran.out for line in (cluster.layout.pki / "node-2.key").read_text().splitlines()[1:2])
 
 
 async def test_without_tls_the_token_is_needed(clusters: SharedClusters, monkeypatch: pytest.MonkeyPatch) -> None:
     config_file = (await asyncio.to_thread(clusters.take, settings=PATIENT)).master.config_file
-    await expect(config_file, "skipped node: node-1 reports its status only with a token -> set AUTH_TOKEN *")
+    await expect(config_file, "skipped node: node-1 requires a token to report its status -> set AUTH_TOKEN *")
     monkeypatch.setenv("AUTH_TOKEN", "not-the-right-token")
-    await expect(config_file, "skipped peers: node-2 refuses AUTH_TOKEN -> *")
+    await expect(config_file, "skipped peers: node-2 rejected AUTH_TOKEN -> *")
     monkeypatch.setenv("AUTH_TOKEN", TOKEN)
     await expect(config_file)
 
@@ -185,8 +187,8 @@ async def test_without_tls_the_token_is_needed(clusters: SharedClusters, monkeyp
 async def test_a_frozen_node_is_reported_and_does_not_delay_the_others(cluster: DevCluster) -> None:
     cluster.send_signal("node-3", signal.SIGSTOP)
     try:
-        frozen = "failed outbound: node-3 accepts connections at *, but does not answer -> *paused*"
-        await expect(cluster.master.config_file, frozen, "skipped peers: node-3 cannot be asked*", timeout_s=2)
+        frozen = "failed outbound: node-3 accepts connections at * but does not respond -> *paused*"
+        await expect(cluster.master.config_file, frozen, "skipped peers: node-3 cannot be queried*", timeout_s=2)
     finally:
         cluster.send_signal("node-3", signal.SIGCONT)
 

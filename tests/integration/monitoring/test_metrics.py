@@ -129,7 +129,7 @@ def test_a_failed_worker_lags_and_a_node_without_a_master_is_live_and_not_ready(
 
     cluster.kill("node-1")
     cluster.start("node-3", timeout_s=PATIENCE_S)
-    assert probes(cluster.node("node-3")) == (OK, (503, "the node hears no master\n"))
+    assert probes(cluster.node("node-3")) == (OK, (503, "the node has no contact with a master\n"))
     assert scrape(cluster.node("node-3"))["has_master"] == 0
 
 
@@ -139,7 +139,7 @@ def test_a_backup_is_reported_and_promtool_accepts_all_metrics(cluster: DevClust
     (node.data_dir / LAST_BACKUP_NAME).mkdir()
     ran = cli.run(*back_up, str(tmp_path / "unrecorded"))
     assert (ran.code, (tmp_path / "unrecorded").exists()) == (0, True)
-    assert "the backup is complete, but the node's metrics do not show it" in ran.err
+    assert "the backup is complete, but the node's metrics will not show it" in ran.err
     assert "last_backup_timestamp_seconds" not in scrape(node)
     (node.data_dir / LAST_BACKUP_NAME).rmdir()
 

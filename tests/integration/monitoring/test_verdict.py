@@ -93,7 +93,7 @@ def test_an_idle_cluster_finds_disks_that_hang(tmp_path: Path) -> None:
         for worker in workers:
             eventually_true(lambda node=worker: "disk_stalled" in events(node), what="the log line")  # type: ignore[misc]
             assert samples_in(get(worker.metrics_address, "/metrics")[1])['problem{reason="disk_stalled"}'] == 1
-            assert get(worker.metrics_address, "/syncz") == (503, "the node's disk is full, damaged or slow\n")
+            assert get(worker.metrics_address, "/syncz") == (503, "the node's disk is full, corrupt or slow\n")
             worker.config_file.with_name("hang").unlink()
         eventually_true(lambda: cli.run("status").out.count("all is well"), what="the disks work again")
         assert status_of(cluster.layout, master).size == size, "no probe adds a record"

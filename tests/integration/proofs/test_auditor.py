@@ -27,7 +27,7 @@ def test_a_drop_is_reported_and_an_early_one_is_an_alarm(tmp_path: Path) -> None
         check = ("checkpoint", "--policy", "policy", "--state")
         (tmp_path / "policy").write_text(client.policy())
         (tmp_path / "overtaken").write_text(client.checkpoint().note)
-        assert "it begins at offset 0" in cli.good(*check, "state").out
+        assert "start offset 0" in cli.good(*check, "state").out
         evidence = client.post("evidence").offset
         begin = clocks.advance(0.1)
         clocks.advance(1.1)
@@ -37,12 +37,12 @@ def test_a_drop_is_reported_and_an_early_one_is_an_alarm(tmp_path: Path) -> None
         asyncio.run(reload(clocks.cluster, "node-1"))
         clocks.wait_for_begin(begin)
 
-        assert f"has dropped offsets 0 to {begin - 1}" in cli.fails(15, *check, "state")["message"]
+        assert f"offsets 0 to {begin - 1} were deleted" in cli.fails(15, *check, "state")["message"]
         early = cli.but(REPLICAD_KEEP="400d").fails(10, *check, "state")
-        assert f"offsets {evidence} to {begin - 1} were dropped at an age of at most" in early["message"]
+        assert f"offsets {evidence} to {begin - 1} were deleted at an age of at most" in early["message"]
         assert (tmp_path / "state.refused").exists()
 
-        assert f"dropped: offsets 0 to {begin - 1}" in cli.good(*check, "late", "--keep=400d").out
+        assert f"deleted: offsets 0 to {begin - 1}" in cli.good(*check, "late", "--keep=400d").out
 
         refusal = cli.fails(10, *check, "overtaken", "--keep=400d")
         assert "--checkpoint overtaken --checkpoint overtaken.refused" in refusal["remedy"]

@@ -62,9 +62,11 @@ def test_a_valid_directory_verifies_with_only_the_config(cli: CommandLine, stopp
 
 def test_a_copy_verifies_with_only_public_keys(cli: CommandLine, stopped: DevCluster, copy: Path) -> None:
     out = cli.good("verify", str(copy), "--cluster", "dev", *keys_of(stopped)).out
-    assert out.startswith("undamaged, not proved: it may be incomplete or rewritten; it has no checkpoint\n")
+    assert out.startswith(
+        "intact but not verified: the copy may be incomplete or rewritten; no checkpoint is embedded\n"
+    )
     assert f"\nnode node-2 of cluster dev: {3 * LINES + 1} records in " in out
-    assert out.endswith("signatures of batches: node-1 in epoch 1\n")
+    assert out.endswith("batch signatures: node-1 in epoch 1\n")
 
 
 def flip_a_block(directory: Path) -> int:
@@ -126,7 +128,10 @@ def test_a_directory_of_another_cluster_is_refused(cli: CommandLine, stopped: De
 
 def test_a_path_that_is_not_a_data_directory_is_refused(cli: CommandLine, stopped: DevCluster, tmp_path: Path) -> None:
     for directory in (tmp_path, tmp_path / "missing"):
-        assert "has no log" in cli.fails(3, "verify", str(directory), "--cluster", "dev", *keys_of(stopped))["message"]
+        assert (
+            "contains no log"
+            in cli.fails(3, "verify", str(directory), "--cluster", "dev", *keys_of(stopped))["message"]
+        )
 
 
 def test_verification_fails_if_the_log_is_not_a_database(cli: CommandLine, stopped: DevCluster, copy: Path) -> None:
@@ -144,7 +149,7 @@ def test_verify_distinguishes_a_foreign_file_from_a_truncated_backup(
     whole = file.read_bytes()
     file.write_bytes(whole[:50_000])
     error = cli.fails(10, "verify", str(file), *config)
-    assert "is damaged or incomplete" in error["message"]
+    assert "is corrupt or incomplete" in error["message"]
     assert error["remedy"].startswith("use another copy of this backup")
     file.write_bytes(whole)
     offset = damage_block(file, LINES + 500)
@@ -153,7 +158,7 @@ def test_verify_distinguishes_a_foreign_file_from_a_truncated_backup(
     assert ran.error["remedy"].startswith("use another copy of this backup")
     for content in (b"\x89PNG and so on", b""):
         file.write_bytes(content)
-        assert "is not a backup of replicad" in cli.fails(3, "verify", str(file), *config)["message"]
+        assert "is not a replicad backup" in cli.fails(3, "verify", str(file), *config)["message"]
 
 
 @pytest.mark.parametrize("key", ["", "node-1+deadbeef+AAAA", "PRIVATE+KEY+node-1+deadbeef+AAAA"])
@@ -171,14 +176,14 @@ def test_each_key_of_a_node_is_valid_up_to_its_limit(
     keys = [word for line in (newer, *others) for word in ("--key", line)]
     for until in ("", f"@{size}", f"@{size + 5}"):
         out = cli.good("verify", str(copy), "--cluster", "dev", *keys, "--key", master + until).out
-        assert out.startswith("undamaged, ")
+        assert out.startswith("intact but ")
     for end in (0, 1, size - 1):
         ran = cli.run("verify", str(copy), "--cluster", "dev", *keys, "--key", f"{master}@{end}", "--output", "json")
         assert (ran.code, ran.objects[0]["ok"]) == (10, False)
         assert ran.objects[0]["reason"].startswith("revoked: ")
         assert ran.objects[0]["bad_offset"] <= end
     error = cli.fails(2, "verify", str(copy), "--cluster", "dev", *keys, "--key", f"{newer}@5")
-    assert "--key number 4: this key of node-1 was already given with another offset after @" in error["message"]
+    assert "--key number 4: this node-1 key was already specified with a different @UNTIL offset" in error["message"]
     for wrong in ("", "-1", "ten", "1e3"):
         error = cli.fails(2, "verify", str(copy), "--cluster", "dev", "--key", f"{master}@{wrong}")
         assert f"--key number 1: {wrong!r} is not an offset" in error["message"]

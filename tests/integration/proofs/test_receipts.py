@@ -67,7 +67,7 @@ async def test_a_worker_returns_receipts_that_the_policy_verifies(cluster: DevCl
         for missing in (client.receipt(new_id()), client.receipt(offset=posted.offset + 1)):
             with pytest.raises(NotFound):
                 await missing
-        with pytest.raises(BadRequest, match="only 3 nodes have a vote"):
+        with pytest.raises(BadRequest, match="must not exceed the number of voters, 3"):
             await client.receipt(posted.id, cosigners=4)
 
 
@@ -117,13 +117,13 @@ def test_the_command_line_posts_with_a_receipt_and_verifies_it_offline(cluster: 
     verify = ("verify-receipt", "receipt", "--policy", "policy", "--payload", "/dev/stdin")
     lines = offline.good(*verify, stdin=b"pay 100 EUR").out.splitlines()
     assert lines[0].startswith(f"content NOT CHECKED (headers): offset {posted['offset']} of replicad/dev/")
-    assert lines[0].endswith(f" has the record {posted['id']}")
-    assert lines[2:4] == ["payload: proved", "headers: NOT CHECKED; give each --header"]
+    assert lines[0].endswith(f" contains record {posted['id']}")
+    assert lines[2:4] == ["payload: verified", "headers: NOT CHECKED; pass each header with --header"]
     assert offline.fails(10, *verify, stdin=b"pay 900 EUR")["check"] == "payload"
 
     error = cli.fails(8, "post", "--receipt", "none", "--cosigners", "4", "posted all the same")
     assert (error["applied"], error["offset"]) == ("yes", posted["offset"] + 1)
-    assert error["message"].startswith("the message is in the log, but there is no receipt")
+    assert error["message"].startswith("the message is in the log, but no receipt was saved")
 
     encrypting = cli.but(FERNET_KEY=Fernet.generate_key().decode(), PYTHONIOENCODING="latin-1")
     [secret] = encrypting.objects("post", "--encrypt", "--receipt", "receipt", "secret")
@@ -180,7 +180,7 @@ async def test_a_node_cosigns_only_what_is_committed_on_its_disk_and_never_less_
     async with client_of(cluster) as client:
         sizes = [(await client.post("x", write_concern="all")).offset + 1 for _ in range(3)]
         assert await cosign(cluster, "node-2", sizes[0]) == ""
-        assert "it has the log" in await cosign(cluster, "node-2", sizes[1], log_id=7)
+        assert "the node stores log" in await cosign(cluster, "node-2", sizes[1], log_id=7)
         assert "promised epoch 1" in await cosign(cluster, "node-2", sizes[1], epoch=2)
         _, larger = await asyncio.gather(*(cosign(cluster, "node-2", size) for size in sizes[1:]))
         assert larger == ""
@@ -188,7 +188,7 @@ async def test_a_node_cosigns_only_what_is_committed_on_its_disk_and_never_less_
 
         await asyncio.to_thread(cluster.kill, "node-2", "node-3")
         uncommitted = await client.post("only on the master", write_concern=1)
-        assert "committed only" in await cosign(cluster, "node-1", uncommitted.offset + 1)
+        assert "records are committed on disk" in await cosign(cluster, "node-1", uncommitted.offset + 1)
     async with client_of(cluster, "node-1", timeout_s=1) as client:
         with pytest.raises(Unavailable):
             await client.receipt(uncommitted.id)

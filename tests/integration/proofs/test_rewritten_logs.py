@@ -79,9 +79,9 @@ def test_a_backup_is_proved_by_its_checkpoint_also_with_only_a_policy(past: Past
     assert past.run("verify", "backup", code=0).items() >= {"proved": True, "proved_size": SIZE}.items()
     cli = CommandLine({}, cwd=past.directory)
     first, _, last = cli.good("verify", "backup", "--policy", "policy", "--checkpoint", "checkpoint").out.splitlines()
-    assert first.startswith(f"proved up to offset {SIZE - 1} as of 20")
+    assert first.startswith(f"verified up to offset {SIZE - 1} as of 20")
     assert first.endswith(")")
-    assert last.startswith("signatures of batches: not checked")
+    assert last.startswith("batch signatures: not checked")
 
 
 @pytest.mark.parametrize("stored", ["kept", "removed", "older"])
@@ -94,9 +94,13 @@ def test_a_forged_backup_is_never_proved_nor_restored(past: Past, forgery: str, 
     else:
         config = str(past.cluster.node("node-1").config_file)
         out = CommandLine({}).good("verify", str(file), "--config", config).out
-        expected = f"proved up to offset {OLD_SIZE - 1} as of" if stored == "older" else "undamaged, not proved: it may"
+        expected = (
+            f"verified up to offset {OLD_SIZE - 1} as of"
+            if stored == "older"
+            else "intact but not verified: the copy may"
+        )
         assert out.startswith(expected)
-        assert ("later records are undamaged, not proved" in out, "valid" in out) == (stored == "older", False)
+        assert ("later records are intact but not verified" in out, "valid" in out) == (stored == "older", False)
     assert past.run("restore", file, "--yes", code=10)["check"] == ("size" if stored == "kept" else "unproved")
     assert not past.cluster.node("node-1").data_dir.exists()
 
@@ -116,7 +120,7 @@ def test_a_saved_checkpoint_reveals_a_log_that_was_rewritten_with_all_keys_and_a
         cli = CommandLine(cluster.client_env(), cwd=tmp_path)
         check = ("checkpoint", "--policy", "policy", "--timeout", "1m", "--state")
         (tmp_path / "policy").write_text(cli.good("policy").out)
-        assert "nothing was compared" in cli.good(*check, "state").out
+        assert "nothing to compare yet" in cli.good(*check, "state").out
         cli.good("post", "-w", "all", "pay 100 EUR")
         assert cli.good(*check, "state").out.startswith("consistent: the log has 2 records")
         saved = (tmp_path / "state").read_text()
@@ -150,7 +154,7 @@ def test_a_saved_checkpoint_reveals_a_log_that_was_rewritten_with_all_keys_and_a
         assert (tmp_path / "other.refused").exists()
         cli.good("backup", "--config", str(cluster.master.config_file), "--out", "new backup")
         out = cli.good("verify", "new backup", "--policy", "old policy", "--checkpoint", "other").out
-        assert out.startswith("proved up to offset 1 "), "the restore has lost none of the saved records"
+        assert out.startswith("verified up to offset 1 "), "the restore has lost none of the saved records"
 
         stranger = policy_text(saved.partition("\n")[0], "dev", {"n1": [signer("n1").verifier]}, cosigners=1)
         (tmp_path / "policy").write_text(stranger)

@@ -208,7 +208,7 @@ async def test_switchover_refuses_unsuitable_targets(cluster: DevCluster) -> Non
     error = await asyncio.to_thread(cli.fails, 2, "switchover", "--to", "node-9")
     assert "'node-9' is not a node of this cluster; nodes: node-1, node-2, node-3" in error["message"]
     async with client_of(cluster) as client:
-        with pytest.raises(BadRequest, match="'node-9' is not a node of the cluster"):
+        with pytest.raises(BadRequest, match="'node-9' is not a cluster node"):
             await client.switchover("node-9")
         await asyncio.to_thread(cluster.kill, "node-3")
 
@@ -222,7 +222,7 @@ async def test_switchover_refuses_unsuitable_targets(cluster: DevCluster) -> Non
     assert "node-3 is not connected and healthy" in error["message"]
     await asyncio.to_thread(cluster.kill, "node-1")
     error = await asyncio.to_thread(cli.fails, 7, "switchover")
-    assert "no master accepts posts" in error["message"]
+    assert "no master is accepting posts" in error["message"]
 
 
 # --- promotion --------------------------------------------------------------------------------------------------
@@ -289,9 +289,9 @@ async def test_promote_checks_its_preconditions(cluster: DevCluster) -> None:
     assert "node-2 needs the votes of 2 of 3 voters" in error["message"]
     assert "unreachable: node-1, node-3" in error["message"]
     error = await asyncio.to_thread(cli.fails, 7, "promote", "node-3")
-    assert error["message"].startswith("node-3 does not answer at ")
+    assert error["message"].startswith("node-3 is unreachable at ")
     async with AsyncClient(cluster.node("node-2").address, token=TOKEN, timeout_s=PATIENCE_S) as client:
-        with pytest.raises(Unavailable, match="node-2 is still a worker: 2 of 3 voters must answer"):
+        with pytest.raises(Unavailable, match="node-2 is still a worker: 2 of 3 voters must respond"):
             await client.promote(cluster.node("node-2").address, timeout_s=10)
         assert (await client.status()).role == "worker"
 
@@ -306,7 +306,7 @@ async def test_a_node_that_lost_its_data_does_not_begin_a_new_log(cluster: DevCl
 
     async def has_asked_the_others() -> Ran | None:
         ran = await asyncio.to_thread(cli.run, "status", "--output", "json")
-        return ran if "no vote until a master has sent it the log" in ran.objects[0]["note"] else None
+        return ran if "cannot vote until it has caught up with a master" in ran.objects[0]["note"] else None
 
     ran = await eventually(has_asked_the_others, what="node-1 reports why it waits")
     assert (ran.code, ran.error["name"]) == (ExitCode.NO_POSTS, "NO_POSTS")

@@ -229,7 +229,7 @@ async def test_a_request_to_truncate_committed_records_stops_the_worker_without_
         await eventually(lambda: _has_ended(scene.cluster), what="the worker stops")
 
     assert pid is not None
-    assert scene.cluster.describe_exit(pid) == "ended with status 1"
+    assert scene.cluster.describe_exit(pid) == "exited with status 1"
     assert events(scene.cluster.node(WORKER))[-3:] == ["fatal", "stopping", "stopped"]
     await asyncio.to_thread(scene.cluster.start, WORKER)
     after = await scene.state()
@@ -249,7 +249,7 @@ async def test_a_promoted_empty_node_fetches_a_workers_log_before_it_opens(
     async with AsyncClient(scene.cluster.node("node-1").address, token=TOKEN, timeout_s=PATIENCE_S) as client:
 
         async def refuses_to_begin() -> bool:
-            return f"does not begin a new log, because {WORKER} has one" in (await client.status()).detail
+            return f"cannot create a new log: {WORKER} already has one" in (await client.status()).detail
 
         await eventually(refuses_to_begin, what="two empty nodes begin no second log")
         await client.promote(scene.cluster.node("node-1").address, accept_data_loss=True)

@@ -213,9 +213,9 @@ async def test_replacing_too_many_nodes_blocks_the_master_until_the_config_is_re
         await asyncio.to_thread(lambda: cluster.start("node-1", wait=False))
         detail = await blocked(logs["node-1"])
         assert detail.endswith(
-            "the voters node-1, node-2, node-3 may still be in force, and 2 must answer;"
-            " not under nodes in this config: node-2, node-3; add 1 of them to nodes again, with voter: false, and"
-            " restart; remove them when a master is open"
+            "the voter list node-1, node-2, node-3 may still be in force, so 2 of them must respond;"
+            " missing from `nodes` in this config: node-2, node-3; add 1 of them"
+            " back to `nodes` with `voter: false` and restart; remove them once a master is active"
         )
         assert "--accept-data-loss" not in detail
         with pytest.raises(Unavailable, match="may still be in force"):
@@ -268,11 +268,13 @@ async def test_the_last_node_of_three_opens_with_accept_data_loss(cluster: DevCl
         configure(cluster, "node-3", on=["node-3"])
         await asyncio.to_thread(cluster.restart, "node-3")
         error = await asyncio.to_thread(left.fails, 7, "promote", "node-3", "--timeout", "2s")
-        assert "the voters node-1, node-2, node-3 may still be in force" in error["message"], "not without the word"
+        assert "the voter list node-1, node-2, node-3 may still be in force" in error["message"], "not without the word"
         error = await asyncio.to_thread(left.fails, 2, *promote)
-        assert "Confirmation required: pass --yes" in error["message"]
+        assert "confirmation required: pass --yes" in error["message"]
         (plan,) = await asyncio.to_thread(left.objects, *promote, "--dry-run")
-        assert f"Records from offset {lost.offset} on that only lost voters acknowledged are lost" in plan["plan"]
+        assert (
+            f"Records from offset {lost.offset} onward that only lost voters acknowledged will be lost" in plan["plan"]
+        )
         assert (await logs["node-3"].status()).state == "opening"
 
         (done,) = await asyncio.to_thread(left.objects, *promote, "--yes")

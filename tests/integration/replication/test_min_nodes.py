@@ -46,8 +46,8 @@ async def test_without_a_reachable_majority_posts_are_refused_and_reads_continue
     rows = rows_of({cluster.master.address: status_of(state.SerializeToString())})
     verdict = verdict_of(rows)
     assert (verdict.accepts_posts, verdict.reason) == (False, "min_nodes")
-    why = "node-1 refuses them: the master reaches fewer voters than min_nodes"
-    assert (verdict.summary, verdict.remedy) == (f"The cluster accepts no posts: {why}", "start node-2, node-3")
+    why = "node-1 rejects them: the master can reach fewer voters than min_nodes"
+    assert (verdict.summary, verdict.remedy) == (f"The cluster is not accepting posts: {why}", "start node-2, node-3")
     assert (await master.list(posted.offset)).records[0].payload == b"with all"
 
     await asyncio.to_thread(cluster.start, "node-3")

@@ -102,7 +102,7 @@ def test_an_emptied_node_does_not_help_to_elect_or_promote_a_node_that_lacks_a_m
     own.kill()
     shutil.rmtree(own.node("node-2").data_dir)
     own.start("node-2", "node-3")
-    with client_of(own.nodes[2]) as client, pytest.raises(Unavailable, match=r"without a vote .*: node-2"):
+    with client_of(own.nodes[2]) as client, pytest.raises(Unavailable, match=r"unable to vote .*: node-2"):
         client.promote(own.nodes[2].address, timeout_s=3)
     assert_no_master(own)
 
@@ -165,7 +165,7 @@ def test_after_a_fork_an_operator_chooses_one_history_and_resubmits_the_other(ow
     own.start(node.name, wait=False)  # alone, so that only its disk can tell it
     only_there = ("--address", node.address)
     eventually_true(lambda: "lost" in cli.run("list", *only_there, "--level", "local").out, what="the node serves")
-    assert "refuses reads: fork" in cli.fails(ExitCode.TRY_AGAIN, "list", *only_there, "--timeout", "1s")["message"]
+    assert "rejecting reads: fork" in cli.fails(ExitCode.TRY_AGAIN, "list", *only_there, "--timeout", "1s")["message"]
     own.start("node-1", "node-2")
 
     own.stop(node.name)
@@ -191,6 +191,6 @@ def test_a_node_starts_without_its_peers_and_stops_when_they_have_removed_it(tmp
 
         cluster.start("node-1", "node-2", wait=False)
         eventually_true(lambda: cluster.pid(removed.name) is None, what="the removed node stops")
-        assert cluster.describe_exit(pid) == "ended with status 3"
+        assert cluster.describe_exit(pid) == "exited with status 3"
         assert "removed" in events(removed)
         CommandLine.of(cluster).good("post", "-w", "all", "the others go on")

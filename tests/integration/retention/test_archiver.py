@@ -86,7 +86,7 @@ def test_the_archiver_continues_at_the_end_of_the_archive_wherever_the_position_
 
     def peek() -> None:
         ran = CommandLine.of(site.cluster).run("consume", "archive", "--once", "--exec", "wc -l")
-        assert "archive is the consumer of an archiver" in ran.err
+        assert "archive belongs to an archiver" in ran.err
 
     def add_again() -> None:
         client.remove_consumer("archive")
@@ -96,9 +96,9 @@ def test_the_archiver_continues_at_the_end_of_the_archive_wherever_the_position_
         skipped = client.post("skipped").offset
         move()
         assert not client.consumer("archive").released
-        with pytest.raises(CommandRejected, match="does not have"):
+        with pytest.raises(CommandRejected, match="does not contain"):
             site.archive(root=tmp_path / "another")
-        assert "past records that are not archived" in site.archive().warnings
+        assert "past unarchived records" in site.archive().warnings
         assert skipped in offsets_in(site.root)
     client.reset_consumer("archive", give_up_below=client.post("given up, but not expired").offset + 1)
     site.archive("f")
@@ -140,7 +140,7 @@ def test_a_lost_or_damaged_file_is_written_again_and_kept_aside(site: Site) -> N
     for index, change in changes:
         site.archive("more")
         change(path := site.files()[index])
-        assert f"{path} is missing; writing it again" in site.archive().warnings
+        assert f"{path} is missing; rebuilding it" in site.archive().warnings
         shutil.rmtree(site.root / directory_of(MADE_UP), ignore_errors=True)
         assert site.has_each_record_once()
         assert site.problems() == []
@@ -170,7 +170,7 @@ def test_a_policy_is_enough_to_restore_new_hosts_after_a_rotation(site: Site, tm
         shutil.rmtree(site.root / "_keys")
 
     ran = archive_program(None, tmp_path).run("restore", "archive", f"--policy={policy}", "--out=b", "--output=json")
-    assert (ran.code, "signed again" in ran.err) == (0, not has_keys), ran
+    assert (ran.code, "re-signed" in ran.err) == (0, not has_keys), ran
     replace_key([{"public_key": key["public_key"], "until": key["until"]} for key in ran.objects[0]["former_keys"]])
     restore_all_nodes(site.cluster, tmp_path / "b", f"--policy={policy}")
     assert site.client.post("with the first key", id=posted.id).duplicate

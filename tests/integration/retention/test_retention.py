@@ -96,23 +96,24 @@ def test_readers_without_an_offset_begin_at_the_begin_and_others_get_an_error(st
     )
     assert [each.text for each in client.list(text="7")] == ["new 7"]
     oldest = next(client.list(include_system=True))
-    hint = f"records are kept from {time_text(oldest.time_ms)}"
-    hint += "; look for older ones in the archive, if you run replicad-archive"
+    hint = f"the oldest retained record is from {time_text(oldest.time_ms)}"
+    hint += "; if you run replicad-archive, look for older records in the archive"
     for read in (client.list(0), client.tail(begin - 1), client.list(0, text="7"), client.list(0, newest_first=True)):
-        with pytest.raises(OffsetExpired, match=f"the log begins at offset {begin}; {hint}") as caught:
+        with pytest.raises(OffsetExpired, match=f"the log starts at offset {begin}; {hint}") as caught:
             next(read)
         assert caught.value.offset == begin
-    with pytest.raises(NotFound, match=f"from offset {begin} on; {hint}"):
+    with pytest.raises(NotFound, match=f"at or after offset {begin}; {hint}"):
         client.outcome("old-7")
     ran = cli.run("list", "--text", "old")
     assert (ran.code, ran.out) == (0, "")
     assert ran.err.splitlines() == [
-        f"note: older records were dropped: the log begins at offset {begin}; {hint}",
-        "note: no record matches: old AND @system:false",
-        "note: a word must match as a whole, and punctuation around a text counts; omit it, or try part* or *part*",
+        f"note: older records were deleted and are not included: the log starts at offset {begin}; {hint}",
+        "note: no records match: old AND @system:false",
+        "note: only whole words match, and leading or trailing punctuation is significant; remove the punctuation,"
+        " or try part* or *part*",
     ]
     cli.good("list", "--text", "new", "-n", "3")
-    assert f"are not counted: the log begins at offset {begin}; {hint}" in cli.run("count").err
+    assert f"are not included: the log starts at offset {begin}; {hint}" in cli.run("count").err
     assert cli.fails(5, "list", "--from", "0")["offset"] == begin
 
 
@@ -136,14 +137,14 @@ async def test_grpc_and_http_name_the_begin(story: Story, tmp_path: Path) -> Non
                 async with http.session.get(path, headers={"Authorization": f"Bearer {TOKEN}"}) as response:
                     assert response.headers["Replicad-Begin"] == str(begin)
             for path in ("/v1/records?text=old", "/v1/count", "/v1/records/old-7", "/v1/records?from=0"):
-                assert "records are kept from 20" in str((await http.get(path)).json)
+                assert "the oldest retained record is from 20" in str((await http.get(path)).json)
             for path in ("/v1/records?from=0", "/v1/stream?from=0"):
                 answer = await http.get(path)
                 assert (answer.status, answer.json["offset"]) == (410, begin)
-            assert f"from offset {begin} on" in (await http.get("/v1/records/old-7")).json["detail"]
+            assert f"at or after offset {begin}" in (await http.get("/v1/records/old-7")).json["detail"]
             async with http.stream() as stream:
                 assert (await stream.record())["offset"] == begin
-            assert f"keep 24h; the log begins at offset {begin}" in (await http.get("/v1/status")).json["retention"]
+            assert f"keep 24h; the log starts at offset {begin}" in (await http.get("/v1/status")).json["retention"]
 
 
 def test_receipts_stay_valid_and_a_saved_checkpoint_goes_on(story: Story, tmp_path: Path) -> None:
@@ -159,7 +160,10 @@ def test_a_consumer_outlasts_its_records_and_skips_none_silently(story: Story) -
     assert [(each.name, each.position) for each in client.list_consumers()] == [("idle", story.idle_at), ("slow", 0)]
     assert "consumers reset slow --to start" in cli.fails(5, "consume", "slow", "--once", "--exec", "cat")["remedy"]
     late = cli.fails(5, "consumers", "add", "late", "--from", "30d")
-    assert (late["offset"], late["remedy"]) == (story.begin, "to skip the dropped records: give the position start")
+    assert (late["offset"], late["remedy"]) == (
+        story.begin,
+        "to skip the deleted records: specify `start` as the position",
+    )
     assert client.reset_consumer("slow", "start").position == story.begin
     assert client.add_consumer("gone", "end").version.startswith("4-")
 
@@ -193,7 +197,7 @@ def test_nodes_that_lack_dropped_records_join_lead_and_are_backed_up(story: Stor
         ran = story.cli.run(
             "restore", "log.backup", "--config", str(node.config_file), "--yes", "--output=json", *log_id
         )
-        assert (ran.code, "will drop the expired records" in ran.err) == (0, True), ran
+        assert (ran.code, "will delete any restored records that have expired" in ran.err) == (0, True), ran
         log_id = ["--log-id", ran.objects[0]["log_id"]]
     cluster.start(timeout_s=PATIENCE_S)
     with clocks.client() as client:
@@ -211,7 +215,7 @@ def test_one_config_deletes_nothing_elsewhere_and_a_node_that_keeps_all_refuses_
         edit(cluster.master, retention={"keep": "1d"})
         check = ["faketime", "-f", "+4d", sys.executable, "-m", "replicad", "--check-config", "--config"]
         said = subprocess.run([*check, cluster.master.config_file], capture_output=True, text=True, check=True).stderr
-        assert f"retention: keep 24h lets this node drop {begin} of its {begin + 300} records now" in said
+        assert f"retention: with keep 24h, this node can delete {begin} of its {begin + 300} records now" in said
         asyncio.run(reload(cluster, "node-1"))
         eventually_true(lambda: client.status().retention_waits == "the voters node-2, node-3", what="it says why")
         assert not list(client.list(headers={"replicad:type": "retain"}))

@@ -33,7 +33,7 @@ def test_nothing_is_dropped_before_the_archive_has_it(tmp_path: Path) -> None:
         )
         config = str(clocks.cluster.master.config_file)
         eventually_true(lambda: bool(client.status().retention_waits), what="it says why")
-        assert "waits for the consumer archive, which does not exist" in cli.good("status").out
+        assert "waiting for the consumer archive, which does not exist" in cli.good("status").out
         client.add_consumer("archive", "start", warn_after_s=10**7)
         policy = client.policy()
         old = all_posted(client.post_many(["old"] * 300))
@@ -41,12 +41,12 @@ def test_nothing_is_dropped_before_the_archive_has_it(tmp_path: Path) -> None:
         kept = client.post("new")
         clocks.advance(2.1)
         eventually_true(lambda: client.status().overdue == begin, what="the records are overdue")
-        assert "warning: retention drops nothing: no archiver has released" in (said := cli.good("status").out)
-        assert "the log begins at offset 0; waits for the consumer archive, which has no archiver" in said
+        assert "warning: retention is blocked: no archiver has approved deletion" in (said := cli.good("status").out)
+        assert "the log starts at offset 0; waiting for consumer archive, which has no archiver" in said
 
         archiver.good("run", "--once", "archive")
         clocks.wait_for_begin(begin)
-        with pytest.raises(OffsetExpired, match="older records may have gone to the consumer archive"):
+        with pytest.raises(OffsetExpired, match="older records may have been delivered to consumer archive"):
             next(client.list(0))
         archiver.good("run", "--once", "archive")
         client.reset_consumer("archive", "start")
@@ -91,7 +91,7 @@ def test_files_are_read_again_before_a_drop_and_a_break_holds_it_until_it_is_giv
         file.write_bytes(bytes(before.st_size))
         os.utime(file, ns=(before.st_atime_ns, before.st_mtime_ns))
         assert client.status().expired_size == 0
-        assert "kept aside" in Round(client, target).warnings
+        assert "preserved as" in Round(client, target).warnings
         clocks.wait_for_begin(end)
         assert offsets_in(tmp_path / "archive") == list(range(client.consumer("archive").position))
 
@@ -112,10 +112,13 @@ def test_files_are_read_again_before_a_drop_and_a_break_holds_it_until_it_is_giv
         assert (client.consumer("archive").released or 0) < end
         eventually_true(lambda: bool(client.status().consumers[0].fault), what="the master reports it")
         cli = CommandLine.of(clocks.cluster)
-        assert "warning: the archive of the consumer archive is broken" in cli.good("status").out
+        assert "warning: the archive of consumer archive is broken" in cli.good("status").out
         with pytest.raises(BadRequest, match="--give-up-below"):
             client.reset_consumer("archive", plain=True)
-        assert f"to {end - 1} are given up" in cli.good("consumers", "reset", "archive", f"--give-up-below={end}").out
+        assert (
+            f"to {end - 1} may be deleted without being archived"
+            in cli.good("consumers", "reset", "archive", f"--give-up-below={end}").out
+        )
         clocks.wait_for_begin(end)
         Round(client, target)
         assert not client.consumer("archive").fault
@@ -141,7 +144,7 @@ def test_a_release_ends_with_a_new_owner_or_an_empty_target_and_a_gap_is_reporte
         assert client.reset_consumer("archive", owner="").released == 0
 
         Round(client, target)
-        with pytest.raises(CommandRejected, match="does not have"):
+        with pytest.raises(CommandRejected, match="does not contain"):
             Round(client, WatchedDirectory(tmp_path / "empty"))
         assert client.consumer("archive").released == 0
         assert "empty" in client.consumer("archive").fault

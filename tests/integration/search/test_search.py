@@ -78,7 +78,7 @@ async def test_all_interfaces_have_the_same_filters(
     assert found(client, last=3) == matches[-3:]
     assert found(client, newest_first=True, from_offset=matches[2], before_offset=matches[5]) == matches[4:1:-1]
     assert next(client.tail(last=1, text=["order", "4711"], headers={"actor": "anna"})).offset == matches[-1]
-    with pytest.raises(BadRequest, match="has no word"):
+    with pytest.raises(BadRequest, match="contains no words"):
         list(client.list(text="--"))
 
     cli, question = CommandLine.of(single), ("list", "--text", "order/4711", "--header", "actor=anna", "--since", "30d")

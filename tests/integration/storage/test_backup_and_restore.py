@@ -166,8 +166,8 @@ def test_restore_needs_confirmation_and_refuses_while_the_cluster_runs(
     cli.good("backup", "--config", config, "--out", file)
     assert "pass --yes" in cli.fails(2, "restore", file, "--config", config)["message"]
     assert "16 hex digits" in cli.fails(2, "restore", file, "--config", config, "--log-id", "f" * 16)["message"]
-    assert "node-1 answers at" in cli.fails(3, "restore", file, "--config", config, "--yes")["message"]
-    assert "exists and is not overwritten" in cli.fails(3, "backup", "--config", config, "--out", file)["message"]
+    assert "node-1 is listening at" in cli.fails(3, "restore", file, "--config", config, "--yes")["message"]
+    assert "already exists" in cli.fails(3, "backup", "--config", config, "--out", file)["message"]
 
 
 def test_restore_distinguishes_a_foreign_file_from_a_truncated_backup(
@@ -177,11 +177,11 @@ def test_restore_distinguishes_a_foreign_file_from_a_truncated_backup(
     cli.good("backup", "--config", config, "--out", str(file))
     file.write_bytes(file.read_bytes()[: file.stat().st_size // 2])
     error = cli.fails(10, "restore", str(file), "--config", config, "--yes")
-    assert "is damaged or incomplete" in error["message"]
+    assert "is corrupt or incomplete" in error["message"]
     assert error["remedy"].startswith("use another copy of this backup")
     file.write_bytes(b"garbage")
     told = cli.fails(3, "restore", str(file), "--config", config, "--yes")["message"]
-    assert "is not a backup of replicad" in told
+    assert "is not a replicad backup" in told
 
 
 def test_a_backup_of_another_cluster_is_refused(cluster: DevCluster, cli: CommandLine, tmp_path: Path) -> None:

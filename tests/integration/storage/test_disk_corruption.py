@@ -169,7 +169,7 @@ async def test_a_reader_gets_no_damaged_record_and_continues_on_another_node(clu
             return caught.value if caught.value.offset is not None else None
 
         reported = await eventually(damage, what="the damage is reported")
-    told = r"offsets \d+ to \d+ cannot be read here; other nodes may have them: .*copy is damaged.*checksum is wrong"
+    told = r"offsets \d+ to \d+ cannot be read here; other nodes may have them: .*copy is corrupt.*checksum mismatch"
     assert re.match(told, reported.message)
     assert reported.offset is not None
     async with client_of(cluster, "node-2") as client:
@@ -182,7 +182,7 @@ async def test_a_reader_gets_no_damaged_record_and_continues_on_another_node(clu
         after = [record.payload async for record in client.list(offsets[RECORDS - 1], level="local")]
         assert after == [scene.payload(RECORDS - 1)], "what is whole behind it can be read"
         status = await client.status()
-        assert "damaged on disk at offset" in problem_text(status, "damaged")
+        assert "corruption on disk at offset" in problem_text(status, "damaged")
 
     await scene.flip(cluster.node("node-3"), 1000)  # nor here
     async with client_of(cluster, "node-2") as client:
@@ -247,7 +247,7 @@ async def test_a_node_with_a_damaged_last_tile_asks_its_peers_before_it_starts(
     path = node.data_dir / "log.db"
     damage_block(path, offsets[BATCH - 1])
     content = path.read_bytes()
-    with pytest.raises(OperatorError, match="no other node can supply a copy now: node-1: "):
+    with pytest.raises(OperatorError, match="no other node can currently supply a copy: node-1: "):
         await asyncio.to_thread(cluster.start, "node-2")
     assert path.read_bytes() == content, "nothing is given up"
     node.log_file.write_text("")  # it ends with what a node says that does not start: no event
@@ -271,7 +271,7 @@ async def test_a_retry_of_a_damaged_record_ends_as_unknown_without_a_repair(clus
         # Only now: if the indexer read the damaged record earlier, node-2 would repair it.
         damage_block(cluster.master.data_dir / "log.db", offsets[342])
         async with RawLog(cluster.master.address, token=TOKEN) as log:  # the library would try again
-            with pytest.raises(OutcomeUnknown, match="ask another node for the outcome of the id"):
+            with pytest.raises(OutcomeUnknown, match="look up the post's outcome on another node"):
                 await log.post(scene.payload(342), id=scene.id(342), w=1, timeout_s=PATIENCE_S)
         new = await client.post(b"others go on", write_concern=1)
         assert new.offset > offsets[RECORDS - 1]
@@ -320,7 +320,7 @@ async def test_a_structurally_damaged_file_is_rebuilt_offline(cluster: DevCluste
     for name in ("node-1", "node-3"):
         await asyncio.to_thread(cluster.stop, name)
     error = await asyncio.to_thread(cli.fails, 11, *rebuild)
-    assert "damaged here, and no other node can supply them now: node-1: " in error["message"]
+    assert "corrupt, and no other node can currently supply them: node-1: " in error["message"]
     assert (node.data_dir / "log.db").read_bytes() == before
     assert not (node.data_dir / "rebuild.unfinished").exists()
 
@@ -359,7 +359,7 @@ async def test_a_truncated_file_is_rebuilt_up_to_its_former_size(
 
     await asyncio.to_thread(cluster.stop)
     error = await asyncio.to_thread(cli.fails, 11, *rebuild)
-    assert f"to {former_size - 1} are damaged here, and no other node can supply them now" in error["message"]
+    assert f"to {former_size - 1} are corrupt, and no other node can currently supply them" in error["message"]
     assert log.read_bytes() == before
     await asyncio.to_thread(cluster.start, "node-1", "node-3")
 

@@ -249,13 +249,15 @@ async def test_records_leave_space_for_promises(cluster: DevCluster, logs: Logs)
     node, ledger = cluster.node("node-2"), Ledger()
     fill(cluster.master, left=RESERVE_BYTES + LEFT_BYTES)
     await post_until_full(logs["node-1"], ledger)
-    assert "limits.disk_reserve keeps 4 MiB for the node's own state" in (await logs["node-1"].status()).detail
+    assert "limits.disk_reserve sets aside 4 MiB for the node's own state" in (await logs["node-1"].status()).detail
     assert free_bytes(cluster.master) > RESERVE_BYTES * 3 // 4
     fill(node, left=RESERVE_BYTES // 2)  # others may take of it, records may not
     await asyncio.to_thread(cluster.kill, "node-1")
 
     async with AsyncClient(cluster.node("node-3").address, token=TOKEN, timeout_s=PATIENCE_S) as client:
-        with pytest.raises(Unavailable, match=r"node-2 cannot become the master: .* limits.disk_reserve keeps 4 MiB"):
+        with pytest.raises(
+            Unavailable, match=r"node-2 cannot become the master: .* limits.disk_reserve sets aside 4 MiB"
+        ):
             await client.promote(node.address, timeout_s=LONG_S)
         with pytest.raises(Unavailable, match="2 of 3 voters must store the epoch's first record"):
             await client.promote(cluster.node("node-3").address, timeout_s=6)  # before it gives up
@@ -277,7 +279,7 @@ async def test_space_held_by_another_programs_read_transaction_is_freed_when_it_
         await post_until_full(master, ledger)
 
         async def named() -> bool:
-            return f"process {pid} reads the database" in cluster.master.log_file.read_text()
+            return f"process {pid} is reading the database" in cluster.master.log_file.read_text()
 
         await eventually(named, what="the log names the program")
     message_id = new_id()
@@ -317,7 +319,7 @@ async def test_a_disk_without_inodes_counts_as_full_and_says_why(cluster: DevClu
     master, worker = cluster.master, cluster.node("node-2")
 
     async def has_logged() -> bool:
-        return "no inodes" in master.log_file.read_text()
+        return "out of inodes" in master.log_file.read_text()
 
     with no_inodes(master):
         await eventually(has_logged, what="the idle master reports its disk")
@@ -326,7 +328,7 @@ async def test_a_disk_without_inodes_counts_as_full_and_says_why(cluster: DevClu
         with pytest.raises(StorageFull):
             await logs["node-1"].post(b"refused", w=1)
         [disk] = [each for each in check_files(Site(master.config_file)) if each.check == "disk"]
-        assert (disk.result, "no inodes" in disk.message, "df -i" in disk.remedy) == ("failed", True, True)
+        assert (disk.result, "out of inodes" in disk.message, "df -i" in disk.remedy) == ("failed", True, True)
 
     async def accepts_posts() -> bool:
         return not (await logs["node-1"].status()).obstacle
@@ -336,4 +338,4 @@ async def test_a_disk_without_inodes_counts_as_full_and_says_why(cluster: DevClu
     cluster.stop("node-2")
     with no_inodes(worker):
         code, _, error = run("--config", str(worker.config_file))
-    assert (code, "no inodes" in error) == (11, True), error
+    assert (code, "out of inodes" in error) == (11, True), error

@@ -132,11 +132,11 @@ def test_the_stream_of_the_environment_causes_no_silent_loss(
     with client_of(cluster, TOKEN) as client:
         assert client.repost(other).duplicate
         for look_up in (client.get, client.outcome, client.receipt):
-            with pytest.raises(NotFound, match=f"the id is '{stream}:{other.id}'"):
+            with pytest.raises(NotFound, match=f"the ID is '{stream}:{other.id}'"):
                 look_up(other.id)
             with pytest.raises(NotFound, match="STREAM:ID"):
                 look_up(new_id(), stream=False)
-        with pytest.raises(NotFound, match="not in the stream"):
+        with pytest.raises(NotFound, match="not in stream"):
             client.receipt(offset=other.offset)
         with pytest.raises(BadRequest, match="is plain"):
             list(client.consume(stream, follow=False))
@@ -163,7 +163,7 @@ def test_an_answer_names_a_stream_without_records(admin: Client, stream: str) ->
     admin.post("x", stream=stream)
     for _ in range(2):  # the node remembers its search
         [note] = admin.count(stream=[stream, other]).explanation.notes
-        assert f"no committed record in the stream {other};" in note
+        assert f"stream {other} contains no committed records;" in note
     admin.post("x", stream=other)
     assert not admin.count(stream=[stream, other]).explanation.notes
 
@@ -201,12 +201,14 @@ def test_the_command_line_says_what_limits_an_answer(
     assert [(record["stream"], record["text"]) for record in records] == [(stream, "one"), (stream, "two")]
     for cause, limited in (("the token", anna), ("REPLICAD_STREAM", cli.but(REPLICAD_STREAM=stream))):
         ran = limited.run("list", "--output", "json")
-        assert (ran.objects, ran.error) == (records, {"note": f"{cause} limits this answer to the stream {stream}"})
+        text = f"{cause} limits the results to the stream {stream}"
+        hint = {"code": "stream_limit", "text": text, "values": {"streams": stream}}
+        assert (ran.objects, ran.error) == (records, {"note": text, "hints": [hint]})
     assert "STREAM:ID" in cli.run("list", "--id", stream).err
-    assert "only the consumers that anna owns" in anna.run("consumers").err
+    assert "only consumers owned by anna" in anna.run("consumers").err
     anna.but(REPLICAD_STREAM="no stream's name").good("status")
 
     admin.add_consumer(stream, "end", owner="anna")
     archiver = CommandLine({**anna.env, "REPLICAD_STREAM": ""}, module="replicad.archive")
     error = archiver.fails(ExitCode.DENIED, "run", "--once", "--consumer", stream, str(tmp_path / "archive"))
-    assert "the archive needs all records" in error["message"]
+    assert "the archive needs access to all records" in error["message"]

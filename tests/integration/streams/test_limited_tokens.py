@@ -105,7 +105,7 @@ async def test_a_limited_token_sees_only_its_consumers(admin: AsyncClient, anna:
     other = await admin.add_consumer("layoffs", "end")
     assert [consumer.name for consumer in await anna.list_consumers()] == [own.name]
     assert [consumer.name for consumer in (await anna.status()).consumers] == [own.name]
-    with pytest.raises(NotFound, match="anna owns no consumer layoffs"):
+    with pytest.raises(NotFound, match="anna does not own a consumer named layoffs"):
         await anna.commit_consumer(other.name, other.position, version=other.version)
     assert len((await admin.status()).consumers) == 2
 
@@ -127,7 +127,7 @@ async def test_retention_does_not_follow_a_limited_consumer(
     for node in cluster.nodes:
         edit(node, retention={"keep": "400d", "wait_for": [name]})
     await reload(cluster, *cluster.running())
-    with pytest.raises(Forbidden, match="for an archive or for retention"):
+    with pytest.raises(Forbidden, match="used for archiving or retention"):
         await anna.commit_consumer(name, end + 1, version=committed.version)
     cli = CommandLine(cluster.client_env(), cwd=tmp_path)
 

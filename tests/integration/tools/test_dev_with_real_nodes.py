@@ -38,4 +38,4 @@ def test_the_gateway_takes_another_port_if_its_own_is_in_use_and_says_so(tmp_pat
     with socket.create_server(("127.0.0.1", 0)) as other:
         made, port = create(tmp_path, ports=free_ports(1)), other.getsockname()[1]
         with running_gateway(made, say=said.append, port=port, ends_with_parent=False) as url:
-            assert said[-1] == f"port {port} is in use, so the HTTP gateway has port {url.rpartition(':')[2]}"
+            assert said[-1] == f"port {port} is in use, so the HTTP gateway will use port {url.rpartition(':')[2]}"

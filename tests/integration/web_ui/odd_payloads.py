@@ -19,7 +19,7 @@ _VALUES = (
 
 
 def odd_payloads() -> Iterator[bytes]:
-    """Yield payloads at each limit, and random ones, which are the same in each run."""
+    """Yield boundary-case payloads and reproducible random payloads."""
     for excess in (0, 1):
         wide = {"a": "first", **dict.fromkeys(map(str, range(WIDE_OBJECT_KEYS - 1 + excess)), 1)}
         yield json.dumps({"a": wide, "a.a": "second"}).encode()

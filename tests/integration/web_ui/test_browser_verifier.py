@@ -1,4 +1,4 @@
-"""The verifier in Chromium decides and reports exactly what the function behind ``verify-receipt`` does."""
+"""Check that the JavaScript verifier, run in Chromium, produces the same results as ``verify-receipt``."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ async function report({ headers, ...files }) {
     };
   } catch (error) {
     if (error instanceof modules["policy.js"].InvalidPolicy) return { outcome: "invalid policy" };
-    if (error instanceof modules["checkpoint.js"].Refusal) return { outcome: error.check };
+    if (error instanceof modules["checkpoint.js"].VerificationError) return { outcome: error.check };
     throw error;
   }
 }
@@ -79,7 +79,7 @@ def report_of_python(case: Case) -> dict[str, Any]:
 
 
 def agreed_outcomes(browser: Browser, cases: Sequence[Case]) -> set[str]:
-    """Assert that both verifiers report the same for each case, and return the outcomes that occurred."""
+    """Assert that both verifiers agree on every case, and return the outcomes that occurred."""
     outcomes = set()
     for start in range(0, len(cases), CASES_AT_ONCE):
         batch = cases[start : start + CASES_AT_ONCE]

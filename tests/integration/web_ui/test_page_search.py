@@ -1,4 +1,4 @@
-"""Investigations on the gateway's page, in Chromium. The log has the sample events of ``make run``."""
+"""Web UI search tests in Chromium, using the sample events from ``make run``."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ import pytest
 
 from replicad.client.hints import explanation_of
 from replicad.v1 import log_pb2 as pb
+from replicad.wire.hints import Hint, HintCode, hint_json
 
 pytest.importorskip("selenium", reason="only in the environment for development")
 
@@ -80,7 +81,7 @@ def sample(site: Site) -> list[int]:
 
 
 def post_marked(site: Site, payloads: Sequence[Any], **headers: str) -> str:
-    """Post records, and return a query that finds only these."""
+    """Post records and return a query that matches only them."""
     stream = f"s{new_id()}"
     post_and_wait(site, [NewMessage(payload, id=f"{stream}:{new_id()}", headers=headers) for payload in payloads])
     return f"@stream:{stream}"
@@ -93,7 +94,7 @@ def titles(page: Browser) -> list[str]:
 def test_the_break_in_is_found_and_proved(page: Browser, sample: list[int]) -> None:
     visit(page, stream="sample")
     wait_for_total(page, EVENTS)
-    assert state_of(page)["clock"] == ["event"]  # by their arrival, all would be in a few bars
+    assert state_of(page)["clock"] == ["event"]  # by arrival time, all events would fall into a few bars
     assert titles(page) == ["user", "action", "outcome", "target", "ip", "Summary"]
     bottom = "document.querySelector(arguments[0]).getBoundingClientRect().bottom"
     assert page.value(bottom, "#rows tr:nth-child(20)") <= page.value(bottom, "#scroller") <= 768
@@ -113,7 +114,7 @@ def test_the_break_in_is_found_and_proved(page: Browser, sample: list[int]) -> N
     assert column(page, "action") == ["supplier.update", "report.export", "setting.update", "login"]
     assert "bank account" in page.texts("#rows .summary")[0]
     page.find("#rows .time").click()
-    page.wait_for("#proof", "Proved")
+    page.wait_for("#proof", "Verified")
 
 
 def test_the_rarest_values_are_one_click_away(page: Browser, site: Site) -> None:
@@ -156,7 +157,7 @@ def test_a_forged_time_is_not_taken_for_sorted_and_can_be_found(page: Browser, s
     visit(page, q=query, clock="event")
     wait_for_total(page, 2)
     assert page.texts("th.clock") == ["Happened (UTC), unsorted"]
-    page.wait_for("#chart-note", "1 second a bar")
+    page.wait_for("#chart-note", "1 second per bar")
     activate(page, "Not in the chart: 1 record dated in the future")
     page.wait_for("#rows-state", "Found 1 record")
     page.wait_for("#rows", "9999-12-31")
@@ -221,7 +222,7 @@ def test_an_invalid_query_is_shown_with_its_place(page: Browser, site: Site) -> 
     search(page, ' "\U00020000<b>" -Failed')
     page.wait_for("#fault-text", "position 9")
     assert page.texts("#fault-place mark") == ["-"]
-    assert page.value("document.activeElement.selectionStart") == 9  # one character has two units of UTF-16
+    assert page.value("document.activeElement.selectionStart") == 9  # one character takes two UTF-16 code units
     assert page.texts("#rows tr, #bars, #explanation, b") == []
     for query in ("unit=ssh.service", "author=shop", '"id"="a b"', 'user="Anna B"', "user=system:admin"):
         page.driver.get(f"{site.proxy.url}#{urlencode({'q': query})}")
@@ -234,20 +235,23 @@ def test_an_invalid_query_is_shown_with_its_place(page: Browser, site: Site) -> 
 
 
 def test_a_doubt_on_a_field_is_shown_once_and_ends_with_a_page_that_lacks_it(page: Browser, site: Site) -> None:
-    def notes(records: int, *names: str) -> tuple[str, ...]:
+    def hints(records: int, *names: str) -> list[dict[str, object]]:
         unknown = [pb.UnknownField(name=name, searched_records=records) for name in names]
-        return explanation_of(pb.Explanation(unknown_fields=unknown)).notes
+        return list(map(hint_json, explanation_of(pb.Explanation(unknown_fields=unknown)).hints))
 
     script = """return import(new URL("explanation.js", document.querySelector("script[type=module]").src))
-        .then(({ joinedNotes }) => joinedNotes(...arguments))"""
-    joined = page.driver.execute_script(script, notes(5, "a", "b"), [*notes(9, "a", "c"), "other"])
-    assert joined == [*notes(5, "a"), "other"]
+        .then(({ mergeHints }) => mergeHints(...arguments))"""
+    uncoded = hint_json(Hint("", "from a 0.5 node"))
+    wrong_type = hint_json(HintCode.WRONG_TYPE.hint("no number", field="n", type="number"))
+    merged = page.driver.execute_script(script, [*hints(5, "a", "b"), wrong_type], [*hints(9, "a", "c"), uncoded])
+    assert merged == [*hints(5, "a"), wrong_type, uncoded]
+    assert page.driver.execute_script(script, [wrong_type], []) == []
 
 
 def test_the_list_of_fields_says_how_to_find_an_older_one(page: Browser, site: Site) -> None:
     query = post_marked(site, [{"outcome": "failure"}, *["plain text"] * 500])
     visit(page, q=query)
-    page.wait_for("#fields-state", "the newest 500 matches. For another, search for NAME:*")
+    page.wait_for("#fields-state", "the newest 500 matches. To find others, search for NAME:*")
     search(page, f"{query} outcome:*")
     page.wait_for("#field-lists", "outcome")
     assert page.texts("#fields-state") == []
@@ -264,7 +268,7 @@ def test_a_record_says_that_a_reserved_key_is_no_field(page: Browser, site: Site
     name = f"urn:x:{new_id()}"
     [offset] = post_and_wait(site, [NewMessage({"@id": name})])
     visit(page, q=f'"{name}"', record=offset)
-    page.wait_for("#record-fields", "keys such as @id are no fields")
+    page.wait_for("#record-fields", "reserved keys like @id")
     wait_for_total(page, 1)
 
 
@@ -272,12 +276,12 @@ def test_rows_counts_and_csv_are_of_one_moment(page: Browser, site: Site, tmp_pa
     mark = new_id()
     offsets = post_and_wait(site, [NewMessage(f"={number}", headers={"mark": mark}) for number in range(1030)])
     visit(page, q=f"mark:{mark} @author:token", since="1h")
-    page.wait_for("#rows-state", "The 50 matches that arrived last.")
+    page.wait_for("#rows-state", "Showing the latest 50 matches by arrival time.")
     assert page.texts("#rows .offset") == list(map(str, offsets[:-51:-1]))
     post_and_wait(site, [NewMessage("too late", headers={"mark": mark})])
     wait_for_total(page, 1030)
     page.value("document.getElementById('older').scrollIntoView()")
-    page.wait_for("#rows-state", "The 100 matches that arrived last.")
+    page.wait_for("#rows-state", "Showing the latest 100 matches by arrival time.")
     activate(page, "Values of @author")
     page.wait_for(".values", "token 1,030")
 
@@ -305,7 +309,7 @@ def test_rows_do_not_wait_for_counts_and_a_new_search_cancels_them(page: Browser
     search(page, query)
     wait_for_total(page, 1)
     eventually_true(lambda: not site.proxy.endless_counts, what="the counts have ended")
-    assert time.monotonic() - began < 30  # after 35 s, the page would give up anyway
+    assert time.monotonic() - began < 30  # the UI would time out after 35 s anyway
 
 
 def test_the_fields_of_few_matches_cost_no_search_of_their_own(page: Browser, site: Site) -> None:
@@ -332,16 +336,16 @@ def test_a_range_that_hides_matches_leads_to_them(page: Browser, site: Site) -> 
     times = ["2023-05-01T10:00:00Z", "2023-05-01T10:00:02Z", "2023-05-09T10:00:00Z"]
     query = post_marked(site, [{"time": text} for text in times])
     visit(page, q=query, since="2023-05-01 10:00:01", until="2023-06-01")
-    page.wait_for("#rows-state", "No record matches")
-    page.wait_for("#notes", "use the clock 'event'")
+    page.wait_for("#rows-state", "No matching records")
+    page.wait_for("#notes", "use the 'event' clock")
     activate(page, "Switch the clock")
     page.wait_for("#canonical", "AND @event_time:")
     wait_for_total(page, 2)
     page.wait_for("#rows-state", "Found 2 records")
     assert page.texts("#rows .time") == ["2023-05-09 10:00:00", "2023-05-01 10:00:02"]
     assert page.texts("th.clock") == ["Happened (UTC)"]
-    assert "use the clock" not in "".join(page.texts("#notes"))
-    page.find("#bars").send_keys(Keys.HOME, Keys.ENTER)  # its bucket also has the event before `since`
+    assert "' clock" not in "".join(page.texts("#notes"))
+    page.find("#bars").send_keys(Keys.HOME, Keys.ENTER)  # this bucket also contains the event before `since`
     page.wait_for("#rows-state", "Found 1 record")
     page.wait_for("#outside", "2 more outside this time range")
     activate(page, "Search all time")
@@ -381,10 +385,10 @@ def test_local_times_follow_summer_time(page: Browser, site: Site) -> None:
     page.driver.execute_cdp_cmd("Emulation.setTimezoneOverride", {"timezoneId": "Europe/Berlin"})
     visit(page, q=post_marked(site, [{"time": text} for text in times]), clock="event")
     page.find("#time-menu summary").click()
-    page.find("#since").send_keys("2023-03-26 02:30")  # the clocks have skipped it
+    page.find("#since").send_keys("2023-03-26 02:30")  # skipped by DST
     Select(page.find("#zone")).select_by_value("local")
     page.find("#since").send_keys(Keys.ENTER)
-    page.wait_for("#range-fault", "is not a time in Europe/Berlin")
+    page.wait_for("#range-fault", "is not a valid time in Europe/Berlin")
     page.find("#since").clear()
     page.find("#since").send_keys("2023-10-29 01:00")
     page.find("#until").send_keys("2023-10-30", Keys.ENTER)
@@ -443,7 +447,7 @@ def test_journal_entries_are_found_marked_and_narrowed(page: Browser, site: Site
     assert page.texts("#payload mark") == ["lines"]
     activate(page, f"Include id: {mark}")
     page.wait_for("#rows-state", "Found 1 record,")
-    wait_for_total(page, 1)  # no further note moves the row
+    wait_for_total(page, 1)  # after this, no new hint can move the row
     ActionChains(page.driver).move_to_element(page.find("#rows .field")).perform()
     activate(page, "Include _HOSTNAME: web-1", "#rows")
     assert page.find("#query").get_property("value") == f'lines id:{json.dumps(mark)} _HOSTNAME:"web-1"'
@@ -458,7 +462,7 @@ def test_a_link_has_the_whole_view_and_survives_the_sign_in(page: Browser, site:
     rows = page.texts("#rows tr")
     open_record(page, int(page.texts("#rows .offset")[0]))
 
-    url = page.driver.current_url  # for a colleague
+    url = page.driver.current_url  # a link to share
     close_record(page)
     page.find("#sign-out").click()
     page.wait_for("#sign-in")
@@ -483,14 +487,14 @@ def test_a_record_has_a_link_and_neighbours(page: Browser, site: Site, sample: l
     assert (
         page.find("#record-link").get_attribute("href") == f"{site.proxy.url}#record={sample[100]}&record_time={time}"
     )
-    activate(page, "Records around it")
+    activate(page, "Surrounding records")
     page.wait_for("#newer")
     assert page.texts("#rows [aria-current] .offset") == [str(sample[100])]
     activate(page, "Load newer records")
     activate(page, "Load older records")
     page.wait_for("#rows tr:nth-child(101)")
     assert page.texts("#rows .offset") == list(map(str, sample[150:49:-1]))
-    activate(page, "Back to the matches")
+    activate(page, "Back to results")
     wait_for_total(page, 2)
 
 
@@ -523,7 +527,7 @@ def test_all_views_are_accessible_and_fit(page: Browser, site: Site, width: int,
     visit(page, stream=query.removeprefix("@stream:"), around=offset)
     check("#rows tr:nth-child(3)")
     open_record(page, int(offset))
-    check("#proof", "Proved")
+    check("#proof", "Verified")
     close_record(page)
     page.find("#sign-out").click()
     check("#sign-in")

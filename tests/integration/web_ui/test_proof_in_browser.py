@@ -1,4 +1,4 @@
-"""The proof in a record's view, and verify.html from a local file, in Chromium. One browser and one cluster."""
+"""Test verification in the record dialog and a local verify.html. All tests share one browser and cluster."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ class Site(NamedTuple):
     cluster: DevCluster
     client: Client
     url: str
-    offset: int  # of a record with PAYLOAD and a header; the next one differs only in id and time
+    offset: int  # of a record with PAYLOAD and a header; the next one differs only in ID and time
 
 
 @pytest.fixture(scope="module")
@@ -97,8 +97,8 @@ def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Browser]:
 
 @pytest.fixture
 def page(browser: Browser, site: Site) -> Iterator[Browser]:
-    """The status page with the site's record, once that is proved."""
-    browser.driver.get("about:blank")  # a change of the fragment alone would not load the page again
+    """The web UI with the site's record open and verified."""
+    browser.driver.get("about:blank")  # changing only the fragment would not reload the page
     sign_in(browser, f"{site.url}/#record={site.offset}")
     expect(browser, "proved")
     yield browser
@@ -132,8 +132,8 @@ def intercept(page: Browser, prefix: str, answer: str, *arguments: object) -> No
 
 
 def open_record(page: Browser, offset: int) -> None:
-    """Load a record, also if it is open, beside an empty table."""
-    page.value("document.getElementById('proof').replaceChildren()")  # or a test could take it for the new one
+    """Load a record next to an empty table, reloading it if it is already open."""
+    page.value("document.getElementById('proof').replaceChildren()")  # so tests cannot match the previous proof
     visit(page, q="@id:none")
     visit(page, q="@id:none", record=offset)
 
@@ -153,7 +153,7 @@ def evidence(directory: Path, claim: Claim) -> dict[str, Path]:
 
 
 def choose(browser: Browser, files: Mapping[str, Path]) -> None:
-    """Choose files, by the ids of the elements that have their inputs."""
+    """Select files, keyed by the ID of the element that contains each input."""
     for place, file in files.items():
         browser.find(f"#{place} input").send_keys(str(file))
 
@@ -173,30 +173,30 @@ def wait_until(browser: Browser, expression: str) -> None:
 def test_the_verifier_says_what_is_proved_and_what_is_not(verifier: Browser, tmp_path: Path) -> None:
     files = evidence(tmp_path, Claim())
     choose(verifier, {"policy": files["policy"], "receipt": files["receipt"]})
-    expect(verifier, "partly", "NOT checked: its payload and its headers.")
+    expect(verifier, "partly", "NOT checked: payload and headers.")
     assert verifier.accessibility_faults() == []
     choose(verifier, {"payload": files["payload"], "headers": files["headers"]})
     expect(verifier, "proved")
     assert facts(verifier) == {
         "In the log": f"{Claim().origin} at offset 5",
         "Stored on": "3 of 3 nodes (n1, n2, n3), by 2026-09-21 14:13:23 UTC",
-        "Id": "order-7",
+        "ID": "order-7",
         "Author": "shop",
         "Arrived": "2026-09-21 14:13:20.123 UTC",
         "Headers": '"kind": "order"',
         "Payload": "11 bytespay 100 EUR",
     }
     assert verifier.texts(".proof-fingerprint") == [sha256(POLICY).hexdigest()]
-    verifier.wait_for(".proof-trust", "must come from somebody whom you trust")
+    verifier.wait_for(".proof-trust", "must come from someone you trust")
 
-    # Each change gives another result than the one before, and the file keeps its name.
+    # Each edit keeps the file name and produces a different result from the previous edit.
     for kind, content, outcome, text in (
-        ("headers", b'{"kind": "refund", "kind": "order"}', "unchecked", "each key once"),
+        ("headers", b'{"kind": "refund", "kind": "order"}', "unchecked", "with unique keys"),
         ("headers", BOM_UTF8 + files["headers"].read_bytes(), "proved", ""),
-        ("headers", b"{}", "refused", "not the headers"),
-        ("payload", b"", "refused", "not the payload"),
-        ("receipt", files["receipt"].read_bytes().replace(b"\n", b"\r\n"), "refused", "CR LF"),
-        ("receipt", files["receipt"].read_bytes().strip(), "refused", "last line was removed"),
+        ("headers", b"{}", "refused", "headers do not match"),
+        ("payload", b"", "refused", "payload does not match"),
+        ("receipt", files["receipt"].read_bytes().replace(b"\n", b"\r\n"), "refused", "CRLF"),
+        ("receipt", files["receipt"].read_bytes().strip(), "refused", "final newline is missing"),
         ("receipt", BOM_UTF8 + files["receipt"].read_bytes(), "refused", "byte order mark"),
         ("policy", POLICY.decode().encode("utf-16"), "unchecked", "byte order mark"),
         ("policy", b"PRIVATE+KEY+secret", "unchecked", "Line 1 of the policy is invalid"),
@@ -211,7 +211,7 @@ def test_the_verifier_says_what_is_proved_and_what_is_not(verifier: Browser, tmp
 
 def test_no_verdict_outlasts_a_change_of_the_files(verifier: Browser, tmp_path: Path) -> None:
     files = evidence(tmp_path, Claim())
-    # The policy comes last. Otherwise an earlier check could still run, and be the one that is held back.
+    # Select the policy last, or an earlier check that is still running could be delayed instead.
     choose(verifier, dict(reversed(files.items())))
     expect(verifier, "proved")
     verifier.driver.execute_script(HOLD_BACK)
@@ -230,7 +230,7 @@ def test_dropped_files_find_their_places_but_replace_no_policy_unasked(verifier:
     drop(verifier, "h1", *files.values(), tmp_path / "verify.html")
     expect(verifier, "proved")
     drop(verifier, "h1", files["payload"], written(tmp_path / "another", b""))
-    expect(verifier, "unchecked", "which is which")
+    expect(verifier, "unchecked", "identify the files by name")
     drop(verifier, "#policy", written(tmp_path / "trusted", VECTOR.policy))
     expect(verifier, "refused", "different logs")
     drop(verifier, "h1", *files.values())
@@ -303,14 +303,14 @@ def test_records_of_all_kinds_are_proved(page: Browser, site: Site) -> None:
         open_record(page, offset)
         expect(page, "proved")
         assert facts(page)["In the log"].endswith(f" at offset {offset}")
-    page.wait_for(".proof-details", "its plain text is not proved")
+    page.wait_for(".proof-details", "its plaintext is not verified")
 
 
 def test_a_record_that_differs_from_its_receipt_is_not_proved(page: Browser, site: Site) -> None:
     for true, false, reason in (
-        (to_base64(PAYLOAD), to_base64(b"pay 900 EUR"), "not the payload"),
+        (to_base64(PAYLOAD), to_base64(b"pay 900 EUR"), "payload does not match"),
         (to_base64(PAYLOAD), to_base64(b"pay 900 EUR").rstrip("="), "malformed record"),
-        ('{"kind":"order"}', "{}", "not the headers"),
+        ('{"kind":"order"}', "{}", "headers do not match"),
         ("pay 100", "pay 900", '"text"'),
         ('"encrypted":false', '"encrypted":true', '"encrypted"'),
         ('"time":"2', '"time":"3', '"time"'),
@@ -329,7 +329,7 @@ def test_a_record_that_differs_from_its_receipt_is_not_proved(page: Browser, sit
     expect(page, "refused", '"offset"')
     intercept(page, "v1/records", f"real('v1/records?from={site.offset + 1}&limit=1&with_fields=true')")
     open_record(page, site.offset)
-    page.wait_for("#record-state", "another record")
+    page.wait_for("#record-state", "a different record")
 
 
 def test_fields_that_differ_from_the_payload_are_not_proved(page: Browser, site: Site) -> None:
@@ -338,7 +338,7 @@ def test_fields_that_differ_from_the_payload_are_not_proved(page: Browser, site:
     wait_for_commit(site.cluster, offset)
     open_record(page, offset)
     expect(page, "proved")
-    page.wait_for("#record-fields div", "Happened2026-01-01 00:00:00 UTC (not proved)")
+    page.wait_for("#record-fields div", "Happened2026-01-01 00:00:00 UTC (not verified)")
     for true, false, name in (
         ('["100"]', '["900"]', "amount"),
         ('["amount",["100"]],', "", "amount"),
@@ -381,7 +381,7 @@ def test_a_true_record_lends_no_proof_to_a_false_row(page: Browser, site: Site, 
         visit(page, q="@stream:shop")
         page.wait_for("#rows", "pay 900")
     visit(page, q="@stream:shop", record=site.offset)
-    page.wait_for("#record-state", "NOT proved: this record differs from its row")
+    page.wait_for("#record-state", "NOT verified: this record differs from its row")
     assert page.texts(".proof-verdict") == []
 
 
@@ -404,7 +404,7 @@ def test_a_policy_with_old_keys_refutes_no_true_record(page: Browser, site: Site
     for name, old_policy in (("master.policy", with_old_master), ("voters.policy", with_old_voters)):
         choose(page, {"proof": written(tmp_path / name, old_policy.encode())})
         page.wait_for(".proof-trust", name)
-        expect(page, "unchecked", "lacks signatures that your policy requires")
+        expect(page, "unchecked", "is missing signatures that your policy requires")
     intercept(page, f"v1/records?from={site.offset}&", LIE, "pay 100", "pay 900")
     open_record(page, site.offset)
     expect(page, "refused", '"text"')
@@ -412,14 +412,14 @@ def test_a_policy_with_old_keys_refutes_no_true_record(page: Browser, site: Site
 
 def test_the_reader_can_check_with_a_policy_of_their_own(page: Browser, site: Site, tmp_path: Path) -> None:
     policy = site.client.policy().encode()
-    page.wait_for(".proof-trust", "proves nothing against the gateway's operator")
+    page.wait_for(".proof-trust", "cannot detect tampering by the gateway's operator")
     assert page.texts(".proof-fingerprint") == [sha256(policy).hexdigest()]
     page.driver.execute_script(HOLD_BACK)
     click(page, "Check again")
     wait_until(page, "window.isHeld")
     choose(page, {"proof": written(tmp_path / "other.policy", POLICY)})
     expect(page, "refused", "different logs")
-    page.value("release()")  # the check with the gateway's policy ends last, and must not count
+    page.value("release()")  # the check with the gateway's policy finishes last and must be ignored
     wait_until(page, "running === 0")
     expect(page, "refused")
     assert page.texts(".proof-fingerprint") == [sha256(POLICY).hexdigest()]
@@ -427,14 +427,14 @@ def test_the_reader_can_check_with_a_policy_of_their_own(page: Browser, site: Si
     open_record(page, site.offset + 1)
     expect(page, "refused", "different logs")
     choose(page, {"proof": written(tmp_path / "kept.policy", policy)})
-    expect(page, "proved", "By your policy")
+    expect(page, "proved", "Under your policy")
     click(page, "Use the gateway's policy")
-    expect(page, "proved", "By the gateway's policy")
+    expect(page, "proved", "Under the gateway's policy")
 
 
 def test_a_check_that_cannot_be_made_is_neither_proof_nor_refusal(page: Browser) -> None:
     headers = {"Content-Type": "application/problem+json"}
-    for status, reason in ((403, "Your token may not"), (410, "has dropped this record"), (503, "a majority")):
+    for status, reason in ((403, "Your token is not allowed"), (410, "deleted this record"), (503, "a majority")):
         problem = "Response.json({ detail: 'why' }, arguments[1])"
         intercept(page, "v1/receipts", problem, {"status": status, "headers": headers})
         click(page, "Check again")
@@ -458,7 +458,7 @@ def test_evidence_is_made_while_a_node_hangs_and_checked_without_the_cluster(
     site.cluster.send_signal("node-3", signal.SIGSTOP)
     # A new record: for an older one, the master may repeat a checkpoint that node-3 has just signed.
     offset = site.client.post(PAYLOAD, headers={"kind": "order"}).offset
-    # The node that answers may not know yet that it is committed.
+    # The responding node may not know yet that the record is committed.
     intercept(
         page, f"v1/records?from={offset}&", f"real(url.includes('min_offset') ? url : url + '&min_offset={offset}')"
     )
@@ -490,4 +490,4 @@ def test_evidence_is_made_while_a_node_hangs_and_checked_without_the_cluster(
     assert verified["headers_checked"]
     shown = facts(page)
     assert shown["In the log"] == f"{verified['origin']} at offset {verified['offset']}"
-    assert (shown["Id"], shown["Author"]) == (verified["id"], verified["author"])
+    assert (shown["ID"], shown["Author"]) == (verified["id"], verified["author"])

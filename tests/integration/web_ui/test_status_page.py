@@ -1,4 +1,4 @@
-"""The gateway's page in Chromium: tokens, hostile records, live records and the cluster. See test_page_search.py."""
+"""Web UI tests in Chromium: tokens, hostile records, live records and the cluster. See test_page_search.py."""
 
 from __future__ import annotations
 
@@ -74,13 +74,13 @@ def test_sign_in_and_out(page: Browser, site: Site) -> None:
     assert page.texts("#refusal") == [""]
 
     page.enter("wrong")
-    page.wait_for("#refusal", "does not accept this token")
+    page.wait_for("#refusal", "rejected this token")
     assert page.value("[...new FormData(document.getElementById('sign-in'))]") == []
 
     page.enter(site.monitor_token)  # the wrong one is selected
     page.wait_for("#reachable", "3 of 3")
     activate(page, "Records")
-    page.wait_for("#no-records", "may see the status, but not the records")
+    page.wait_for("#no-records", "can view the cluster status but not the records")
     page.driver.refresh()
     page.wait_for("#reachable", "3 of 3")
     page.find("#sign-out").click()
@@ -167,7 +167,7 @@ def test_live_records_follow_the_query_and_can_be_paused(page: Browser, site: Si
     assert page.texts("#total, #chart, #fields") == []  # their numbers would not be current
     activate(page, "Pause")
     _, offset = post_and_wait(site, [NewMessage("other"), NewMessage({"mark": mark, "user": "anna"})])
-    page.wait_for("#live-state", "Paused: there are new records")
+    page.wait_for("#live-state", "Paused: new records available")
     assert page.texts("#rows tr") == []
     activate(page, "Resume")
     assert page.texts("#rows .offset") == [str(offset)]
@@ -197,7 +197,7 @@ def test_a_limited_token_sees_its_streams_and_is_told_so(page: Browser, site: Si
         assert page.value("location.hash") == "#stream=tenant.acme"
 
         visit(page, record=acme + 1)
-        page.wait_for("#record-state", "may not read its stream")
+        page.wait_for("#record-state", "cannot read its stream")
         visit(page, stream="billing, staff")
         page.wait_for("#failure", "staff is not included")
     finally:
@@ -206,13 +206,13 @@ def test_a_limited_token_sees_its_streams_and_is_told_so(page: Browser, site: Si
 
 def test_answers_for_different_streams_are_not_joined(page: Browser, site: Site) -> None:
     post_and_wait(site, [NewMessage("regranted")] * 51)
-    # Each answer but the first looks as if the token had become limited.
+    # Make every response after the first look as if the token had become stream-limited.
     change_requests(page, 'url.includes("&before=") ? `${url}&stream=billing` : url')
     visit(page, q="regranted")
-    page.wait_for("#chart-note", "streams of the token have changed")
+    page.wait_for("#chart-note", "token's streams have changed")
     page.wait_for("#older", "Load more")
     page.value("document.getElementById('older').scrollIntoView()")
-    page.wait_for("#failure", "streams of the token have changed")
+    page.wait_for("#failure", "token's streams have changed")
 
 
 def test_a_top_value_becomes_a_condition_whatever_it_contains(page: Browser, site: Site) -> None:
@@ -228,7 +228,7 @@ def test_a_top_value_becomes_a_condition_whatever_it_contains(page: Browser, sit
             assert page.value("document.querySelectorAll('main img, b').length") == 0
             page.value("document.querySelector(arguments[0]).click()", f".values li:nth-child({index + 1}) .{action}")
             page.wait_for("#rows-state", f"Found {count} records")
-            activate(page, "Search")  # sends the box again
+            activate(page, "Search")  # resubmits the query
             wait_for_total(page, count)
 
 
@@ -282,21 +282,21 @@ def test_a_value_from_a_record_of_replicad_finds_that_record(page: Browser, site
 
 
 def test_a_link_shows_no_other_record_at_its_offset(page: Browser, site: Site) -> None:
-    """After a restore, new records get the offsets of the lost ones."""
+    """After a restore, new records reuse the offsets of lost records."""
     [offset] = post_and_wait(site, [NewMessage("linked")])
     visit(page, record=offset)
     page.wait_for("#payload", "linked")
     [time] = state_of(page)["record_time"]
     other_time = "2001-01-01T00:00:00.000Z"
     visit(page, record=offset, record_time=other_time)
-    page.wait_for("#record-state", "another record than the one of this link")
+    page.wait_for("#record-state", "does not match this link")
     assert page.texts("#record-body") == []
     visit(page, record=offset, record_time=time)
-    activate(page, "Records around it")
+    activate(page, "Surrounding records")
     page.wait_for("#rows [aria-current]")
     assert (state_of(page)["around_time"], "record_time" in state_of(page)) == ([time], False)
     visit(page, around=offset, around_time=other_time)
-    page.wait_for("#failure", "another record than the one of this link")
+    page.wait_for("#failure", "does not match this link")
     assert page.texts("#rows tr") == []
 
 
@@ -321,7 +321,7 @@ def test_a_hostile_link_does_nothing(page: Browser) -> None:
 def test_an_idle_page_asks_only_for_the_status(
     page: Browser, site: Site, state: dict[str, str], selector: str, text: str
 ) -> None:
-    """Otherwise each recorded read, or each recorded refusal, would cause the next one."""
+    """Otherwise each audited read or denial would trigger another."""
     post_and_wait(site, [NewMessage("one")])
     visit(page, **state)
     page.wait_for(selector, text)
@@ -379,9 +379,9 @@ def test_the_page_reports_an_outage_and_recovers(page: Browser, site: Site) -> N
         site.gateway.process.send_signal(signal.SIGCONT)
 
     site.cluster.kill("node-1", "node-2")
-    page.wait_for("[data-condition=critical] #summary", "The cluster accepts no posts")
+    page.wait_for("[data-condition=critical] #summary", "The cluster is not accepting posts")
     site.cluster.kill("node-3")
-    is_away("No node answers the gateway")
+    is_away("No node is responding to the gateway")
     site.cluster.start(timeout_s=PATIENCE_S)
     page.wait_for(*WELL)
     with client_of(site) as client:
@@ -400,15 +400,15 @@ def test_the_page_says_where_the_log_begins(browser: Browser, tmp_path: Path) ->
             clocks.wait_for_begin(begin)
         with running_gateway(tmp_path, clocks.cluster.client_env()) as gateway:
             sign_in(browser, f"http://127.0.0.1:{gateway.port}/#tab=cluster")
-            browser.wait_for("#retention", f"the log begins at offset {begin}")
+            browser.wait_for("#retention", f"the log starts at offset {begin}")
             visit(browser, live="true")
             browser.wait_for(row(kept))
             visit(browser, q="order")
-            browser.wait_for("#notes", "records are kept from 20")
-            browser.wait_for("#rows-state", f"Records below offset {begin} were dropped")
+            browser.wait_for("#notes", "the oldest retained record is from 20")
+            browser.wait_for("#rows-state", f"Records below offset {begin} have been deleted")
             for dropped in (0, begin - 1):
                 visit(browser, around=dropped)
                 browser.wait_for("#failure", f"record {dropped} has expired")
-                browser.wait_for("#failure", "records are kept from 20")
+                browser.wait_for("#failure", "the oldest retained record is from 20")
             assert browser.errors() == []
             browser.driver.get("about:blank")

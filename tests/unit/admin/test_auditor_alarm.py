@@ -49,4 +49,4 @@ def test_a_refusal_to_prove_stays_an_alarm(
         auditor.check()
     with pytest.raises(AuditAlarm, match="an earlier run"):
         auditor.check()
-    assert auditor.refused_file.read_bytes() == evidence.encode()
+    assert auditor.evidence_file.read_bytes() == evidence.encode()

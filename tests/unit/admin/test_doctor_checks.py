@@ -20,7 +20,7 @@ import yaml
 
 from replicad import __version__
 from replicad.admin.doctor import host
-from replicad.admin.doctor.diagnose import check_answers, diagnose
+from replicad.admin.doctor.diagnose import check_probe_results, diagnose
 from replicad.admin.doctor.files import Site, check_files
 from replicad.admin.doctor.finding import Finding, Result
 from replicad.admin.doctor.probe import Probe, Prober
@@ -38,7 +38,7 @@ from replicad.security.keyring import keys_of
 from replicad.security.roles import hash_of
 from replicad.storage.lock import ANOTHER_INSTANCE_NAME, as_owner_of
 from replicad.storage.sqlite import SqliteStore
-from replicad.wire.problems import damaged, quarantined
+from replicad.wire.problems import corruption, quarantined
 from tests.support.certificates import new_ca, node_of, now
 from tests.support.nodes import edit
 from tests.support.ports import free_ports
@@ -103,12 +103,12 @@ FAULTS: dict[str, Callable[[DevNode], object]] = {
     "failed key: *but the config has * -> *restore the right key file": wrong_key,
     "failed key: *(mode 0644) -> chmod 600 *": lambda node: (node.directory / "key").chmod(0o644),
     "failed certificate: *expired on * -> renew it: *": lambda node: issue(node, days=1, ago=3),
-    "warning certificate: *which is soon -> renew it: *": lambda node: issue(node, days=5, ago=0),
+    "warning certificate: *and expires soon -> renew it: *": lambda node: issue(node, days=5, ago=0),
     "failed tokens: *no such tokens file -> create it: *": lambda node: edit(node, tokens_file="none"),
     "warning tokens: *expired: shop -> *": expired_token,
-    "failed data: *others may write to it -> chmod go-w *": lambda node: node.data_dir.chmod(0o777),
+    "failed data: *other users can write to it -> run: chmod go-w *": lambda node: node.data_dir.chmod(0o777),
     "failed data: *another instance* -> *reset --follow*": lambda n: (n.data_dir / ANOTHER_INSTANCE_NAME).touch(),
-    "failed log: *belongs to node 'node-2'* -> give this node its own data_dir*": log_of_another_node,
+    "failed log: *belongs to node 'node-2'* -> use a separate data_dir for this node*": log_of_another_node,
     "failed log: * -> *replicad-cli rebuild": lambda node: (node.data_dir / "log.db").write_bytes(b"garbage" * 999),
 }
 
@@ -134,7 +134,7 @@ def test_root_sees_the_data_directory_as_its_owner_does(node: DevNode) -> None:
     (node.data_dir / "log.db").unlink(missing_ok=True)
     (node.data_dir / "log.db").touch(0o600)
     [line] = lines(check_files(Site(node.config_file)), "data")
-    assert "user nobody may not write to " in line
+    assert "user nobody cannot write to " in line
     assert "-> chown -R nobody: " in line
     assert os.geteuid() == 0
 
@@ -150,7 +150,7 @@ def test_a_root_only_key_is_an_error_only_without_systemd(node: DevNode) -> None
 
     pytest.LineMatcher(as_daemon()).fnmatch_lines(["failed key: *cannot be read by user nobody -> chown nobody *"])
     assert as_daemon("replicad") == [
-        f"skipped key: user nobody may not read {node.directory}/key -> run this command as root"
+        f"skipped key: user nobody cannot read {node.directory}/key -> run this command as root"
     ]
 
 
@@ -183,12 +183,12 @@ async def test_a_busy_port_and_a_foreign_address_of_a_stopped_node_are_reported(
         findings = await diagnose(node.config_file, timeout_s=PATIENCE_S)
     pytest.LineMatcher(lines(findings)).fnmatch_lines(
         [
-            f"failed listen: another program uses 127.0.0.1:{port} (listen) -> find it: ss -atnp *",
+            f"failed listen: another program is using 127.0.0.1:{port} (listen) -> find it: ss -atnp *",
             "failed listen: this host does not have the address 203.0.113.77:50152 * -> set `tls.mutual_listen` to *",
             "failed node: node-1 is not running* -> start it: replicad dev start node-1 --dir *",
             "failed outbound: this host cannot reach node-2 at *: connection refused -> start node-2; *",
             "skipped peers: *",
-            "skipped cluster: no node reports its status*",
+            "skipped cluster: no node reported its status*",
         ]
     )
 
@@ -205,7 +205,7 @@ async def test_a_file_that_hangs_and_a_silent_port_end_after_the_timeout(node: D
     with silent_port() as silent:
         targets = dict.fromkeys((node.address, node.mutual_address), [silent])  # noqa: RUF024 - only read
         probe = await Prober(Site(node.config_file), config, targets, timeout_s=0.05).probe(config.this_node)
-    assert probe.closed == {node.address: "no answer", node.mutual_address: "no answer"}
+    assert probe.closed == {node.address: "no response", node.mutual_address: "no response"}
 
     os.mkfifo(fifo := node.directory / "fifo.yaml")
     writer = os.open(fifo, os.O_RDWR)  # until it is closed, a read waits
@@ -213,7 +213,7 @@ async def test_a_file_that_hangs_and_a_silent_port_end_after_the_timeout(node: D
         [line] = lines(await diagnose(fifo, timeout_s=0.05), "disk")
     finally:
         os.close(writer)
-    assert line.startswith("failed disk: reading the node's files takes more than 0.05 s")
+    assert line.startswith("failed disk: reading the node's files took more than 0.05 s")
 
 
 def test_clock_synchronization_is_read_from_the_kernel_maximum_error() -> None:
@@ -243,7 +243,7 @@ def problems_with(node: DevNode, changes: dict[str, dict[str, Any]], *, runs: bo
         probes.append(Probe(each, status=status._replace(failover="automatic", spare=1, log_id="a")._replace(**fields)))
     if not runs:
         probes[0] = Probe(config.this_node)
-    return lines(check_answers(Site(node.config_file, unit="replicad"), ProbeResults(config, probes, runs=runs)))
+    return lines(check_probe_results(Site(node.config_file, unit="replicad"), ProbeResults(config, probes, runs=runs)))
 
 
 def test_the_host_of_a_stopped_node_is_compared_with_the_other_nodes(node: DevNode) -> None:
@@ -251,7 +251,7 @@ def test_the_host_of_a_stopped_node_is_compared_with_the_other_nodes(node: DevNo
         [
             "failed node: node-1 is not running*",
             "warning node: * is installed here; node-3 runs 9.0 -> upgrade *",
-            "warning node: node-3 runs with other entries in `nodes` than this config has: node-1, *",
+            "warning node: node-3 is running with `nodes` entries that differ from this config: node-1, *",
         ]
     )
 
@@ -261,22 +261,22 @@ SETTINGS = Problem("settings_differ", "other settings", "copy them")
 CLOCK = Problem("clock_differs", "wrong clock", "set it")
 ANSWERS: dict[str, dict[str, dict[str, Any]]] = {
     "warning node: node-1 runs 0.3.9; * is installed -> systemctl restart replicad": {"node-1": {"version": "0.3.9"}},
-    "warning cluster: the nodes run the versions *, 9.0: * -> upgrade *": {"node-3": {"version": "9.0"}},
-    "failed cluster: *different logs, with the ids a on node-1, node-2; b on node-3 -> *": {"node-3": {"log_id": "b"}},
-    "failed outbound: * is not node-3, but node-3 of cluster other -> *": {"node-3": {"cluster": "other"}},
+    "warning cluster: the nodes run different versions (*, 9.0): * -> upgrade *": {"node-3": {"version": "9.0"}},
+    "failed cluster: *different logs, with IDs a on node-1, node-2; b on node-3 -> *": {"node-3": {"log_id": "b"}},
+    "failed outbound: * is not node-3 but node-3 of cluster other -> *": {"node-3": {"cluster": "other"}},
     "failed outbound: *but the running node has no connection to it -> *journalctl*": {"node-1": {"down": ["node-2"]}},
     "warning outbound: * -> a node has just started*": {"node-1": {"down": ["node-2"], "uptime_ms": 900}},
     "failed peers: node-2: no connection -> open it": {"node-2": {"down": ["node-1"], "problems": (LINK,)}},
     "warning peers: * -> a node has just started*": {
         "node-2": {"down": ["node-1"], "problems": (LINK,), "uptime_ms": 900}
     },
-    "failed peers: node-2 does not have this node in `nodes` -> add it*": {"node-2": {"nodes": ()}},
+    "failed peers: node-2 does not list this node in `nodes` -> add it*": {"node-2": {"nodes": ()}},
     "warning peers: node-2: no connection -> open it": {"node-2": {"down": ["node-3"], "problems": (LINK,)}},
     "warning cluster: *node-2: no connection to node-1 -> *": {"node-2": {"down": ["node-1"]}},
     "warning peers: node-3: wrong clock -> set it": {"node-3": {"problems": (SETTINGS, CLOCK)}},
     "warning node: *: wrong clock -> set it": {"node-1": {"problems": (SETTINGS, CLOCK)}},
     "failed node: *offset 7 is damaged -> *replicad-cli rebuild": {
-        "node-1": {"problems": (damaged("offset 7 is damaged"),)}
+        "node-1": {"problems": (corruption("offset 7 is damaged"),)}
     },
     "warning node: *2 records in quarantine -> *replicad-cli quarantine list": {
         "node-1": {"problems": (quarantined(2, node="node-1"),)}

@@ -84,9 +84,9 @@ def test_a_promotion_plan_lists_reachable_nodes_and_missing_records() -> None:
     plan = plan_promotion(without_master(n3=row("n3", state="waiting", size=13, seen_by_master=False)), "n2")
     assert plan.address == "n2:1"
     assert plan.text == (
-        "n2 becomes the master. Reachable voters: n2, n3; required: 2 of 3. n2 has 10 records and copies 3 more from "
-        "n3. Unreachable voters: n1. Committed records are kept. Records that only these voters have go to their "
-        "quarantine when they return."
+        "n2 will become the master. Reachable voters: n2, n3; required: 2 of 3. n2 has 10 records and will copy 3 more "
+        "from n3. Unreachable voters: n1. Committed records are kept. Records stored only on these voters will be "
+        "quarantined when they rejoin."
     )
     assert "no reachable voter has more" in plan_promotion(without_master(), "n3").text
 
@@ -94,10 +94,10 @@ def test_a_promotion_plan_lists_reachable_nodes_and_missing_records() -> None:
 def test_a_promotion_never_counts_a_partial_voter() -> None:
     rows = without_master(n3=row("n3", state="waiting", size=5, partial=True))
     _, message, remedy = refusal(lambda: plan_promotion(rows, "n2"))
-    assert message.startswith("n2 needs the votes of 2 of 3 voters; can vote: n2; unreachable: n1; partial: n3.")
+    assert message.startswith("n2 needs the votes of 2 of 3 voters; can vote: n2; unreachable: n1; recovering: n3.")
     assert "--accept-data-loss" in remedy
     rows[0] = row("n1", state="waiting")
-    assert "Partial voters, which do not count: n3." in plan_promotion(rows, "n2").text
+    assert "Recovering voters, which cannot vote yet: n3." in plan_promotion(rows, "n2").text
     assert refusal(lambda: plan_promotion(rows, "n3"))[2] == "promote one of n1, n2"
 
 
@@ -143,9 +143,9 @@ def test_accept_data_loss_reports_the_offsets_at_risk() -> None:
     assert plan.address == "n2:1"
     assert plan.text == (
         "DATA CAN BE LOST. All voters in the config are reachable: n2, n3. They have 12 records. Offsets 10 to 11 are "
-        "kept, but lost voters may have had other records there. Records from offset 12 on that only lost voters "
-        "acknowledged are lost; their number is unknown. Never start a lost voter with its old data again: there would "
-        "be two different logs. If a quorum of the voters recorded in the log is reachable after all, nothing is lost."
+        "kept, but lost voters may have had other records there. Records from offset 12 onward that only lost voters "
+        "acknowledged will be lost; their number is unknown. Never restart a lost voter with its old data, or the log "
+        "will fork. If a majority of the voters recorded in the log turns out to be reachable, nothing is lost."
     )
 
 
@@ -165,7 +165,7 @@ def test_an_unknown_node_name_is_a_usage_error() -> None:
 def test_a_node_that_does_not_answer_is_not_promoted() -> None:
     rows = without_master(n2=row("n2", reachable=False, seen_by_master=False))
     code, message, remedy = refusal(lambda: plan_promotion(rows, "n2"))
-    assert (code, message) == (ExitCode.TRY_AGAIN, "n2 does not answer at n2:1: nobody takes connections")
+    assert (code, message) == (ExitCode.TRY_AGAIN, "n2 is unreachable at n2:1: nobody takes connections")
     assert remedy == "start it, or promote another node"
 
 
@@ -187,7 +187,7 @@ def test_a_switchover_to_the_current_master_does_nothing() -> None:
 
 def test_a_switchover_without_a_master_is_a_promotion() -> None:
     assert refusal(lambda: plan_switchover(without_master(), "n2"))[1:] == (
-        "no master accepts posts",
+        "no master is accepting posts",
         "replicad-cli promote n2",
     )
     assert refusal(lambda: plan_switchover(without_master(), ""))[2] == "replicad-cli promote NODE"

@@ -9,7 +9,7 @@ from itertools import cycle
 import pytest
 
 from replicad.admin.maintenance import Maintenance, maintenance_of
-from replicad.admin.status import Answer, Ask, rows_of, survey, verdict_of
+from replicad.admin.status import StatusFetcher, StatusResult, rows_of, survey, verdict_of
 from replicad.client import NodeStatus, Status
 from replicad.errors import ServiceError, Unauthorized, Unavailable
 
@@ -24,7 +24,7 @@ def status(name: str, *, size: int = 10, health: str = "HEALTHY", partial: bool 
     return Status("c", name, "1", role, state, 1, size, size, b"", "n1", "n1", 0, 0, nodes, 2, "")
 
 
-def asking(answers: Mapping[str, Answer]) -> Ask:
+def asking(answers: Mapping[str, StatusResult]) -> StatusFetcher:
     """Return a function that gives these answers, and none for other addresses."""
 
     async def ask(address: str) -> Status:
@@ -37,7 +37,7 @@ def asking(answers: Mapping[str, Answer]) -> Ask:
     return ask
 
 
-ALL: dict[str, Answer] = {name: status(name) for name in NAMES}
+ALL: dict[str, StatusResult] = {name: status(name) for name in NAMES}
 
 
 async def test_one_address_is_enough_and_its_answer_comes_first() -> None:
@@ -47,10 +47,10 @@ async def test_one_address_is_enough_and_its_answer_comes_first() -> None:
 @pytest.mark.parametrize("addresses", [NAMES, ["n1"]])
 async def test_a_straggler_counts_as_unreachable(addresses: list[str]) -> None:
     answers = await survey(asking({"n1": ALL["n1"], "n2": ALL["n2"]}), addresses, straggler_s=0.05)
-    assert [row.error for row in rows_of(answers)] == ["", "", "n3: no answer in time"]
+    assert [row.error for row in rows_of(answers)] == ["", "", "n3: request timed out"]
 
 
-def behind_proxy(*answers: Status) -> Ask:
+def behind_proxy(*answers: Status) -> StatusFetcher:
     """Return a function for which only the address "proxy" answers, with these answers in turn."""
     turns = cycle(answers)
 
@@ -67,7 +67,7 @@ def behind_proxy(*answers: Status) -> Ask:
     [
         ([status("n2"), status("n3"), status("n1")], "", ""),
         ([status("n2"), status("n1", health="UNHEALTHY")], "node_unreachable", "start n3"),
-        ([status("n1")], "partial_view", "ask from a host that reaches the nodes' own addresses"),
+        ([status("n1")], "partial_view", "check from a host that can reach the nodes directly"),
         ([status("n1", health="UNHEALTHY")], "node_unreachable", "start n3"),
     ],
 )
@@ -77,7 +77,7 @@ async def test_the_verdict_behind_a_proxy_is_true(answers: list[Status], reason:
 
 
 async def test_there_is_no_verdict_if_a_proxy_leads_only_to_a_worker_that_has_a_master() -> None:
-    with pytest.raises(Unavailable, match="cannot tell from here: proxy leads to n2, and the master n1 "):
+    with pytest.raises(Unavailable, match="cannot determine the status: proxy routes to n2, and the master n1 "):
         await survey(behind_proxy(status("n2")), ["proxy"])
 
 
@@ -92,7 +92,7 @@ async def test_if_no_node_answers_a_refusal_is_reported_rather_than_a_lost_conne
 
 
 async def test_if_no_node_answers_every_reason_is_reported() -> None:
-    with pytest.raises(Unavailable, match="no node answers: a: gone; b: lost"):
+    with pytest.raises(Unavailable, match="no node is responding: a: gone; b: lost"):
         await survey(asking({"a": Unavailable("a: gone"), "b": Unavailable("b: lost")}), "ab")
 
 
@@ -108,7 +108,7 @@ async def test_if_no_node_answers_every_reason_is_reported() -> None:
     ],
 )
 async def test_a_node_is_in_sync_if_it_counts_and_soon_reaches_the_master_log_size(
-    surveyed: dict[str, Answer], later: dict[str, Answer], in_sync: bool
+    surveyed: dict[str, StatusResult], later: dict[str, StatusResult], in_sync: bool
 ) -> None:
     found = await maintenance_of(asking(ALL | later), rows_of(ALL | surveyed))
     assert (found.master, found.voters) == ("n1", frozenset(NAMES))

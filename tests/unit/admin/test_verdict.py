@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from replicad.admin.status import Answer, failover_text, fault_tolerance_of, rows_of, verdict_of
+from replicad.admin.status import StatusResult, failover_text, fault_tolerance_of, rows_of, verdict_of
 from replicad.client import Consumer, Problem, Status
 from replicad.client.types import NodeKey
 from replicad.errors import Unavailable
@@ -25,7 +25,7 @@ def seeing(status: Status, name: str, **changes: Any) -> Status:
     )
 
 
-def judged(answers: dict[str, Answer]) -> str:
+def judged(answers: dict[str, StatusResult]) -> str:
     verdict = verdict_of(rows_of(answers))
     return f"{verdict.condition} {verdict.reason}: {verdict.summary}; {verdict.remedy}"
 
@@ -49,7 +49,7 @@ def test_a_survey_that_spans_a_switchover_finds_one_master() -> None:
 
 def test_a_worker_that_lists_other_voters_is_named() -> None:
     answers = whole(n2=seeing(node_status("n2"), "n3", voter=False))
-    assert judged(answers).startswith("warning settings_differ: The nodes or votes in the config of n2 differ")
+    assert judged(answers).startswith("warning settings_differ: The nodes or voters configured on n2 differ")
 
 
 def test_the_gravest_problem_of_any_node_is_the_verdict() -> None:
@@ -62,7 +62,9 @@ def test_the_gravest_problem_of_any_node_is_the_verdict() -> None:
 
 def test_a_master_with_a_stalled_disk_has_no_spare_node() -> None:
     answers = whole(n1=master(obstacle="disk_stalled"))
-    assert judged(answers).startswith("critical disk_stalled: The cluster accepts no posts: the disk of the master n1")
+    assert judged(answers).startswith(
+        "critical disk_stalled: The cluster is not accepting posts: the disk of the master n1"
+    )
     assert failover_text(rows_of(answers)).startswith("NONE")
 
 
@@ -87,7 +89,7 @@ def test_no_node_is_spare_if_a_voter_has_other_lists_whatever_the_master_counts(
 
 def test_other_settings_are_named_as_the_reason_for_no_spare_node() -> None:
     n3 = node_status("n3")._replace(problems=(Problem("settings_differ", "min_nodes", "copy the config"),))
-    assert failover_text(rows_of(whole(n1=master(spare=0), n3=n3))).startswith("NONE, the settings of n3 differ")
+    assert failover_text(rows_of(whole(n1=master(spare=0), n3=n3))).startswith("NONE, the settings differ between n3")
 
 
 def test_only_a_node_that_nobody_hears_must_be_started() -> None:
@@ -95,12 +97,12 @@ def test_only_a_node_that_nobody_hears_must_be_started() -> None:
     assert judged(whole(n3=gone)).endswith("; start n3")
     calling = whole(n2=seeing(node_status("n2"), "n3", calls=True), n3=gone)
     assert judged(calling).endswith(
-        "other nodes hear n3: check the address in `nodes`, the firewalls and the certificate"
+        "other nodes can see n3: check the address in `nodes`, firewalls and the certificate"
     )
 
 
 def test_the_lag_of_a_node_that_the_master_has_never_reached_is_unknown() -> None:
-    def lag(seen_size: int, own: Answer) -> int | None:
+    def lag(seen_size: int, own: StatusResult) -> int | None:
         return rows_of(whole(n1=seeing(master(), "n3", size=seen_size, lag=90 - seen_size), n3=own))[2].lag
 
     assert lag(0, Unavailable("stopped")) is None
@@ -128,7 +130,7 @@ def test_a_chore_hides_no_node_that_is_behind_and_is_no_remedy_for_an_outage() -
         "warning node_behind"
     )
     assert judged(whole(n1=master(problems=(quarantined(1, node="n1"),), obstacle="min_nodes"))).endswith(
-        "follow the notes of the nodes"
+        "see the note for each node"
     )
 
 
@@ -163,7 +165,7 @@ def rolled_back(name: str, size: int) -> Status:
         (master(obstacle="no_majority"), rolled_back("n2", 6), "replicad-cli promote n1 --accept-data-loss"),
     ],
 )
-def test_after_a_rollback_the_remedy_risks_no_more_than_it_must(n1: Status, n2: Answer, remedy: str) -> None:
+def test_after_a_rollback_the_remedy_risks_no_more_than_it_must(n1: Status, n2: StatusResult, remedy: str) -> None:
     assert verdict_of(rows_of(whole(n1=n1, n2=n2, n3=rolled_back("n3", 7)))).remedy == remedy
 
 
@@ -198,4 +200,4 @@ def test_a_rollback_does_not_hide_why_the_node_cannot_catch_up() -> None:
 
 def test_the_address_of_a_removed_node_is_no_dead_end_after_a_rollback() -> None:
     answers = whole(n1=rolled_back("n1", 5), n2=rolled_back("n2", 5), n3=waiting("n3", 9))
-    assert "leave out the address" in judged(answers | {"removed:1": Unavailable("gone")})
+    assert "omit the addresses" in judged(answers | {"removed:1": Unavailable("gone")})

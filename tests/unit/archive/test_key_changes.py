@@ -88,7 +88,7 @@ def test_new_backup_verifies_against_an_old_checkpoint(
     write_backup("new.backup", log)
     verify = f"verify new.backup --checkpoint old.checkpoint {trust}"
     assert cli(verify) == ExitCode.OK
-    assert capsys.readouterr().out.startswith(f"proved up to offset {log.size - 1}")
+    assert capsys.readouterr().out.startswith(f"verified up to offset {log.size - 1}")
 
     for contradiction in (replace(old, root=bytes(32)), replace(old, size=old.size + 1)):
         Path("old.checkpoint").write_text(contradiction.note)

@@ -99,7 +99,7 @@ def test_an_intact_archive_is_proved(archive: Archive) -> None:
     report = archive.report(keyring=keyring(), kept={"kept": checkpoint_of(archive.log)})
     model = report.archives[CLUSTER]
     assert report.problems == []
-    assert [model.proofs.has_proved_bytes(file) for file in model.files] == [True, True, False]
+    assert [model.proofs.has_verified_bytes(file) for file in model.files] == [True, True, False]
     assert model.proofs.last_point(model.files[-1]) == (archive.log.size, archive.log.tree.root())
 
 
@@ -239,7 +239,7 @@ def test_missing_files_are_reported(archive: Archive) -> None:
     archive.path(0).unlink()
     assert archive.problems() == [("gap", 1)]
     assert archive.problems(from_offset=first) == []
-    with pytest.raises(VerificationError, match="no retain record drops them"):
+    with pytest.raises(VerificationError, match="no retention record deletes them"):
         archive.restored_size()
     archive.path(2).unlink()
     assert archive.problems(from_offset=first) == []
@@ -256,7 +256,7 @@ def test_a_file_that_one_node_has_signed_is_not_proved(archive: Archive) -> None
     forged.add(2)
     note = write_file(archive.root, forged, size, cosigners=["n1"])
     assert archive.problems() == [("unproved", note.name.path)]
-    with pytest.raises(VerificationError, match=f"--before {size} to leave them out"):
+    with pytest.raises(VerificationError, match=f"--before {size} to omit them"):
         archive.restored_size()
     assert archive.restored_size(before_offset=size) == size
     assert archive.restored_size(unproved=True) == size + 2
@@ -266,7 +266,7 @@ def test_an_unproved_file_that_overlaps_the_end_is_not_left_out_silently(archive
     size = archive.log.size
     archive.log.add(2)
     note = write_file(archive.root, archive.log, size - 1, cosigners=["n1"])
-    with pytest.raises(VerificationError, match=f"from offset {size} on are not proved") as refusal:
+    with pytest.raises(VerificationError, match=f"from offset {size} onward are not verified") as refusal:
         archive.restored_size()
     assert f"without {note.name.path}" in str(refusal.value)
     assert archive.restored_size(unproved=True) == size + 2
@@ -295,7 +295,7 @@ def test_the_newest_policy_proves_files_with_former_keys(archive: Archive) -> No
 
 def test_a_damaged_last_file_is_not_left_out_silently(archive: Archive) -> None:
     archive.path(2).write_bytes(b"PAR1")
-    with pytest.raises(VerificationError, match="give --before"):
+    with pytest.raises(VerificationError, match="pass --before"):
         archive.restored_size()
 
 
@@ -319,8 +319,8 @@ def test_a_restored_log_continues_in_the_middle_of_a_former_file(archive: Archiv
     both = trusting(RESTORED) + trusting()
     assert archive.problems(policies=both, kept={"new": checkpoint_of(log, RESTORED)}) == []
     [given_up] = archive.report(policies=both, kept={"old": checkpoint_of(archive.log)}).problems
-    assert f"has given up the offsets {first} to {first} of old" in given_up.text
-    with pytest.raises(CommandRejected, match="1 are in no other"):
+    assert f"abandoned offsets {first} to {first} of old" in given_up.text
+    with pytest.raises(CommandRejected, match="1 unique to this history"):
         archive.restored_size(policies=both)
     assert archive.restored_size(policies=trusting(RESTORED), log=directory_of(RESTORED)) == first + 3
     assert archive.restored_size(log=archive.notes[0].name.directory) == first + 1
@@ -397,14 +397,14 @@ def test_after_a_drill_both_histories_are_shown_and_none_is_chosen(
 
     assert command.main(["verify", *arguments]) == 0
     shown = capsys.readouterr().out
-    assert f"only this history has its offsets {first} to {first + 199} (200 records)" in shown
-    assert f"only this history has its offsets {first} to {first} (1 record)" in shown
+    assert f"unique to this history: offsets {first} to {first + 199} (200 records)" in shown
+    assert f"unique to this history: offsets {first} to {first} (1 record)" in shown
 
     restore_command = ["restore", *arguments, "--out", str(tmp_path / "backup")]
     assert command.main(restore_command) == 2
     refusal = capsys.readouterr().err
-    assert f"{directory_of(ORIGIN)}: {first + 200} records, the last of 2023-11-14T" in refusal
-    assert f"{directory_of(RESTORED)}: {first + 1} records, the last of 2023-11-14T" in refusal
+    assert f"{directory_of(ORIGIN)}: {first + 200} records up to 2023-11-14T" in refusal
+    assert f"{directory_of(RESTORED)}: {first + 1} records up to 2023-11-14T" in refusal
     assert command.main([*restore_command, "--log", directory_of(ORIGIN), "--output=json"]) == 0
     assert json.loads(capsys.readouterr().out)["size"] == first + 200
 
@@ -434,13 +434,13 @@ def test_files_with_only_dropped_records_are_not_needed_and_cold_ones_are_named(
 
 def test_a_lock_of_minutes_is_refused(capsys: pytest.CaptureFixture[str]) -> None:
     assert command.main(["run", "--lock", "18m", "s3://audit/archive"]) == 2
-    assert "at least 1d. The unit m is minutes" in capsys.readouterr().err
+    assert "at least 1d (m means minutes" in capsys.readouterr().err
 
 
 def test_a_file_of_format_1_stays_readable(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (policy := tmp_path / "policy").write_text(policy_for())
     assert command.main(["verify", str(ROOT / "tests/vectors/archive"), "--policy", str(policy)]) == 0
-    assert "proved up to offset 13 of 2023-11-14T22:13:20.008Z, by 3 of 3 nodes" in capsys.readouterr().out
+    assert "verified up to offset 13 (2023-11-14T22:13:20.008Z), cosigned by 3 of 3 nodes" in capsys.readouterr().out
 
 
 def test_without_the_extra_the_error_says_how_to_install_it(

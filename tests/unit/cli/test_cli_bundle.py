@@ -74,7 +74,7 @@ def is_marked(root: Path, node: str) -> bool:
 @pytest.mark.parametrize(("node", "address"), [("node-1", "127.0.0.1:50052"), ("node-3", "[2001:db8::3]:50052")])
 def test_an_installed_node_has_files_that_fit(made: Path, root: Path, run: Run, node: str, address: str) -> None:
     said = run("install", made / f"{node}.bundle", "--root", root, "--no-host-check")
-    assert "holds private keys: delete" in said
+    assert "contains private keys: delete" in said
     assert "systemctl enable --now replicad replicad-gateway" in said
     config, etc = load_config(root / bundle.CONFIG, env={}), root / "etc/replicad"
     assert (config.node, config.this_node.address, config.listen) == (node, address, "[::]:50052")
@@ -109,8 +109,8 @@ def test_a_bundle_has_only_the_keys_of_its_host_and_no_signing_key_is_left_besid
 def test_create_warns_about_the_keys_and_never_writes_a_directory_twice(tmp_path: Path, run: Run) -> None:
     create = ("create", "--cluster", "one", "--dir", tmp_path / "one", "node-1")
     said = run(*create)
-    assert "the bundles hold private keys" in said
-    assert "the CA's key is in no bundle" in said
+    assert "the bundles contain private keys" in said
+    assert "the CA key, which is not in any bundle" in said
     assert "with fewer than three nodes" in said
     before = files(tmp_path)
     assert "use another --dir" in run(*create, code=ExitCode.CONFIG)
@@ -120,15 +120,15 @@ def test_create_warns_about_the_keys_and_never_writes_a_directory_twice(tmp_path
 @pytest.mark.parametrize(
     ("arguments", "complaint"),
     [
-        ("a b A", "'a' is given twice"),
+        ("a b A", "'a' is specified twice"),
         ("a b:50052", "without a user, port or final dot"),
         ("a ../b", "neither a host name nor an IP address"),
-        ("a, b, c", "separate hosts by spaces"),
-        ("fd00::1 fd00:0::1", "'fd00::1' is given twice"),
+        ("a, b, c", "separate hosts with spaces"),
+        ("fd00::1 fd00:0::1", "'fd00::1' is specified twice"),
         *((host, "neither a host name nor an IP address") for host in ("10.0.0.256", "10.1", "::", "fe80::1%eth0")),
-        ("node-7", "node-1 could act as that node"),
-        ("node-2 b", "node-1 could act as that node"),
-        ("--gateway node-1", "its gateway could act as that node"),
+        ("node-7", "node-1 could impersonate that node"),
+        ("node-2 b", "node-1 could impersonate that node"),
+        ("--gateway node-1", "its gateway could impersonate that node"),
         ("--cluster ../up a", "is not a valid name"),
     ],
 )
@@ -140,7 +140,7 @@ def test_create_leaves_nothing_after_a_wrong_name(tmp_path: Path, run: Run, argu
 
 def test_the_bundle_of_another_host_is_refused(made: Path, root: Path, run: Run) -> None:
     before = files(root)
-    assert "is for the host 2001:db8::3" in run("install", made / "node-3.bundle", "--root", root, code=ExitCode.CONFIG)
+    assert "is for host 2001:db8::3" in run("install", made / "node-3.bundle", "--root", root, code=ExitCode.CONFIG)
     assert files(root) == before
 
 
@@ -159,7 +159,7 @@ def test_a_host_in_use_is_refused(made: Path, root: Path, run: Run, name: str) -
     write(root / name, b"mine\n")
     before = files(root)
     said = run("install", made / "node-1.bundle", "--root", root, code=ExitCode.CONFIG)
-    assert f"this host is in use: it has {root / name.removesuffix('/log.db')};" in said
+    assert f"this host is in use: found {root / name.removesuffix('/log.db')};" in said
     assert files(root) == before
 
 
@@ -169,7 +169,7 @@ def test_the_first_master_is_in_use_after_its_config_was_purged(made: Path, root
     for name in (bundle.CONFIG, "etc/replicad/tokens.yaml"):
         (root / name).unlink()
     before = files(root)
-    assert f"it has {root / bundle.DATA};" in run(*install, code=ExitCode.CONFIG)
+    assert f"found {root / bundle.DATA};" in run(*install, code=ExitCode.CONFIG)
     assert files(root) == before
 
 
@@ -232,11 +232,11 @@ def test_a_damaged_or_hostile_bundle_changes_nothing(made: Path, root: Path, run
     for bad, complaint in (
         (b"", "not a bundle"),
         (content + bytes(bundle.BUNDLE_BYTES), "not a bundle"),
-        (content[:-9], "checksum is wrong"),
-        (content.replace(b"example", b"exemple"), "checksum is wrong"),
-        (bundle.encode_bundle(good | {"../etc/passwd": b""}), "other contents"),
-        (bundle.encode_bundle({bundle.CONFIG: good[bundle.CONFIG]}), "other contents"),
-        (bundle.encode_bundle(good | {bundle.CONFIG: elsewhere}), "other contents"),
+        (content[:-9], "checksum mismatch"),
+        (content.replace(b"example", b"exemple"), "checksum mismatch"),
+        (bundle.encode_bundle(good | {"../etc/passwd": b""}), "contents were not written by"),
+        (bundle.encode_bundle({bundle.CONFIG: good[bundle.CONFIG]}), "contents were not written by"),
+        (bundle.encode_bundle(good | {bundle.CONFIG: elsewhere}), "contents were not written by"),
         (bundle.encode_bundle(good | {bundle.CONFIG: b"[]"}), "the bundle's config:1"),
     ):
         (file := root.with_name("bad")).write_bytes(bad)
@@ -250,5 +250,5 @@ def test_a_host_without_the_package_is_refused(
     monkeypatch.setattr(pwd, "getpwnam", {"replicad": pwd.getpwuid(os.geteuid())}.__getitem__)
     before = files(root)
     said = run("install", made / "node-1.bundle", "--root", root, code=ExitCode.CONFIG)
-    assert "install the package replicad-gateway first" in said
+    assert "install the replicad-gateway package first" in said
     assert files(root) == before

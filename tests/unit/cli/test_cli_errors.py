@@ -90,7 +90,7 @@ def test_a_timed_out_post_reports_its_offset_and_how_to_wait_for_it() -> None:
     assert failure.as_text() == (
         "error: too late (504 WRITE_CONCERN_TIMEOUT)\n"
         "applied: yes, at offset 12, on 2 nodes\n"
-        "try: replication continues; until a majority has the message, it can be lost; to wait for that, "
+        "try: replication continues, but the message can be lost until it reaches a majority; to keep waiting, "
         "post the same message again with --id x"
     )
 
@@ -133,7 +133,7 @@ def test_oversized_stdin_reports_no_length_that_was_not_read(
         monkeypatch.setattr("sys.stdin", file)
         assert main(["--address", "127.0.0.1:1", "post", "--id", "x"]) == 2
     assert capsys.readouterr().err == (
-        "error: standard input is longer than 64 MiB, the maximum for a message (413 TOO_LARGE)\n"
+        "error: standard input is longer than 64 MiB, the maximum message size (413 TOO_LARGE)\n"
         "applied: no\n"
         f"try: {SPLIT}\n"
     )
@@ -226,8 +226,8 @@ def test_a_tls_error_names_the_required_option() -> None:
 
 
 def test_the_remedy_for_an_unknown_id_depends_on_the_variant() -> None:
-    assert "use the whole id" in service_failure(NotFound("text", variant=ErrorVariant.SOURCE_EVENT_ID)).remedy
-    assert "safe to post a message again with the same id and stream" in service_failure(NotFound("text")).remedy
+    assert "use the full record ID" in service_failure(NotFound("text", variant=ErrorVariant.SOURCE_EVENT_ID)).remedy
+    assert "safe to repost a message with the same ID and stream" in service_failure(NotFound("text")).remedy
 
 
 @pytest.mark.parametrize(

@@ -141,7 +141,10 @@ def test_piped_lines_wait_for_the_cluster_with_one_notice_on_stderr(
     monkeypatch.setattr("replicad.cli.post.post_lines", impatient)
     assert main(["--address", server.server.address, "post", "--lines"]) == 0
     assert posted == [b"one", b"two"]
-    assert [each.partition(",")[0] for each in notes] == ["waiting for the cluster", "the cluster accepts lines again"]
+    assert [each.partition(" at line ")[0] for each in notes] == [
+        "waiting for the cluster",
+        "the cluster is accepting lines again",
+    ]
 
 
 @pytest.mark.parametrize(("sent", "code"), [(signal.SIGINT, 130), (signal.SIGTERM, 143)])
@@ -169,7 +172,7 @@ def test_an_interrupted_pipe_reports_the_unconfirmed_lines(
         "error: line 2: interrupted; line 1 is confirmed, at offsets 0 to 0; read but not confirmed: lines 2 to 3; "
         "later lines may also be in the log\n"
         "applied: unknown\n"
-        "try: post the input again from line 2 on, with --id 01a207f3-5112-77b6-880f-000000000002\n"
+        "try: post the input again from line 2, with --id 01a207f3-5112-77b6-880f-000000000002\n"
     )
 
 

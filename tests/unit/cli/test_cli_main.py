@@ -93,7 +93,7 @@ def test_resubmit_help_states_the_source_of_its_defaults(capsys: pytest.CaptureF
     assert "[default: REPLICAD_CA, else the config's CA]" in text
     text = " ".join(help_of("list", capsys).split())
     assert "[default: REPLICAD_ADDRESS, else the nodes in /etc/replicad.yaml, else 127.0.0.1:50052]" in text
-    assert "[default: REPLICAD_CA, else that of this host's node, else no TLS]" in text
+    assert "[default: REPLICAD_CA, else the local node's CA, else no TLS]" in text
 
 
 @pytest.mark.parametrize("name", LEAVES)
@@ -106,7 +106,7 @@ def test_every_option_has_a_help_text(name: str) -> None:
 @pytest.mark.parametrize("command", ["list", "tail"])
 def test_two_start_positions_are_a_usage_error(command: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert main([command, "--from", "3", "-n", "10"]) == 2
-    assert "--from and --last both set the first record" in capsys.readouterr().err
+    assert "--from and --last are mutually exclusive" in capsys.readouterr().err
 
 
 def test_help_documents_the_environment_and_every_exit_code(capsys: pytest.CaptureFixture[str]) -> None:
@@ -159,7 +159,7 @@ def test_output_for_a_closed_stderr_is_dropped_and_reaches_no_other_file() -> No
 def test_unwritable_help_fails_like_other_output(command: str) -> None:
     assert run_by_shell(f"{command} >/dev/full")[::2] == (
         11,
-        "error: standard output cannot be written: No space left on device\n",
+        "error: cannot write to standard output: No space left on device\n",
     )
     assert run_by_shell(f"{command} | (exec <&-; sleep 0.5)") == (141, "", "")
 
@@ -168,12 +168,12 @@ def test_unreadable_stdin_is_a_usage_error(tmp_path: Path) -> None:
     for command in ("post", "post -", "post --lines"):
         code, out, err = run_by_shell(f"--address 127.0.0.1:1 {command} 0>{tmp_path / 'file'}")
         assert (code, out) == (2, "")
-        assert "standard input cannot be read: Bad file descriptor" in err
+        assert "cannot read standard input: Bad file descriptor" in err
         assert "applied: no\ntry: redirect standard input from a file or a pipe" in err
 
 
 def test_an_output_failure_reports_that_the_action_was_done(tmp_path: Path) -> None:
-    said = "error: standard output cannot be written: No space left on device; "
+    said = "error: cannot write to standard output: No space left on device; "
     file, key = tmp_path / "tokens.yaml", tmp_path / "n1.key"
     assert run_by_shell(f"tokens create shop --role writer --file {file} >/dev/full") == (
         11,
@@ -195,7 +195,7 @@ async def test_an_output_failure_after_a_post_reports_the_offset() -> None:
         alone = await asyncio.to_thread(run_by_shell, f"{at} post --id mine x >/dev/full")
         as_json = await asyncio.to_thread(run_by_shell, f"{at} --output json post --id mine x >/dev/full")
         lines = await asyncio.to_thread(run_by_shell, f"{at} post --lines >/dev/full <<-END\n\ta line\nEND\n")
-    said = "error: standard output cannot be written: No space left on device; "
+    said = "error: cannot write to standard output: No space left on device; "
     told = f"{said}the command has completed: offset 7  id mine  on 2 nodes\napplied: yes, at offset 7, on 2 nodes\n"
     assert alone == (11, "", told)
     fields = json.loads(as_json[2])
@@ -211,7 +211,7 @@ async def test_a_list_that_times_out_waiting_for_an_offset_reports_it() -> None:
         code, out, err = await asyncio.to_thread(run_by_shell, command)
     assert (code, out) == (7, "")
     assert err.endswith("\ntry: offset 999 may not exist yet: use a longer --timeout, or check replicad-cli status\n")
-    assert "check --address or" in run_by_shell("--address 127.0.0.1:1 list --min-offset 9 --timeout 100ms")[2]
+    assert "that --address or" in run_by_shell("--address 127.0.0.1:1 list --min-offset 9 --timeout 100ms")[2]
 
 
 async def _silence() -> AsyncIterator[bytes]:

@@ -14,7 +14,8 @@ from replicad.admin.text import count_text, escape_payload
 from replicad.cli import output as output_module
 from replicad.cli.errors import Failure
 from replicad.cli.options import Session
-from replicad.cli.output import Output, OutputClosed, columns_text, headers_text
+from replicad.cli.output import Output, OutputClosed, headers_text
+from replicad.cli.tables import columns_text
 from replicad.client import Posted, Record
 from replicad.wire.json_text import time_text
 
@@ -210,5 +211,5 @@ def test_a_closed_pipe_is_not_an_error() -> None:
 
 
 def test_a_full_disk_on_stdout_gives_an_error_message() -> None:
-    with pytest.raises(Failure, match="standard output cannot be written: No space left on device"):
+    with pytest.raises(Failure, match="cannot write to standard output: No space left on device"):
         Output(Session(), Full(OSError(28, "No space left on device"))).write("x")

@@ -52,7 +52,7 @@ def test_a_repeated_command_creates_nothing_and_says_so(capsys: pytest.CaptureFi
     for arguments in (("init",), ("issue", "node", "n", "--host", "h"), ("issue", "client", "c")):
         assert objects(capsys, *arguments)[0]["made"] is True
         assert objects(capsys, *arguments)[0]["made"] is False
-        assert "nothing was changed, because the files already exist" in run(capsys, *arguments)[1]
+        assert "nothing was changed because the files already exist" in run(capsys, *arguments)[1]
 
 
 def test_show_prints_a_table_of_the_certificates(capsys: pytest.CaptureFixture[str]) -> None:
@@ -92,7 +92,7 @@ def test_renewal_can_be_limited_to_expiring_certificates(capsys: pytest.CaptureF
         (("issue", "client", "../x"), 2, "is not a valid name"),
         (("issue", "node", "n", "--host", "bad host"), 2, "neither a host name nor an IP address"),
         (("renew", "ca", "n"), 2, "cannot be combined"),
-        (("renew", "--drop-old"), 2, "--drop-old requires the name ca"),
+        (("renew", "--drop-old"), 2, "--drop-old is valid only with `renew ca`"),
         (("renew", "nobody"), 3, "nobody.crt does not exist"),
     ],
 )

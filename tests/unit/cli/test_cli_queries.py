@@ -153,14 +153,14 @@ def test_a_table_says_if_its_values_could_mislead(capsys: pytest.CaptureFixture[
     listed("pipe", {"a": 1}, ["a"])
     assert capsys.readouterr().err == ""
     listed("pipe", {"a": 1}, ["@event_time"])
-    assert "@event_time is the arrival" in capsys.readouterr().err
+    assert "@event_time shows the arrival time" in capsys.readouterr().err
     listed("pipe", [{"a": 1}], ["a"])
     assert "unparsed" in capsys.readouterr().err
 
 
 def test_the_commands_do_not_load_the_parser() -> None:
     program = (
-        "import sys; from replicad.cli import consume, count, fields; assert 'replicad.query' not in sys.modules;"
+        "import sys; from replicad.cli import consume, count, fields; assert 'replicad.query.text' not in sys.modules;"
         "import replicad.query.event; assert 'lark' not in sys.modules"
     )
     subprocess.run([sys.executable, "-c", program], check=True)

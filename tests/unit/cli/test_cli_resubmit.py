@@ -82,5 +82,5 @@ def test_a_limited_token_posts_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(resubmit, "make_client", lambda *_, **__: Limited())
     session = Session(addresses=["127.0.0.1:1"], ca="ca.crt")
     records = [Record(0, 1, 0, "hr:1", "a", {}, b"x", True)]
-    with pytest.raises(Failure, match="resubmit needs all records"):
+    with pytest.raises(Failure, match="resubmit needs access to all records"):
         resubmit.post_again(session, cast(Config, None), records, write_concern="1", is_confirmed=True)

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from replicad.admin.maintenance import Maintenance
-from replicad.admin.status import Answer, Row, failover_text, rows_of, verdict_of
+from replicad.admin.status import Row, StatusResult, failover_text, rows_of, verdict_of
 from replicad.cli.options import Session
 from replicad.cli.output import Output
 from replicad.cli.status import show_json, show_table
@@ -61,8 +61,8 @@ def node_status(name: str, *, role: str = "worker", epoch: int = 1, size: int = 
     )
 
 
-def whole(**changes: Answer) -> dict[str, Answer]:
-    answers: dict[str, Answer] = {
+def whole(**changes: StatusResult) -> dict[str, StatusResult]:
+    answers: dict[str, StatusResult] = {
         address("n1"): node_status("n1", role="master", size=1_000_000, lag=3),
         address("n2"): node_status("n2", size=1_000_000),
         address("n3"): node_status("n3", size=999_997),
@@ -215,9 +215,9 @@ def test_a_master_that_refuses_posts_is_unhealthy_with_a_reason(state: str, deta
     master = node_status("n1", role="master")._replace(state=state, detail=detail, obstacle=obstacle)
     rows = rows_of(whole(n1=master, n3=Unavailable("gone")))
     assert [row.health for row in rows] == ["UNHEALTHY", "HEALTHY", "HEALTHY"]
-    assert "no master accepts posts, 2 of 3 nodes reachable" in table_of(rows)
+    assert "no master is accepting posts, 2 of 3 nodes reachable" in table_of(rows)
     verdict = verdict_of(rows)
-    assert (verdict.accepts_posts, verdict.message) == (False, f"the cluster accepts no posts: {why}")
+    assert (verdict.accepts_posts, verdict.message) == (False, f"the cluster is not accepting posts: {why}")
     assert verdict.remedy.startswith(remedy)
 
 
@@ -225,15 +225,15 @@ def test_the_no_master_error_names_the_failed_master_and_the_remedy() -> None:
     verdict = verdict_of(rows_of(whole(n1=Unavailable("gone"))))
     assert (verdict.accepts_posts, verdict.message) == (
         False,
-        "the cluster may accept no posts: the master n1 does not answer",
+        "the cluster may not be accepting posts: the master n1 is not responding",
     )
-    assert verdict.remedy.startswith("other nodes hear n1: check the address")
+    assert verdict.remedy.startswith("other nodes can see n1: check the address")
 
 
 def test_without_a_master_the_error_has_the_reason_of_a_worker() -> None:
     waiting = node_status("n2")._replace(master="", failover="manual", detail="because")
     verdict = verdict_of(rows_of(whole(n1=Unavailable("gone"), n2=waiting, n3=waiting._replace(node="n3"))))
-    assert verdict.message.endswith("no node is the master; n2: because")
+    assert verdict.message.endswith("there is no master; n2: because")
     assert verdict.remedy == "start n1; if the master is lost, promote another node: replicad-cli promote NODE"
 
 
@@ -245,16 +245,19 @@ def seeing(status: Status, name: str, **changes: Any) -> Status:
 
 N1, N2, N3 = node_status("n1", role="master"), node_status("n2"), node_status("n3")
 WITHOUT_N3 = seeing(N1, "n3", ready=False)._replace(spare=0)
-FAILOVER: dict[str, dict[str, Answer]] = {
+FAILOVER: dict[str, dict[str, StatusResult]] = {
     "automatic, one more node may fail": {"n2": seeing(N2, "n2", priority=0)},
     "NONE, n3 is unreachable: posts stop if one more node fails": {"n1": WITHOUT_N3, "n3": Unavailable("gone")},
-    "NONE, n3 is partial: posts stop if one more node fails": {"n1": WITHOUT_N3, "n3": seeing(N3, "n3", partial=True)},
+    "NONE, n3 is recovering: posts stop if one more node fails": {
+        "n1": WITHOUT_N3,
+        "n3": seeing(N3, "n3", partial=True),
+    },
     "NONE, no node can take over: n2 has priority 0; n3 has no connection to n2": {
         "n2": seeing(N2, "n2", priority=0),
         "n3": seeing(N3, "n2", link_down=True),
     },
-    "NONE, no master accepts posts": {"n1": Unavailable("gone")},
-    "manual, 2 voters: posts stop if one fails, no node can take over; add a third voter": {
+    "NONE, no master is accepting posts": {"n1": Unavailable("gone")},
+    "manual, 2 voters: posts stop if one fails, and no node can take over; add a third voter": {
         "n1": seeing(N1, "n3", voter=False)
     },
     "manual: if the master fails, run replicad-cli promote NODE": {
@@ -330,7 +333,7 @@ def with_nodes(status: Status, **changes: Any) -> Status:
         (
             whole(n1=with_nodes(node_status("n1", role="master")._replace(commit_quorum=1), voter=False)),
             "warning: ok ok ok",
-            "The nodes or votes in the config of n2, n3 differ from those of the master n1",
+            "The nodes or voters configured on n2, n3 differ from those on the master n1",
         ),
         (whole(n3=Unavailable("gone")), "warning: ok ok critical", "n3 is unreachable: the cluster still accepts"),
         (whole(n9=Unavailable("gone")), "warning: ok ok ok critical", "127.0.0.1:59 is unreachable"),
@@ -349,22 +352,24 @@ def with_nodes(status: Status, **changes: Any) -> Status:
             "critical: ok warning warning",
             "The master has no majority",
         ),
-        (whole(n1=node_status("n1", role="master")._replace(spare=0)), "warning: ok ok ok", "There is no failover"),
+        (whole(n1=node_status("n1", role="master")._replace(spare=0)), "warning: ok ok ok", "Failover is unavailable"),
         (
             whole(
                 n1=node_status("n1", role="master")._replace(obstacle="disk_full", refusal="the master's disk is full")
             ),
             "critical: warning ok ok",
-            "The cluster accepts no posts: n1 refuses them: the master's disk is full",
+            "The cluster is not accepting posts: n1 rejects them: the master's disk is full",
         ),
         (
             whole(n1=Unavailable("gone")),
             "critical: critical warning warning",
-            "The cluster may accept no posts: the master n1 does not answer",
+            "The cluster may not be accepting posts: the master n1 is not responding",
         ),
     ],
 )
-def test_the_gateway_summarizes_the_same_status(answers: dict[str, Answer], conditions: str, summary: str) -> None:
+def test_the_gateway_summarizes_the_same_status(
+    answers: dict[str, StatusResult], conditions: str, summary: str
+) -> None:
     fields: Any = status_fields(answers, IdKeyFile(""))
     assert f"{fields['condition']}: {' '.join(node['condition'] for node in fields['nodes'])}" == conditions
     assert fields["summary"].startswith(summary)
@@ -401,7 +406,9 @@ EMPTY = {each: node_status(each, epoch=0, size=0)._replace(master="") for each i
         ({"n1": N1._replace(obstacle="no_majority")}, "critical no_majority"),
     ],
 )
-def test_each_problem_has_a_machine_readable_reason_and_a_remedy(changes: dict[str, Answer], expected: str) -> None:
+def test_each_problem_has_a_machine_readable_reason_and_a_remedy(
+    changes: dict[str, StatusResult], expected: str
+) -> None:
     verdict = verdict_of(rows_of(whole(**changes)))
     assert f"{verdict.condition} {verdict.reason}" == expected
     assert bool(verdict.remedy) == bool(verdict.reason)

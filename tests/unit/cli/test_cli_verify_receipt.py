@@ -28,12 +28,12 @@ def verify(directory: Path, headers: bytes, *options: str) -> Result:
 
 @pytest.mark.parametrize("start", [b"", BOM_UTF8])
 def test_the_true_headers_are_proved(tmp_path: Path, start: bytes) -> None:
-    assert "headers: proved" in verify(tmp_path, start + json.dumps(HEADERS).encode()).output
+    assert "headers: verified" in verify(tmp_path, start + json.dumps(HEADERS).encode()).output
 
 
 @pytest.mark.parametrize("headers", [b"{}", rb'{"a": "b=c\u0000"}', rb'{"a=b": "\ud800"}'])
 def test_other_headers_are_refused(tmp_path: Path, headers: bytes) -> None:
-    with pytest.raises(VerificationError, match="not the headers"):
+    with pytest.raises(VerificationError, match="headers do not match"):
         verify(tmp_path, headers)
 
 
@@ -41,7 +41,7 @@ def test_other_headers_are_refused(tmp_path: Path, headers: bytes) -> None:
 def test_a_file_that_is_no_object_of_texts_is_an_error(tmp_path: Path, headers: bytes) -> None:
     result = verify(tmp_path, headers)
     assert result.exit_code == 2
-    assert "with each key once" in result.output
+    assert "with unique keys" in result.output
 
 
 def test_no_header_is_ignored_beside_the_file(tmp_path: Path) -> None:
@@ -52,7 +52,7 @@ def test_first_line_says_proved_only_if_the_content_was_checked(tmp_path: Path) 
     headers = json.dumps(HEADERS).encode()
     assert verify(tmp_path, headers).output.startswith("content NOT CHECKED (payload): offset ")
     (tmp_path / "payload").write_bytes(Claim().payload)
-    assert verify(tmp_path, headers, f"--payload={tmp_path}/payload").output.startswith("proved: offset ")
+    assert verify(tmp_path, headers, f"--payload={tmp_path}/payload").output.startswith("verified: offset ")
 
 
 @pytest.mark.parametrize(

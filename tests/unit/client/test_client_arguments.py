@@ -26,55 +26,113 @@ async def server() -> AsyncIterator[ScriptedServer]:
 
 
 RECORD = Record(0, 1, 1, "id", "author", {}, b"payload", committed=True)
+OUT_OF_RANGE = "must be an integer from 0 to 2**63 - 1, not"
+NOT_ITERABLE = "must be an iterable of messages, such as a list, not"
 
 #: A call, and the error that it raises: its class, and what its text begins with.
 WRONG: dict[str, tuple[Callable[[Any], Any], type[Exception], str]] = {
-    "payload": (lambda client: client.post(7), BadRequest, "payload is int"),
-    "id": (lambda client: client.post("x", id="é"), BadRequest, "id 'é'"),
+    "payload": (lambda client: client.post(7), BadRequest, "payload must be bytes, str or dict, not int"),
+    "id": (lambda client: client.post("x", id="é"), BadRequest, "ID 'é'"),
     "header": (lambda client: client.post("x", headers={"": "v"}), BadRequest, "headers: header key ''"),
-    "concern": (lambda client: client.post("x", write_concern=1.5), BadRequest, "write concern '1.5'"),
-    "large concern": (lambda client: client.post("x", write_concern="9" * 9999), BadRequest, "write concern '9999"),
-    "odd concern": (lambda client: client.post("x", write_concern=b"all"), BadRequest, "write concern \"b'all'\""),
+    "concern": (lambda client: client.post("x", write_concern=1.5), BadRequest, "unknown write concern '1.5'"),
+    "large concern": (
+        lambda client: client.post("x", write_concern="9" * 9999),
+        BadRequest,
+        "unknown write concern '9999",
+    ),
+    "odd concern": (
+        lambda client: client.post("x", write_concern=b"all"),
+        BadRequest,
+        "unknown write concern \"b'all'\"",
+    ),
     "timeout": (lambda client: client.post("x", timeout_s=0), ValueError, "timeout 0 is not a positive number"),
     "NaN": (lambda client: client.post({"a": float("nan")}), BadRequest, "payload can't be encoded as JSON"),
-    "one dict": (lambda client: client.post_many({"a": 1}), BadRequest, "messages is dict"),
-    "get": (lambda client: client.get(""), BadRequest, "id is ''"),
-    "age": (lambda client: client.list(since="soon"), BadRequest, "since is 'soon'; write"),
-    "one text": (lambda client: client.post_many("abc"), BadRequest, "messages is str"),
-    "one payload": (lambda client: client.post_many(b"abc"), BadRequest, "messages is bytes"),
-    "one message": (lambda client: client.post_many(NewMessage("x")), BadRequest, "messages is NewMessage"),
+    "one dict": (lambda client: client.post_many({"a": 1}), BadRequest, f"messages {NOT_ITERABLE} dict"),
+    "get": (lambda client: client.get(""), BadRequest, "id must be a non-empty str, not ''"),
+    "age": (lambda client: client.list(since="soon"), BadRequest, "invalid since value 'soon': "),
+    "one text": (lambda client: client.post_many("abc"), BadRequest, f"messages {NOT_ITERABLE} str"),
+    "one payload": (lambda client: client.post_many(b"abc"), BadRequest, f"messages {NOT_ITERABLE} bytes"),
+    "one message": (
+        lambda client: client.post_many(NewMessage("x")),
+        BadRequest,
+        f"messages {NOT_ITERABLE} NewMessage",
+    ),
     "many's timeout": (lambda client: client.post_many(["x"], timeout_s=-1), ValueError, "timeout -1"),
-    "many's concern": (lambda client: client.post_many(["x"], write_concern=0), BadRequest, "write concern '0'"),
-    "from_offset": (lambda client: client.list(-1), BadRequest, "from_offset is -1"),
-    "from_offset beyond": (lambda client: client.list_batches(BEYOND), BadRequest, f"from_offset is {BEYOND}"),
-    "limit": (lambda client: client.list(limit=-1), BadRequest, "limit is -1"),
-    "limit beyond": (lambda client: client.list(limit=1 << 64), BadRequest, "limit is 18446744073709551616"),
-    "min_offset": (lambda client: client.list(min_offset=-5), BadRequest, "min_offset is -5"),
-    "since": (lambda client: client.list(since=datetime(2027, 1, 31)), BadRequest, "since is datetime"),
-    "id filter": (lambda client: client.tail(id=""), BadRequest, "the filter id is empty"),
-    "headers filter": (lambda client: client.list(headers={"k": 1}), BadRequest, "a filter is invalid"),
-    "expected_size": (lambda client: client.post(b"", expected_size=-1), BadRequest, "expected_size is -1"),
-    "id's type": (lambda client: client.post("x", id=7), BadRequest, "id is int"),
-    "number's type": (lambda client: client.post("x", expected_size="3"), BadRequest, "expected_size is '3'"),
-    "include_system": (lambda client: client.list(include_system=None), BadRequest, "include_system is None"),
+    "many's concern": (
+        lambda client: client.post_many(["x"], write_concern=0),
+        BadRequest,
+        "unknown write concern '0'",
+    ),
+    "from_offset": (lambda client: client.list(-1), BadRequest, f"from_offset {OUT_OF_RANGE} -1"),
+    "from_offset beyond": (
+        lambda client: client.list_batches(BEYOND),
+        BadRequest,
+        f"from_offset {OUT_OF_RANGE} {BEYOND}",
+    ),
+    "limit": (lambda client: client.list(limit=-1), BadRequest, f"limit {OUT_OF_RANGE} -1"),
+    "limit beyond": (
+        lambda client: client.list(limit=1 << 64),
+        BadRequest,
+        f"limit {OUT_OF_RANGE} 18446744073709551616",
+    ),
+    "min_offset": (lambda client: client.list(min_offset=-5), BadRequest, f"min_offset {OUT_OF_RANGE} -5"),
+    "since": (
+        lambda client: client.list(since=datetime(2027, 1, 31)),
+        BadRequest,
+        "since must be a datetime with a time zone",
+    ),
+    "id filter": (lambda client: client.tail(id=""), BadRequest, "the id filter is empty"),
+    "headers filter": (lambda client: client.list(headers={"k": 1}), BadRequest, "invalid filter"),
+    "expected_size": (
+        lambda client: client.post(b"", expected_size=-1),
+        BadRequest,
+        f"expected_size {OUT_OF_RANGE} -1",
+    ),
+    "id's type": (lambda client: client.post("x", id=7), BadRequest, "id must be str, not int"),
+    "number's type": (
+        lambda client: client.post("x", expected_size="3"),
+        BadRequest,
+        f"expected_size {OUT_OF_RANGE} '3'",
+    ),
+    "include_system": (
+        lambda client: client.list(include_system=None),
+        BadRequest,
+        "include_system must be True or False, not None",
+    ),
     "times in the wrong order": (
         lambda client: client.list(since=datetime(2027, 1, 2, tzinfo=UTC), until=datetime(2027, 1, 1, tzinfo=UTC)),
         BadRequest,
         "since (2027-01-02T00:00:00+00:00) is later than until",
     ),
-    "until": (lambda client: client.list(until=5), BadRequest, "until is 5"),
-    "level": (lambda client: client.list(level="strict"), BadRequest, "read level 'strict'"),
-    "tail's level": (lambda client: client.tail_batches(level="linearizable"), BadRequest, "read level 'linearizable'"),
+    "until": (
+        lambda client: client.list(until=5),
+        BadRequest,
+        "until must be a datetime with a time zone, such as datetime.now(UTC), not 5",
+    ),
+    "level": (lambda client: client.list(level="strict"), BadRequest, "unknown read level 'strict'"),
+    "tail's level": (
+        lambda client: client.tail_batches(level="linearizable"),
+        BadRequest,
+        "unknown read level 'linearizable'",
+    ),
     "status's address": (lambda client: client.status("nowhere"), ValueError, "address 'nowhere' is not HOST:PORT"),
     "status's port": (lambda client: client.status("a:99999"), ValueError, "address 'a:99999' is not HOST:PORT"),
     "promote's address": (lambda client: client.promote(""), ValueError, "address '' is not HOST:PORT"),
     "promote's timeout": (lambda client: client.promote("a:1", timeout_s=-1), ValueError, "timeout -1"),
     "switchover's address": (lambda client: client.switchover(address="a"), ValueError, "address 'a' is not HOST:PORT"),
     "switchover's timeout": (lambda client: client.switchover(timeout_s=0), ValueError, "timeout 0"),
-    "record's id": (lambda client: client.repost(RECORD._replace(id="é")), BadRequest, "id 'é'"),
+    "record's id": (lambda client: client.repost(RECORD._replace(id="é")), BadRequest, "ID 'é'"),
     "repost's timeout": (lambda client: client.repost(RECORD, timeout_s=-1), ValueError, "timeout -1"),
-    "headers": (lambda client: client.post("x", headers=[("a", "b")]), BadRequest, "headers is [('a', 'b')]"),
-    "header value": (lambda client: client.post("x", headers={"k": 7}), BadRequest, "headers is {'k': 7}"),
+    "headers": (
+        lambda client: client.post("x", headers=[("a", "b")]),
+        BadRequest,
+        "headers must be a mapping of str to str, not [('a', 'b')]",
+    ),
+    "header value": (
+        lambda client: client.post("x", headers={"k": 7}),
+        BadRequest,
+        "headers must be a mapping of str to str, not {'k': 7}",
+    ),
 }
 
 #: Values of a wrong type, which Python or protobuf refuses. Sent as something else, they would do harm.
@@ -128,7 +186,7 @@ async def test_an_invalid_message_from_an_async_iterable_is_refused(server: Scri
         yield 7
 
     async with AsyncClient(server.address, token="") as client:
-        with pytest.raises(BadRequest, match="payload is int"):
+        with pytest.raises(BadRequest, match="payload must be bytes, str or dict, not int"):
             await all_posted_async(client.post_many(messages()))
 
 

@@ -316,4 +316,4 @@ async def test_results_that_are_dropped_unread_warn_at_the_line_of_the_call(
         blocking.post_many(["one"])
         client.post_many(["one"])
         client.post_many(stream())
-    assert [each.filename for each in recwarn if "has posted NOTHING" in str(each.message)] == [__file__] * 3
+    assert [each.filename for each in recwarn if "posted NOTHING" in str(each.message)] == [__file__] * 3

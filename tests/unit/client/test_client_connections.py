@@ -65,7 +65,7 @@ async def test_a_timeout_of_all_addresses_is_reported(silent: list[str], what: s
             "status": client.status,
             "outcome": lambda: client.outcome("x"),
         }
-        with pytest.raises(Unavailable, match=f"{silent[0]}: no answer to a connection attempt"):
+        with pytest.raises(Unavailable, match=f"{silent[0]}: no response to the connection attempt"):
             await soon(calls[what]())
 
 

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from replicad.client import BadRequest, CountRow, Field, OffsetExpired, PeerError
-from replicad.client.counting import MAX_ROWS, count_all, count_request, recent_fields, with_dropped_note
+from replicad.client.counting import MAX_ROWS, count_all, count_request, recent_fields, with_deleted_hint
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter, timestamp_of
 from replicad.wire.json_text import time_text
@@ -127,8 +127,8 @@ async def test_dropped_records_get_a_note_if_they_might_match(
 ) -> None:
     log = Log("aabbcc", step=9, begins=[4])
     counts = await count_all(BY_USER, log.count)
-    counts = await with_dropped_note(counts, count_request(match, from_offset=from_offset), log.page)
-    assert any("dropped" in note for note in counts.explanation.notes) is has_note
+    counts = await with_deleted_hint(counts, count_request(match, from_offset=from_offset), log.page)
+    assert any(hint.code == "records_deleted" for hint in counts.explanation.hints) is has_note
 
 
 @pytest.mark.parametrize(("next_offset", "has_more"), [(0, True), (3, False), (7, False), (7, True)])

@@ -120,7 +120,7 @@ async def test_an_oversized_ciphertext_error_gives_both_sizes(server: ScriptedSe
 
 
 async def test_a_ciphertext_above_the_hard_limit_is_refused_before_encryption(client: AsyncClient) -> None:
-    with pytest.raises(TooLarge, match="50331648 bytes, and 67108964 if encrypted; no log takes more than 67108864"):
+    with pytest.raises(TooLarge, match=r"50331648 bytes grows to 67108964 when encrypted, .* hard limit of 67108864"):
         await client.post(bytes(48 << 20))
     [refused] = await anext(client.post_many([NewMessage(bytes(48 << 20), "large")]))
     assert (type(refused), refused.id) == (TooLarge, "large")
@@ -162,9 +162,12 @@ async def test_another_message_with_the_same_id_stays_a_conflict(
     ("answer", "reason"),
     [
         (Forbidden("writers may not read"), "the record can't be read: writers may not read"),
-        (stored_sealed(Encryption.from_keys([OTHER_KEY]).seal("a", b"hello")), "the client has no key for it"),
-        (stored_sealed(OLD.seal("b", b"hello"), "b"), "the node that answered does not have the record"),
-        (stored_sealed(OLD.seal("b", b"hello"), "a"), "the client has no key for it"),
+        (
+            stored_sealed(Encryption.from_keys([OTHER_KEY]).seal("a", b"hello")),
+            "the client has no key that decrypts the record",
+        ),
+        (stored_sealed(OLD.seal("b", b"hello"), "b"), "the responding node does not have the record"),
+        (stored_sealed(OLD.seal("b", b"hello"), "a"), "the client has no key that decrypts the record"),
     ],
     ids=["no right to read", "unknown key", "another id", "moved from another id"],
 )
@@ -175,7 +178,9 @@ async def test_an_undecidable_conflict_says_so_and_may_have_been_applied(
     post, _ = await conflicting(server, client)
     error = await error_of(post)
     assert (type(error), error.applied, error.offset) == (IdConflict, Applied.UNKNOWN, 0)
-    assert str(error).endswith(f"(it may be the same message, encrypted earlier, but they can't be compared: {reason})")
+    assert str(error).endswith(
+        f"(it may be an earlier encryption of this message, but they can't be compared: {reason})"
+    )
 
 
 async def test_a_conflict_with_an_identical_stored_record_is_still_raised(

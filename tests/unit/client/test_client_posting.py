@@ -634,7 +634,7 @@ async def test_the_error_says_why_a_redirect_target_is_unreachable(a: ScriptedSe
         [post] = posting(client, "x")
         error = await error_of(post)
     assert (type(error), error.applied, error.master) == (Unavailable, Applied.NO, "n1")
-    assert "n2 is a worker; the master is n1, which does not answer: " in error.message
+    assert "n2 is a worker; the master is n1, which is not responding: " in error.message
 
 
 async def test_a_message_too_large_for_grpc_is_refused_and_blocks_no_other(a: ScriptedServer) -> None:
@@ -701,7 +701,7 @@ async def test_a_crashed_or_cancelled_poster_says_why_and_leaves_nothing_running
         poster._send_task.cancel()
     error = await error_of(post)
     assert error.applied is Applied.UNKNOWN
-    assert ("planted" if crashes else "was cancelled") in error.message
+    assert ("planted" if crashes else "was canceled") in error.message
     await soon(asyncio.wait(tasks))
 
 

@@ -43,7 +43,7 @@ async def test_a_repeated_checkpoint_is_refused_after_ten_minutes(monkeypatch: p
     monkeypatch.setattr(time, "time", lambda: min(times_s) + 600)
     assert await proofs.checkpoint(nodes, cosigners=0, policy=policy, since=saved) == saved
     monkeypatch.setattr(time, "time", lambda: max(times_s) + 601)
-    with pytest.raises(Unavailable, match="repeats an old answer"):
+    with pytest.raises(Unavailable, match="replaying an old response"):
         await proofs.checkpoint(nodes, cosigners=0, policy=policy, since=saved)
 
 
@@ -99,7 +99,7 @@ async def test_another_node_makes_up_for_a_wrong_proof_also_while_the_log_grows(
 @pytest.mark.parametrize("logs", [(LOG,), (FORK,), (LOG, FORK)], ids=["saved side", "other side", "two-faced"])
 async def test_no_answer_of_another_node_hides_a_fork(logs: tuple[Hashes, ...], size: int) -> None:
     forked = node(FORK, size=size, others=(node(*logs, size=20),))
-    with pytest.raises(VerificationError, match="does not begin with") as raised:
+    with pytest.raises(VerificationError, match="is not an extension of") as raised:
         await proofs.checkpoint(forked, cosigners=0, policy=None, since=checkpoint_of(LOG, 7))
     assert raised.value.checkpoint == checkpoint_of(FORK, size).note
 
@@ -107,7 +107,7 @@ async def test_no_answer_of_another_node_hides_a_fork(logs: tuple[Hashes, ...], 
 async def test_a_smaller_checkpoint_is_excused_only_if_it_is_older_and_of_the_same_log(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(proofs, "ASK_AGAIN_S", 0.0)
+    monkeypatch.setattr(proofs, "RETRY_DELAY_S", 0.0)
 
     async def check(log: Hashes, *, later_s: int) -> Checkpoint:
         def verify(checkpoint: Checkpoint) -> object:
@@ -119,7 +119,7 @@ async def test_a_smaller_checkpoint_is_excused_only_if_it_is_older_and_of_the_sa
 
     assert (await check(LOG, later_s=-1)).size == 20
     for log, later_s in ((LOG, 0), (LOG, 1), (FORK, -1)):
-        with pytest.raises(VerificationError, match="but it had 7"):
+        with pytest.raises(VerificationError, match="has shrunk from 7"):
             await check(log, later_s=later_s)
 
 

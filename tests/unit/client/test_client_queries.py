@@ -12,7 +12,7 @@ import pytest
 
 from replicad.client import AsyncClient, Explanation, Unavailable, reading
 from replicad.client.cursors import Range, Search
-from replicad.client.hints import PROBE_CALLS, explanation_of, further_notes
+from replicad.client.hints import PROBE_CALLS, explanation_of, further_hints
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
 from replicad.wire.v1 import log_pb2
@@ -137,8 +137,8 @@ async def test_a_probe_that_finds_no_end_says_so(fails: bool) -> None:
         return pb.ListResponse(has_more=True, next_offset=request.before_offset - 1, explanation=EXPLAINED)
 
     explanation = Explanation("a:b", "arrival", fields=("a",))
-    [note] = await further_notes(Filter(query="a:b"), explanation, read_page, is_empty=False)
-    assert note.startswith("not all of the range was checked")
+    [hint] = await further_hints(Filter(query="a:b"), explanation, read_page, is_empty=False)
+    assert hint.code == "maybe_unsearchable"
     assert len(requests) == (1 if fails else PROBE_CALLS)
 
 
@@ -156,12 +156,12 @@ async def test_no_answer_continues_with_another_time_of_events(two: Servers) -> 
     before = pb.Explanation(uses_event_time=True, event_time_fields=["created"])
     after = pb.Explanation(uses_event_time=True)
     one.scripts = [[page(next_offset=1, has_more=True, explanation=before)], [page(next_offset=2, explanation=after)]]
-    with pytest.raises(Unavailable, match="began with"):
+    with pytest.raises(Unavailable, match="started with"):
         await soon(anext(client.list(clock="event")))
 
     size_of_log = log_pb2.ListResponse(commit_size=2).SerializeToString()
     one.scripts = [[size_of_log], [page(explanation=before)], [tailed(next_offset=2, explanation=after)]]
-    with pytest.raises(Unavailable, match="began with"):
+    with pytest.raises(Unavailable, match="started with"):
         await soon(anext(client.tail(last=1, clock="event")))
 
     answers = [
@@ -169,7 +169,7 @@ async def test_no_answer_continues_with_another_time_of_events(two: Servers) -> 
         pb.CountResponse(size=2, next_offset=2, explanation=after),
     ]
     one.unary = lambda _: answers.pop(0)
-    with pytest.raises(Unavailable, match="began with"):
+    with pytest.raises(Unavailable, match="started with"):
         await client.count(clock="event")
 
 
@@ -190,22 +190,24 @@ async def test_a_tail_says_now_and_then_that_it_passes_unseen_records(monkeypatc
         clock.return_value = seconds
         cursor.take(tailed(next_offset=offset, explanation=pb.Explanation(fields=["a"])))
         await explainer.after_response([])
-    ranges = [[note.partition(": the range has")[0] for note in explanation.notes] for explanation in reported]
+    ranges = [[note.partition(": the range contains")[0] for note in explanation.notes] for explanation in reported]
     assert ranges == [[], ["offsets 1 to 2"], ["offsets 3 to 4"]]
+    [hint] = reported[-1].hints
+    assert (hint.code, hint.values["from_offset"], hint.values["before_offset"]) == ("unsearchable", "3", "5")
 
 
 @pytest.mark.parametrize(
-    ("match", "message", "starts"),
+    ("match", "message", "codes"),
     [
         (Filter(query="a:>1"), pb.Explanation(fields=["a"]), []),
-        (Filter(query="a:1"), pb.Explanation(has_exact_values=True), ["a val"]),
-        (Filter(query="@time:2023-07-10"), pb.Explanation(has_arrival_range=True), ["@time"]),
-        (Filter(query="a:1", since_ms=5, until_ms=5), pb.Explanation(has_exact_values=True), ["since"]),
+        (Filter(query="a:1"), pb.Explanation(has_exact_values=True), ["exact_values"]),
+        (Filter(query="@time:2023-07-10"), pb.Explanation(has_arrival_range=True), ["arrival_time"]),
+        (Filter(query="a:1", since_ms=5, until_ms=5), pb.Explanation(has_exact_values=True), ["empty_time_range"]),
     ],
 )
 async def test_an_empty_answer_gets_only_advice_that_fits(
-    match: Filter, message: pb.Explanation, starts: list[str]
+    match: Filter, message: pb.Explanation, codes: list[str]
 ) -> None:
     finds_nothing = AsyncMock(return_value=pb.ListResponse(explanation=EXPLAINED))
-    notes = await further_notes(match, explanation_of(message), finds_nothing, is_empty=True)
-    assert [note[:5] for note in notes] == starts
+    hints = await further_hints(match, explanation_of(message), finds_nothing, is_empty=True)
+    assert [hint.code for hint in hints] == codes

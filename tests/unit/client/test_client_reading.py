@@ -115,7 +115,7 @@ async def test_a_tail_begins_with_the_last_records_or_with_none(a: ScriptedServe
     assert await first_offsets(client.tail(last=2, include_system=True), 2) == [3, 4]
     a.scripts += [[listing(commit_size=3)], [listing(), listing(second)]]
     assert await first_offsets(client.tail(last=0), 1) == [3]
-    with pytest.raises(BadRequest, match="give only one"):
+    with pytest.raises(BadRequest, match="specify only one"):
         client.tail(7, last=2)
 
 
@@ -174,11 +174,11 @@ async def test_a_node_that_skips_or_repeats_a_record_is_an_error(
     bodies = log(2, 2, 2)
     for script in ([listing(*(bodies[index] for index in kept))], [listing(bodies[index]) for index in kept]):
         a.scripts.append(script)
-        with pytest.raises(PeerError, match="the next record is") as caught:
+        with pytest.raises(PeerError, match="expected offset") as caught:
             await offsets(client.list())
         assert caught.value.reason == "gap"
         a.scripts.append(script)
-        with pytest.raises(PeerError, match="the next record is"):
+        with pytest.raises(PeerError, match="expected offset"):
             await offsets(client.tail())
 
 
@@ -506,7 +506,7 @@ async def test_a_limit_holds_even_if_the_node_ignores_it(a: ScriptedServer, clie
 async def test_a_search_that_goes_backwards_is_an_error(a: ScriptedServer, client: AsyncClient) -> None:
     for wrong in page((4, "anna"), next_offset=9), page((6, "anna"), next_offset=6):
         a.scripts += [[wrong]]
-        with pytest.raises(PeerError, match="the next record is"):
+        with pytest.raises(PeerError, match="expected offset"):
             await offsets(client.list(5, author="anna"))
 
 

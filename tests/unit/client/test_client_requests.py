@@ -147,7 +147,7 @@ async def test_other_errors_are_raised(a: ScriptedServer, error: ServiceError) -
     async with AsyncClient(a.address, token="") as client:
         with pytest.raises(BadRequest, match="what"):
             await client.outcome("x")
-        with pytest.raises(BadRequest, match="id has 0"):
+        with pytest.raises(BadRequest, match="ID must be 1 to 128 characters long, not 0"):
             await client.outcome("")
 
 
@@ -179,7 +179,7 @@ async def test_a_last_attempt_without_an_answer_does_not_hide_the_cause() -> Non
     with (
         patch.object(nodes, "first_ready", AsyncMock(return_value=Mock(address="node:1"))),
         patch.object(cluster, "_choose_node_and_delay", side_effect=[0, 100]),
-        pytest.raises(Unavailable, match=r"Deadline Exceeded \(last answer: busy\)"),
+        pytest.raises(Unavailable, match=r"Deadline Exceeded \(last response: busy\)"),
     ):
         await cluster.retry(attempt)
 

@@ -105,6 +105,6 @@ async def test_a_writer_does_not_try_to_read_the_record_of_a_conflict(
     node: ScriptedServer, client: AsyncClient
 ) -> None:
     node.principal.roles[:] = ["writer"]
-    with pytest.raises(Forbidden, match="lacks the role reader"):
+    with pytest.raises(Forbidden, match="needs the reader role"):
         await record_at(client._nodes, 7)
     assert not node.requests

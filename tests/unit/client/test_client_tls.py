@@ -101,6 +101,6 @@ async def test_an_http_port_is_named_and_not_dialled_for_each_retry(shown: Shown
         address = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
         connection = Connection(address, "", ClientTls(TlsFiles(str(shown.ca), "", "")))
         for _ in range(5):
-            with pytest.raises(Unavailable, match=r"if it is the HTTP gateway's, use the address of a node$"):
+            with pytest.raises(Unavailable, match=r"if this is the HTTP gateway, use a node's address instead$"):
                 await connection.ready()
     assert len(handshakes) == 1

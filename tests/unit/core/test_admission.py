@@ -232,7 +232,7 @@ def test_a_retry_of_an_unstored_message_counts_as_queued_until_resolved(end: str
         stage.seal()
         stage.out(stage.posts.expired(5.0, [0]))
     elif end == "refused":
-        stage.out(stage.posts.refuse_queued(FULL, tip=0))
+        stage.out(stage.posts.reject_queued(FULL, tip=0))
     else:
         stage.seal()
         stage.out(stage.posts.abandon(OutcomeUnknown("over")))
@@ -497,7 +497,7 @@ def test_refused_messages_were_not_applied_and_their_ids_are_free_again() -> Non
     stage.post("a")
     stage.seal()
     stage.post("b", "c")
-    assert stage.out(stage.posts.refuse_queued(FULL, tip=1)) == [
+    assert stage.out(stage.posts.reject_queued(FULL, tip=1)) == [
         "answer #2: [0] STORAGE_FULL applied=no, [1] STORAGE_FULL applied=no"
     ]
     assert not stage.posts.queued
@@ -513,7 +513,7 @@ def test_duplicates_in_a_refused_frame_keep_waiting_for_their_write_concern() ->
     stage.post("a", "z", w=2)
     stage.disk()
     stage.disk()
-    assert stage.out(stage.posts.refuse_queued(FULL, tip=1)) == []
+    assert stage.out(stage.posts.reject_queued(FULL, tip=1)) == []
     assert stage.reach(1, 0) == []
     assert stage.reach(1, 1) == ["answer #1: [0]@0 duplicate, [1] STORAGE_FULL applied=no, on 2"]
 
@@ -523,7 +523,7 @@ def test_duplicates_in_a_refused_frame_time_out_normally() -> None:
     stage.post("a", "z", w=2, deadline=7.0)
     stage.disk()
     stage.disk()
-    stage.out(stage.posts.refuse_queued(FULL, tip=1))
+    stage.out(stage.posts.reject_queued(FULL, tip=1))
     assert stage.posts.next_deadline() == 7.0
     assert stage.out(stage.posts.expired(7.0, [1, 0])) == [
         "answer #1: [1] STORAGE_FULL applied=no, [0] WRITE_CONCERN_TIMEOUT applied=yes @0 on 1"
@@ -534,7 +534,7 @@ def test_a_retry_of_a_withdrawn_message_is_not_applied_either() -> None:
     stage = PostStage()
     stage.post("a")
     stage.post("a")
-    assert stage.out(stage.posts.refuse_queued(FULL, tip=0)) == [
+    assert stage.out(stage.posts.reject_queued(FULL, tip=0)) == [
         "answer #1: [0] STORAGE_FULL applied=no",
         "answer #2: [0] STORAGE_FULL applied=no",
     ]
@@ -546,7 +546,7 @@ def test_a_retry_of_a_batched_message_is_not_reported_as_not_applied() -> None:
     stage.post("a")
     stage.seal()
     stage.post("a")
-    assert stage.out(stage.posts.refuse_queued(FULL, tip=1)) == []
+    assert stage.out(stage.posts.reject_queued(FULL, tip=1)) == []
     assert stage.sync() == ["disk: content of 0 for #2", "answer #1: [0]@0 new, on 1"]
     stage.disk()
     assert stage.reach(1) == ["answer #2: [0]@0 duplicate, on 1"]
@@ -558,7 +558,7 @@ def test_a_frame_waiting_for_a_sealed_and_a_refused_message_gets_both_results() 
     stage.seal()
     stage.post("b")
     stage.post("a", "b", "c")
-    assert stage.out(stage.posts.refuse_queued(FULL, tip=1)) == [
+    assert stage.out(stage.posts.reject_queued(FULL, tip=1)) == [
         "answer #2: [0] STORAGE_FULL applied=no",
         "answer #3: [0] OUTCOME_UNKNOWN applied=unknown, [1] STORAGE_FULL applied=no, [2] STORAGE_FULL applied=no",
     ]
@@ -568,7 +568,7 @@ def test_a_frame_in_lookup_survives_a_refusal_and_replaces_the_refused_message()
     stage = with_a_log("m")
     stage.post("a")
     stage.post("z")
-    stage.out(stage.posts.refuse_queued(FULL, tip=1))
+    stage.out(stage.posts.reject_queued(FULL, tip=1))
     stage.disk()
     stage.seal()
     assert stage.sync() == ["answer #1: [0]@1 new, on 1"]
@@ -580,7 +580,7 @@ def test_a_large_partly_refused_frame_gets_a_result_for_every_message() -> None:
     stage.post(*ids, *(f"z{n:05}" for n in range(300)), *ids)
     stage.disk()
     stage.disk()
-    assert stage.out(stage.posts.refuse_queued(FULL, tip=300)) == []
+    assert stage.out(stage.posts.reject_queued(FULL, tip=300)) == []
     stage.reach(300)
     assert [(run.first_index, run.count) for run in stage.answers[1].runs] == [(0, 300), (600, 300)]
     assert [index for index, _ in stage.answers[1].errors] == list(range(300, 600))
@@ -589,7 +589,7 @@ def test_a_large_partly_refused_frame_gets_a_result_for_every_message() -> None:
 def test_a_conflict_with_a_message_of_the_same_frame_ends_when_that_is_refused() -> None:
     stage = PostStage()
     stage.post("a", "a", payloads=[b"1", b"2"])
-    assert stage.out(stage.posts.refuse_queued(FULL, tip=0)) == [
+    assert stage.out(stage.posts.reject_queued(FULL, tip=0)) == [
         "answer #1: [1] STORAGE_FULL applied=no, [0] STORAGE_FULL applied=no"
     ]
 

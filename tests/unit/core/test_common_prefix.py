@@ -20,7 +20,7 @@ def search(*, low: int, high: int, agree: int) -> tuple[int, list[int]]:
     common, asked = PrefixSearch(low=low, high=high), []
     while (next_size := common.next_size) is not None:
         asked.append(next_size)
-        common.answer(next_size <= agree)
+        common.report(next_size <= agree)
     return common.agreed, asked
 
 
@@ -60,8 +60,8 @@ def test_the_result_is_always_confirmed_by_a_comparison() -> None:
 
 def test_an_answer_after_the_end_changes_nothing() -> None:
     common = PrefixSearch(low=0, high=4)
-    common.answer(True)
-    common.answer(False)
+    common.report(True)
+    common.report(False)
     assert (common.next_size, common.agreed) == (None, 4)
 
 
@@ -78,7 +78,7 @@ def run(own: LogBuilder, peer: LogBuilder, *, low: int = 0) -> tuple[int | None,
     root_search = RootSearch("n2", 7, promise("n2", peer), low=low, high=min(own.size, peer.size))
     log, effects, seen = own_log(own), list[Effect](), list[Effect]()
     own_store, peer_store = stored(own), stored(peer)
-    effects += root_search.ask(log)
+    effects += root_search.request_roots(log)
     while effects:
         effect = effects.pop(0)
         seen.append(effect)
@@ -143,7 +143,7 @@ def test_answers_about_another_size_are_ignored() -> None:
     own, peer = logs(common=2, own=8, peer=6)
     log = own_log(own)
     root_search = RootSearch("n2", 7, promise("n2", peer), low=0, high=6)
-    assert show_all(root_search.ask(log)) == ["disk: root at 6 for n2"]
+    assert show_all(root_search.request_roots(log)) == ["disk: root at 6 for n2"]
     assert root_search.own_root(5, peer.tree.root(), log) == []
     assert root_search.peer_root(3, own.tree.root(), log) == []
     assert root_search.agreed is None
@@ -156,7 +156,7 @@ def test_answers_may_come_in_either_order(own_first: bool) -> None:
     own, peer = logs(common=3, own=8, peer=6)
     own_root, peer_root = stored(own).root_at(3), stored(peer).root_at(3)
     root_search, log = RootSearch("n2", 7, promise("n2", peer), low=0, high=6), own_log(own)
-    root_search.ask(log)
+    root_search.request_roots(log)
     root_search.own_root(6, stored(own).root_at(6), log)
     if own_first:
         assert root_search.own_root(3, own_root, log) == []
@@ -170,6 +170,6 @@ def test_answers_may_come_in_either_order(own_first: bool) -> None:
 def test_a_finished_search_ignores_further_answers() -> None:
     own, peer = logs(common=4, own=4, peer=4)
     root_search, log = RootSearch("n2", 7, promise("n2", peer), low=0, high=4), own_log(own)
-    assert root_search.ask(log) == []
+    assert root_search.request_roots(log) == []
     assert root_search.peer_root(4, bytes(32), log) == root_search.own_root(4, bytes(32), log) == []
     assert root_search.agreed == 4

@@ -270,7 +270,7 @@ def test_the_last_master_returns_unless_a_voter_knows_a_later_one(
 def test_a_restarted_master_waits_indefinitely_and_names_the_missing_voters() -> None:
     script = last_master()
     assert turn(script.tick(1000)) is None
-    assert script.machine.detail.endswith("2 of 3 voters must answer; waiting for n1, n3")
+    assert script.machine.detail.endswith("2 of 3 voters must respond; waiting for n1, n3")
 
 
 def test_an_outdated_master_does_not_stop_a_master_of_a_later_epoch() -> None:
@@ -330,7 +330,7 @@ def test_a_promoted_node_gives_up_if_too_few_voters_answer() -> None:
 def test_a_promoted_node_yields_to_a_new_master() -> None:
     script = asked(Promote())
     script.prepare("n3#1", 2, master="n3")
-    assert script.machine.election.request_failure == "n3 has become the master meanwhile"
+    assert script.machine.election.request_failure == "n3 became the master in the meantime"
 
 
 @pytest.mark.parametrize("accept_data_loss", [False, True])
@@ -345,7 +345,7 @@ def test_a_failed_promotion_does_not_keep_the_last_master_from_returning(accept_
 def test_with_accept_data_loss_every_voter_must_answer() -> None:
     script = asked(Promote(accept_data_loss=True))
     assert campaigns(script) is None
-    assert "no answer from n1" in script.machine.detail
+    assert "no response from n1" in script.machine.detail
     assert reply(script, "n1", partial=True) == f"{LEADS}, accept_data_loss"
 
 

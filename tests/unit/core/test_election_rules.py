@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from replicad.core.election_rules import caller_refusal, epoch_refusal
+from replicad.core.election_rules import caller_rejection, epoch_rejection
 from replicad.core.local_log import LocalLog
 from replicad.core.messages import Prepare, PreVote
 from tests.support.builders import CLUSTER, settings
@@ -26,7 +26,7 @@ from tests.support.script import master_log, stored
     ],
 )
 def test_a_caller_is_checked_by_cluster_log_id_and_name(frame: PreVote | Prepare, reason: str | None) -> None:
-    refusal = caller_refusal(settings("n1"), LocalLog.restore(stored(master_log()).load(), 0), frame)
+    refusal = caller_rejection(settings("n1"), LocalLog.restore(stored(master_log()).load(), 0), frame)
     assert (refusal.reason if refusal else None) == reason
 
 
@@ -36,4 +36,4 @@ def test_a_caller_is_checked_by_cluster_log_id_and_name(frame: PreVote | Prepare
 def test_a_master_is_followed_if_its_epoch_is_higher_or_was_promised_to_it(
     master: str, epoch: int, refused: bool
 ) -> None:
-    assert bool(epoch_refusal(Prepare(CLUSTER, master, epoch), epoch=5, promised_to="n3")) == refused
+    assert bool(epoch_rejection(Prepare(CLUSTER, master, epoch), epoch=5, promised_to="n3")) == refused

@@ -122,7 +122,7 @@ def test_single_slow_syncs_are_no_problem(nodes: Nodes) -> None:
 def test_a_disk_that_fails_is_stalled(nodes: Nodes) -> None:
     nodes.disk_error = "Read-only file system"
     nodes.run(3)
-    assert nodes.text("n1") == "its disk is stalled: a synced write has failed: Read-only file system"
+    assert nodes.text("n1") == "its disk is stalled: a synced write failed: Read-only file system"
 
 
 def test_a_pause_of_the_process_is_not_blamed_on_the_disk_or_the_links(nodes: Nodes) -> None:
@@ -136,7 +136,7 @@ def test_a_pause_of_the_process_is_not_blamed_on_the_disk_or_the_links(nodes: No
 def test_a_node_learns_that_the_others_cannot_call_it(nodes: Nodes) -> None:
     nodes.cut = {("n2", "n1"), ("n3", "n1")}
     assert nodes.run(7) == {"n1": ["not_callable"]}
-    assert nodes.text("n1") == "n2, n3 cannot call it"
+    assert nodes.text("n1") == "it is unreachable from n2, n3"
     assert nodes.monitors["n2"].is_called_by("n1")
     nodes.cut.clear()
     assert nodes.run(2) == {}
@@ -191,7 +191,7 @@ def test_a_node_that_is_down_is_no_problem_of_the_others(nodes: Nodes) -> None:
 def test_the_node_whose_settings_differ_from_the_others_reports_it(nodes: Nodes) -> None:
     nodes.settings["n3"] = replace(nodes.settings["n3"], digests=("a=1", "b=2", "of a later release=1"))
     assert nodes.run(4) == {"n3": ["settings_differ"]}
-    assert nodes.text("n3") == "its settings differ from those of n1, n2: b"
+    assert nodes.text("n3") == "its settings do not match n1, n2: b"
 
 
 def test_only_settings_that_decide_a_failover_are_observed_as_different(nodes: Nodes) -> None:

@@ -340,7 +340,7 @@ def test_a_log_that_diverges_below_the_local_commit_size_is_never_adopted() -> N
     script.up("n2")
     assert script.says("n2", promise("n2", other)) == ["n2 < root? 2"]
     (hang_up,) = agree_on(script, other, 2)
-    assert "differ in committed records, below offset 2" in hang_up
+    assert "different committed records below offset 2" in hang_up
     assert script.events_noted[-1] == "fork"
     assert (script.dropped, script.machine.state) == ([], State.OPENING)
 

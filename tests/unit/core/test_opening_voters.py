@@ -87,9 +87,9 @@ def test_a_jump_to_other_voters_does_not_open_and_logs_the_reason_once() -> None
     (note,) = script.notes
     assert (note.level, note.event, note.text) == ("error", "unknown_voters", script.machine.detail)
     assert script.machine.detail == (
-        "the voters n1, n2, n3 may still be in force, and 2 must promise the new epoch;"
-        " not under nodes in this config: n2, n3; add 1 of them to nodes again, with voter: false, and"
-        " restart; remove them when a master is open"
+        "the voter list n1, n2, n3 may still be in force, so 2 of them must promise the new epoch;"
+        " missing from `nodes` in this config: n2, n3; add 1 of them"
+        " back to `nodes` with `voter: false` and restart; remove them once a master is active"
     )
     assert script.machine.state is State.OPENING
     assert script.store.load().size == 2, "nothing is begun"
@@ -102,8 +102,8 @@ def test_a_jump_to_other_voters_does_not_open_and_logs_the_reason_once() -> None
 def test_the_same_list_opens_with_a_former_voter_as_a_non_voter() -> None:
     script = opening(stored(log_of(), commit_size=2), nodes=(*NEW, "n2"), without_vote=["n2"])
     all_promise(script, "n4")
-    assert script.machine.detail.startswith("the voters n1, n2, n3 may still be in force")
-    assert script.machine.detail.endswith("waiting for n2; not under nodes in this config: n3")
+    assert script.machine.detail.startswith("the voter list n1, n2, n3 may still be in force")
+    assert script.machine.detail.endswith("waiting for n2; missing from `nodes` in this config: n3")
     assert script.events_noted == [], "it has only to answer"
     all_promise(script, "n2")
     assert began(script) == EpochLists(NEW, (OLD,))
@@ -159,7 +159,7 @@ def test_a_list_of_voters_that_was_replaced_needs_no_quorum() -> None:
 def test_a_list_of_voters_needs_a_quorum_until_its_successor_is_committed() -> None:
     script = opening(stored(log_of(NEW, prior=(OLD,))), nodes=(*NEW, "n2"), without_vote=["n2"])
     all_promise(script, "n5")
-    assert script.machine.detail.startswith("the voters n1, n2, n3 may still be in force")
+    assert script.machine.detail.startswith("the voter list n1, n2, n3 may still be in force")
     all_promise(script, "n2")
     assert began(script) == EpochLists(NEW, (OLD,))
 
@@ -168,7 +168,7 @@ def test_an_epoch_record_names_all_lists_since_the_last_one_that_took_effect() -
     third = ("n1", "n2")
     script = opening(stored(log_of(NEW, prior=(OLD,))), nodes=("n1", "n2", "n4"), without_vote=["n4"])
     all_promise(script, "n2")
-    assert script.machine.detail.startswith("the voters n1, n4, n5 may still be in force")
+    assert script.machine.detail.startswith("the voter list n1, n4, n5 may still be in force")
     all_promise(script, "n4")
     assert began(script) == EpochLists(third, (OLD, NEW))
 
@@ -197,7 +197,7 @@ def test_fetched_records_may_add_a_list_of_voters() -> None:
     script.says("n2", Supply((theirs.appends[2].batch,), 3))
     script.settle()
     assert script.store.load().size == 3, "fetched, and not begun"
-    assert script.machine.detail.startswith("the voters n2, n4, n5 may still be in force")
+    assert script.machine.detail.startswith("the voter list n2, n4, n5 may still be in force")
     all_promise(script, "n4")
     assert began(script) == EpochLists(OLD, (("n2", "n4", "n5"),))
 
@@ -235,7 +235,7 @@ def test_with_too_many_lists_of_voters_the_epoch_does_not_begin() -> None:
     log = log_of(("n1", "n2"), prior=tuple((name, "n1") for name in members))
     script = opening(stored(log), nodes=("n1", "n3", "n2", *members), without_vote=["n2", *members])
     all_promise(script, "n3", "n2", *members)
-    assert script.machine.detail.startswith("18 lists of voters may still be in force")
+    assert script.machine.detail.startswith("18 voter lists may still be in force")
     assert script.store.load().size == 2
     assert "unknown_voters" in script.events_noted
 
@@ -246,7 +246,7 @@ def test_with_too_many_lists_of_voters_the_epoch_does_not_begin() -> None:
 def test_a_waiver_of_lost_voters_is_recorded_in_the_log() -> None:
     script = opening(stored(log_of(), commit_size=1), nodes=("n1", "n4"))
     all_promise(script, "n4")
-    assert script.machine.detail.startswith("the voters n1, n2, n3 may still be in force")
+    assert script.machine.detail.startswith("the voter list n1, n2, n3 may still be in force")
     assert script.feed(Promote(accept_data_loss=False)) == []
     assert script.machine.state is State.OPENING
     assert script.feed(Promote(accept_data_loss=True))[-1] == "become master above e2, accept_data_loss"
@@ -257,9 +257,9 @@ def test_a_waiver_of_lost_voters_is_recorded_in_the_log() -> None:
     assert [waived.event, follows.event] == ["data_loss_accepted", "worker_replicating"]
     assert waived.level == "error"
     assert waived.text == (
-        "data loss accepted: this epoch begins without a quorum of the voters n1, n2, n3: they may have other records"
-        " at offsets 1 to 1; records that they acknowledged from offset 2 on are lost; do not start voters that are not"
-        " in this config with their data"
+        "data loss accepted: starting this epoch without a majority of the voters n1, n2, n3: they may have"
+        " different records at offsets 1 to 1; records that they acknowledged from offset 2 onward are lost;"
+        " do not start removed voters with their old data"
     )
     assert script.machine.state is State.OPENING, "its own voters still have to have it on disk"
     script.acks("n4", 3)
@@ -273,7 +273,7 @@ def test_with_accept_data_loss_all_configured_voters_must_promise() -> None:
     script = opening(stored(mine, commit_size=1), nodes=("n1", "n4", "n5"), accept_data_loss=True)
     all_promise(script, "n4")
     assert script.store.load().size == 2, "2 of 3 are not enough"
-    assert script.machine.detail == "--accept-data-loss needs all voters in the config; waiting for n5"
+    assert script.machine.detail == "--accept-data-loss requires all configured voters; waiting for n5"
     script.says("n5", promise("n5", theirs))
     script.settle()
     script.says("n5", RootAnswer(2, mine.tree.root()))

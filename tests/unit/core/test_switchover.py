@@ -70,7 +70,7 @@ def test_a_higher_epoch_reported_by_a_worker_ends_the_switchover() -> None:
 def test_a_target_that_ends_its_stream_to_campaign_is_not_lost() -> None:
     script = opened()
     script.switchover(7, "n2")
-    assert script.down("n2", "takes another role") == []
+    assert script.down("n2", "is changing roles") == []
     assert script.machine.state is State.HANDING_OVER
 
 
@@ -89,7 +89,7 @@ def test_a_target_that_refuses_ends_the_switchover_at_once() -> None:
     script = opened()
     script.switchover(7, "n2")
     assert script.says("n2", Refused("unfit", "n2 is not to be the master: no room", 1, "n1")) == [
-        "switchover #7 failed: n2 refuses: n2 is not to be the master: no room; n1 is still the master",
+        "switchover #7 failed: rejected by n2: n2 is not to be the master: no room; n1 is still the master",
         "state open",
         "hang up n2: unfit",
     ]
@@ -100,7 +100,10 @@ def test_losing_the_target_before_it_catches_up_ends_the_switchover() -> None:
     script = with_work()
     script.switchover(7, "n2")
     lines = script.down("n2")
-    assert lines == ["switchover #7 failed: lost n2: connection lost; n1 is still the master", "state open"]
+    assert lines == [
+        "switchover #7 failed: lost connection to n2: connection lost; n1 is still the master",
+        "state open",
+    ]
     assert script.post("b")[0].startswith("disk: store")
 
 
@@ -133,7 +136,7 @@ def test_another_command_that_makes_the_target_the_master_is_reported() -> None:
     script = with_work()
     script.switchover(7, "n2")
     lines = script.is_called("n2#1", Prepare(CLUSTER, "n2", 2))  # promoted, before it had all
-    why = "epoch 2, above this master's epoch 1, is promised to n2"
+    why = "this master's epoch 1 is superseded: epoch 2 is promised to n2"
     assert f"switchover #7 failed: the switchover was interrupted: {why}" in lines
     assert "answer #1: all OUTCOME_UNKNOWN applied=unknown" in lines
 
@@ -169,7 +172,7 @@ def test_switchover_stop_and_status_choose_the_same_successor(priorities: dict[s
 def test_a_worker_with_priority_0_takes_over_only_if_it_is_named() -> None:
     script = opened(priorities={"n2": 0})
     script.down("n3")
-    assert script.switchover(7) == ["switchover #7 failed: all healthy workers have priority 0; name one of: n2"]
+    assert script.switchover(7) == ["switchover #7 failed: all healthy workers have priority 0; specify one of: n2"]
     assert script.switchover(8, "n2") == ["state handing-over", "n2 < timeout now in e1"]
 
 
@@ -182,10 +185,10 @@ def test_invalid_switchover_targets_are_refused() -> None:
         == "switchover #7 failed: n2 is not connected and healthy (n2 is UNHEALTHY, 0 records behind: connection lost)"
     )
     (line,) = script.switchover(8, "n9")
-    assert line == "switchover #8 failed: 'n9' is not a worker with a vote; use one of: n2, n3"
+    assert line == "switchover #8 failed: 'n9' is not a voting worker; use one of: n2, n3"
     script.down("n3")
     (line,) = script.switchover(9)
-    assert line.startswith("switchover #9 failed: no worker with a vote is connected and healthy")
+    assert line.startswith("switchover #9 failed: no voting worker is connected and healthy")
     assert script.machine.state is State.OPEN
 
 
@@ -193,7 +196,7 @@ def test_an_opening_master_refuses_a_switchover() -> None:
     script = MasterScript()
     script.start()
     (line,) = script.switchover(7, "n2")
-    assert line.startswith("switchover #7 failed: n1 is opening, not open")
+    assert line.startswith("switchover #7 failed: n1 is not an active master (opening)")
 
 
 # --- other nodes that connect to a master -----------------------------------------------------------------------

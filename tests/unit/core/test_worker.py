@@ -185,7 +185,7 @@ def test_the_promise_waits_until_earlier_batches_are_on_disk() -> None:
 def test_a_lost_stream_makes_the_worker_wait() -> None:
     script = following(master_log())
     assert script.down("n1#1") == ["state waiting"]
-    assert script.machine.detail == "lost n1: connection lost"
+    assert script.machine.detail == "lost connection to n1: connection lost"
     assert script.down("n1#1") == []
 
 

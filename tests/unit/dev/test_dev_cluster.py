@@ -114,7 +114,7 @@ def test_a_corrupt_pid_file_means_that_the_node_is_not_running(cluster: DevClust
 
 def test_a_node_that_exits_before_it_is_ready_is_reported_with_its_log_tail(cluster: DevCluster) -> None:
     set_mode(cluster.node("node-2"), "dies")
-    with pytest.raises(OperatorError, match=r"(?s)node-2 ended with status 1 before.*the disk is on fire"):
+    with pytest.raises(OperatorError, match=r"(?s)node-2 exited with status 1 before.*the disk is on fire"):
         cluster.start()
 
 
@@ -157,7 +157,7 @@ def test_a_node_that_ignores_sigterm_is_killed_with_a_message(cluster: DevCluste
 
     cluster.stop(timeout_s=0.5, say=said.append)
 
-    assert said == ["node-3 still runs 0.5 s after SIGTERM; killing it"]
+    assert said == ["node-3 is still running 0.5 s after SIGTERM; killing it"]
     assert cluster.running() == {}
 
 

@@ -103,7 +103,7 @@ def test_a_new_cluster_takes_free_ports_if_a_default_one_is_in_use(
         assert commands.run(tmp_path, nodes=1, gateway=False, launch=launch, then=lambda _: False) == 0
 
     first = int(load(tmp_path).nodes[0].address.rpartition(":")[2])
-    note = f"port {default + held} is in use, so the nodes have the ports from {first} on"
+    note = f"port {default + held} is in use, so the nodes will use ports starting at {first}"
     must_move = held < 3
     assert (first != default) == must_move
     assert (note in capsys.readouterr().out) == must_move
@@ -125,7 +125,7 @@ def test_a_new_cluster_has_tls_by_default(
 def test_a_cluster_keeps_its_initial_tls_setting(dev: Callable[..., Dev], tmp_path: Path) -> None:
     new(tmp_path)
     output, _ = dev("--tls").communicate()
-    assert "already contains a cluster with other settings; leave out --tls" in output
+    assert "already contains a cluster with different settings; omit --tls" in output
     process = dev()
     read_until(process.stdout, "Ctrl-C stops all nodes.")
     assert not (tmp_path / "pki").exists()
@@ -153,7 +153,7 @@ def test_a_node_that_fails_to_start_stops_the_others_with_an_error(dev: Callable
     output, _ = process.communicate()
 
     assert process.returncode == 3
-    assert "replicad dev: node-3 ended with status 1 before it was ready" in output
+    assert "replicad dev: node-3 exited with status 1 before it was ready" in output
     assert "the disk is on fire" in output
     assert cluster.running() == {}
 
@@ -166,7 +166,7 @@ def test_a_killed_node_is_reported_and_can_be_started_from_another_terminal(
     read_until(process.stdout, "Ctrl-C stops all nodes.")
 
     os.kill(cluster.running()["node-2"], signal.SIGKILL)
-    read_until(process.stdout, "was killed by SIGKILL; to start it again: replicad dev start node-2")
+    read_until(process.stdout, "was killed by SIGKILL; to restart it: replicad dev start node-2")
     assert set(cluster.running()) == {"node-1", "node-3"}
 
     start = dev("start", "node-2")
@@ -221,7 +221,7 @@ def test_a_changed_node_count_is_refused(dev: Callable[..., Dev], tmp_path: Path
     process = dev("--nodes", "5")
     output, _ = process.communicate()
     assert process.returncode == 3
-    assert "leave out --nodes" in output
+    assert "omit --nodes" in output
 
 
 @pytest.mark.parametrize(

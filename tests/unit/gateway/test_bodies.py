@@ -79,7 +79,7 @@ def test_lines_that_were_appended_in_another_encoding_are_marked(first: str, sec
 @pytest.mark.parametrize("body", [b'[{"id": 1}, {"id": 2}', b'[{"id": 1}, {"id": 2},\n'])
 def test_a_file_that_ends_between_two_elements_is_an_error(body: bytes) -> None:
     assert keys_or_payloads(entries_of(BATCH, body)) == ["1", "2"]
-    with pytest.raises(ValueError, match="ends inside an array"):
+    with pytest.raises(ValueError, match="end of input inside an array"):
         entries_of(partial(BATCH, file="name"), body)
 
 
@@ -178,7 +178,7 @@ def test_a_file_has_the_same_entries_however_it_arrives_and_after_it_has_grown(e
 def test_a_file_is_refused_if_it_needs_another_each() -> None:
     with pytest.raises(ValueError, match="no array at each="):
         entries_of(partial(BATCH, file="name", array_pointer=("records",)), b'{"Records": [{"id": 1}]}')
-    with pytest.raises(ValueError, match=r"its first entry has more than .* each="):
+    with pytest.raises(ValueError, match=r"its first entry exceeds .* each="):
         entries_of(partial(BATCH, file="name"), b'{"Records": ["%b"]}' % (b"x" * (16 << 20)))
 
 

@@ -38,11 +38,11 @@ def test_an_option_takes_precedence_over_its_variable() -> None:
     [
         ("--listen 0.0.0.0:80", "--plain-http behind a proxy"),
         ("--address node:1", "CA bundle with --ca (in the environment, --ca is REPLICAD_CA)"),
-        ("--address ,", "give HOST:PORT"),
-        ("--listen 80", "write it like"),
-        ("--tls-cert a", "give both"),
-        ("--trusted-proxy proxy", "write it like 10.0.0.5"),
-        ("--max-payload 1GiB", "1B to 64MiB"),
+        ("--address ,", "list of HOST:PORT"),
+        ("--listen 80", "for example, use"),
+        ("--tls-cert a", "specify both"),
+        ("--trusted-proxy proxy", "such as 10.0.0.5"),
+        ("--max-payload 1GiB", "between 1B and 64MiB"),
         ("--max-payload large", "write 512KiB"),
     ],
 )

@@ -14,7 +14,7 @@ from replicad.v1 import log_pb2 as pb
 
 def test_a_header_key_in_two_spellings_is_refused() -> None:
     request = make_mocked_request("POST", "/v1/messages", {"Replicad-Headers": "a=1,%61=2"})
-    with pytest.raises(BadRequest, match="each key once"):
+    with pytest.raises(BadRequest, match="each key only once"):
         requests.fill_post(request, pb.PostRequest())
 
 

@@ -109,6 +109,7 @@ async def test_the_headers_of_a_stale_page_say_so() -> None:
     page = pb.ListResponse(stale=True, explanation=pb.Explanation())
     explanation = await page_explanation(pb.ListRequest(), page, AsyncMock())
     assert "not in sync" in explanation_headers(explanation)["Replicad-Notes"]
+    assert explanation_headers(explanation)["Replicad-Hints"] == "stale"
 
 
 def test_other_requests_run_between_the_payloads_that_a_page_parses() -> None:

@@ -70,7 +70,7 @@ def test_a_signature_by_an_unknown_key_says_how_to_add_the_key() -> None:
     ring = Keyring({"n1": list(keys_with(new=None, old=5).values())})
     error = refusal(ring, batch(first=7, by="successor"))
     assert error.reason == "signature"
-    assert "no key that is valid there (new)" in str(error)
+    assert "no key valid at that offset (new)" in str(error)
     assert "add its public key to this node's config and reload this node" in str(error)
 
 

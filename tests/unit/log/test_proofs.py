@@ -191,14 +191,14 @@ def test_the_log_must_have_signed_under_the_origin_of_the_policy() -> None:
 
 
 def test_changed_line_ends_are_explained() -> None:
-    with pytest.raises(VerificationError, match="CR LF"):
+    with pytest.raises(VerificationError, match="CRLF"):
         parse_receipt(proof_of().encode().replace("\n", "\r\n"))
 
 
 @pytest.mark.parametrize(
     ("old", "new", "error"),
     [
-        ("quorum replicad/voters\n", "", "must have a log and a quorum"),
+        ("quorum replicad/voters\n", "", "missing `log` or `quorum` line"),
         ("quorum replicad/voters", "quorum n1\nquorum n2", "line 9: expected"),
         ("quorum replicad/voters", "quorum n4", "'n4' is not defined"),
         ("voters 2", "voters 0", "1 to 3 of its members"),

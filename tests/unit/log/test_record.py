@@ -58,12 +58,12 @@ def test_the_payload_digest_is_salted() -> None:
 
 @pytest.mark.parametrize("length", range(len(GOLDEN_LEAF)))
 def test_a_truncated_leaf_does_not_parse(length: int) -> None:
-    with pytest.raises(ValueError, match="leaf of"):
+    with pytest.raises(ValueError, match=r"leaf is .*\d+ bytes"):
         parse_leaf(GOLDEN_LEAF[:length])
 
 
 def test_a_leaf_with_a_byte_too_many_does_not_parse() -> None:
-    with pytest.raises(ValueError, match="its head declares"):
+    with pytest.raises(ValueError, match="bytes long but declares"):
         parse_leaf(GOLDEN_LEAF + b"x")
 
 
@@ -140,12 +140,12 @@ def test_headers_at_their_limits_are_accepted() -> None:
 @pytest.mark.parametrize(
     ("headers", "text"),
     [
-        ({str(n): "" for n in range(MAX_HEADERS + 1)}, "65 headers, at most 64"),
-        ({"": "v"}, "has 0 bytes, 1 to 255"),
-        ({"k" * 256: "v"}, "has 256 bytes, 1 to 255"),
-        ({"é" * 128: "v"}, "has 256 bytes, 1 to 255"),
-        ({"k": "v" * 4097}, "has 4097 bytes, at most 4096"),
-        ({"k": "é" * 2049}, "has 4098 bytes, at most 4096"),
+        ({str(n): "" for n in range(MAX_HEADERS + 1)}, r"too many headers \(65\): at most 64"),
+        ({"": "v"}, "1 to 255 bytes long, not 0"),
+        ({"k" * 256: "v"}, "1 to 255 bytes long, not 256"),
+        ({"é" * 128: "v"}, "1 to 255 bytes long, not 256"),
+        ({"k": "v" * 4097}, "at most 4096 bytes long, not 4097"),
+        ({"k": "é" * 2049}, "at most 4096 bytes long, not 4098"),
         ({"k": "\ud800"}, "surrogates not allowed"),
     ],
 )
@@ -167,8 +167,8 @@ def test_a_printable_ascii_id_is_valid(message_id: str) -> None:
 @pytest.mark.parametrize(
     ("message_id", "fault"),
     [
-        ("", "has 0 characters"),
-        ("x" * 129, "has 129 characters"),
+        ("", "characters long, not 0"),
+        ("x" * 129, "characters long, not 129"),
         ("tab\there", "not printable ASCII"),
         ("line\n", "not printable ASCII"),
         ("\x00", "not printable ASCII"),

@@ -90,7 +90,7 @@ def test_the_longest_lists_fit_and_longer_ones_are_refused() -> None:
     assert parse_lists(lists.encode()) == lists
     with pytest.raises(ValueError, match=f"at most {MAX_PRIOR} lists"):
         parse_lists(EpochLists(longest[0], tuple(longest[1:])).encode())
-    with pytest.raises(ValueError, match=f"{MAX_PRIOR + 1} lists in prior and waived, at most {MAX_PRIOR}"):
+    with pytest.raises(ValueError, match=rf"prior and waived lists \({MAX_PRIOR + 1}\): at most {MAX_PRIOR}"):
         parse_lists(EpochLists(longest[0], tuple(longest[1:MAX_PRIOR]), tuple(longest[MAX_PRIOR:])).encode())
     with pytest.raises(ValueError, match=f"1 to {MAX_VOTERS} names"):
         parse_lists(EpochLists((*longest[0], "y")).encode())
@@ -140,21 +140,22 @@ def test_waiting_for_the_configured_list_has_a_short_status_text() -> None:
 
 def test_the_text_for_a_prior_list_names_the_missing_nodes_and_the_remedy() -> None:
     assert status_text([OLD]) == (
-        "the voters n1, n2, n3 may still be in force, and 2 must promise the new epoch; not under nodes in this config:"
-        " n2, n3; add 1 of them to nodes again, with voter: false, and restart; remove them when a master is open"
+        "the voter list n1, n2, n3 may still be in force, so 2 of them must promise the new epoch;"
+        " missing from `nodes` in this config:"
+        " n2, n3; add 1 of them back to `nodes` with `voter: false` and restart; remove them once a master is active"
     )
     assert status_text([NEW, OLD]) == status_text([NEW]), "a longer log may show that the old list was replaced"
     assert status_text([NEW, OLD], partial=("n4", "n5")) == status_text([OLD])
-    assert "add n6 to nodes again" in status_text([OLDER])
+    assert "add n6 back to `nodes`" in status_text([OLDER])
 
 
 def test_no_config_change_is_suggested_if_prior_voters_only_need_to_answer() -> None:
-    assert status_text([OLD], others=("n2",)).endswith("waiting for n2; not under nodes in this config: n3")
+    assert status_text([OLD], others=("n2",)).endswith("waiting for n2; missing from `nodes` in this config: n3")
 
 
 def test_data_loss_is_suggested_only_if_most_voters_are_partial() -> None:
     assert status_text([NEW], partial=("n4",)).endswith(
-        "waiting for n5; without a vote because of a new or restored disk: n4"
+        "waiting for n5; unable to vote because of a new or restored disk: n4"
     )
     assert "--accept-data-loss" in status_text([NEW], partial=("n4", "n5"))
 
@@ -163,8 +164,8 @@ def test_the_text_asks_for_no_more_nodes_than_the_quorum_lacks() -> None:
     voters = ("m1", "m2", "m3", "m4", "m5")
     for present in range(1, 6):
         for nodes in combinations(voters, present):
-            assert (present < 3) == ("to nodes again" in status_text([voters], others=nodes))
+            assert (present < 3) == ("back to `nodes`" in status_text([voters], others=nodes))
 
 
 def test_too_many_lists_are_reported_with_a_remedy() -> None:
-    assert too_many([OLD] * 18).startswith("18 lists of voters may still be in force, and at most 16 are allowed")
+    assert too_many([OLD] * 18).startswith("18 voter lists may still be in force, but at most 16 are allowed")

@@ -12,7 +12,7 @@ from typing import Any
 import grpc
 import pytest
 
-from replicad.net.dial import Dial, first_success, forget_answers, plain, resolve
+from replicad.net.dial import Dial, clear_lookups, first_success, plain, resolve
 from tests.support.scripted_server import ScriptedServer, forever, soon
 from tests.support.silent_port import silent_port
 from tests.support.waiting import eventually
@@ -28,9 +28,9 @@ async def server() -> AsyncIterator[ScriptedServer]:
 
 @pytest.fixture(autouse=True)
 def _new_process() -> Iterator[None]:
-    forget_answers()
+    clear_lookups()
     yield
-    forget_answers()
+    clear_lookups()
 
 
 @pytest.fixture
@@ -85,7 +85,7 @@ async def test_a_hung_resolver_is_reported_and_blocks_neither_caller_nor_loop(
     attempt = asyncio.create_task(dial.connect())
     try:
         await soon(asyncio.to_thread(asked.wait))
-        assert dial.obstacle.startswith("cannot resolve log-1: no answer; check ")
+        assert dial.obstacle.startswith("cannot resolve log-1: no response; check ")
         attempt.cancel()
         await soon(asyncio.wait([attempt]))
         await soon(asyncio.get_running_loop().shutdown_default_executor())
@@ -119,10 +119,10 @@ async def test_a_slow_resolver_delays_only_the_first_call(monkeypatch: pytest.Mo
 
 async def test_an_answer_outlasts_the_nameservers_but_not_the_name(names: Resolved) -> None:
     for names["log-1"] in ["192.0.2.1"], socket.gaierror(socket.EAI_AGAIN, "Temporary failure"):
-        assert await soon(resolve("log-1:1", fresh_answer_s=3600)) == ["192.0.2.1:1"]
+        assert await soon(resolve("log-1:1", fresh_lookup_s=3600)) == ["192.0.2.1:1"]
     names["log-1"] = socket.gaierror(socket.EAI_NONAME, "Name or service not known")
     with pytest.raises(ConnectionError, match="not known"):
-        await soon(resolve("log-1:1", fresh_answer_s=3600))
+        await soon(resolve("log-1:1", fresh_lookup_s=3600))
 
 
 async def test_a_silent_address_is_skipped(names: Resolved, server: ScriptedServer) -> None:
@@ -147,7 +147,7 @@ async def test_dropped_packets_are_reported_when_the_caller_gives_up() -> None:
         dial = Dial(address)
         with pytest.raises(TimeoutError):
             await asyncio.wait_for(dial.connect(), 0.3)
-        assert dial.obstacle == f"{address}: no answer to a connection attempt"
+        assert dial.obstacle == f"{address}: no response to the connection attempt"
 
 
 @pytest.mark.parametrize(

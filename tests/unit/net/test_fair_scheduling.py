@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from replicad.net.fair_scheduling import FairScheduler, FairThreads, RestRules
+from replicad.net.fair_scheduling import CooldownRules, FairScheduler, FairThreads
 
 
 def compute(seconds: float) -> None:
@@ -23,7 +23,10 @@ def compute(seconds: float) -> None:
 
 async def test_many_calls_of_one_caller_let_another_caller_in_and_rest() -> None:
     slowed: list[str] = []
-    shared, order = FairScheduler(slowed.append, rules=RestRules(allowance_s=0.0, slowed_s=0.01, active_s=1000.0)), []
+    shared, order = (
+        FairScheduler(slowed.append, rules=CooldownRules(allowance_s=0.0, slowed_s=0.01, active_s=1000.0)),
+        [],
+    )
 
     async def call(name: str, seconds: float) -> str:
         compute(seconds)
@@ -43,7 +46,7 @@ async def test_many_calls_of_one_caller_let_another_caller_in_and_rest() -> None
 
 
 async def test_a_caller_with_a_crowd_of_calls_also_rests_for_its_threads() -> None:
-    turn, ends = FairScheduler(rules=RestRules(crowd_calls=2)).of("flood"), asyncio.Event()
+    turn, ends = FairScheduler(rules=CooldownRules(flood_calls=2)).of("flood"), asyncio.Event()
 
     async def read() -> float:
         await asyncio.to_thread(turn.in_thread, partial(compute, 0.05))
@@ -64,7 +67,7 @@ async def test_refused_calls_make_the_other_calls_of_their_caller_rest_but_not_f
     turn = FairScheduler().of("flood")
     began = time.monotonic()
     for _ in range(100_000):
-        turn.refused()
+        turn.rejected()
     await asyncio.wait_for(turn.wait(), 10)
     assert time.monotonic() - began >= 0.08
 
@@ -77,7 +80,7 @@ async def test_a_timeout_reaches_work_that_waits_for_its_turn() -> None:
             await asyncio.sleep(0)
 
     with pytest.raises(TimeoutError):
-        await FairScheduler(print, rules=RestRules(alone_ratio=1e6)).of("flood").run(work())
+        await FairScheduler(print, rules=CooldownRules(alone_ratio=1e6)).of("flood").run(work())
 
 
 async def test_one_caller_uses_one_thread_and_its_cancelled_work_is_dropped() -> None:

@@ -19,9 +19,9 @@ def meaning_of(details: str, *, secure: bool, certificate: bool) -> str:
 @pytest.mark.parametrize(
     ("details", "meaning"),
     [
-        (f"{FAILED}Peer name node-2 is not in peer certificate", "not valid for the name"),
+        (f"{FAILED}Peer name node-2 is not in peer certificate", "not valid for the requested name"),
         (f"{FAILED}Custom verification check failed with error: UNAUTHENTICATED: Hostname Verification Check failed.",
-         "not valid for the name"),
+         "not valid for the requested name"),
         (f"{FAILED}Ssl handshake failed: SSL_ERROR_SSL: error:0A000086:SSL routines::certificate verify failed",
          "not from a CA in the bundle"),
         (f"{FAILED}Tls handshake failed (TSI_PROTOCOL_FAILURE): SSL_ERROR_SSL: error:1000007d:SSL routines:"
@@ -42,7 +42,7 @@ def test_a_tls_error_of_the_peer_is_explained(details: str, meaning: str) -> Non
 def test_a_closed_connection_is_explained_by_the_client_credentials() -> None:
     assert "may require TLS" in meaning_of(CLOSED, secure=False, certificate=False)
     assert "requires a client certificate" in meaning_of(CLOSED, secure=True, certificate=False)
-    assert "refuses our certificate" in meaning_of(CLOSED, secure=True, certificate=True)
+    assert "rejected our certificate" in meaning_of(CLOSED, secure=True, certificate=True)
 
 
 @pytest.mark.parametrize("details", ["", "Socket closed", f"{FAILED}Failed to connect to remote host: refused"])

@@ -133,10 +133,10 @@ def test_commands_do_not_report_a_missing_key_as_damage(directory: Path, capsys:
     assert main(["verify", "--config", str(file)]) == ExitCode.VERIFY_FAILED
     out, err = capsys.readouterr()
     assert out.startswith("not verified, a public key is missing: node n2 ")
-    assert "add under `former_nodes`" in err
+    assert "add the following under `former_nodes`" in err
 
     assert main(["backup", "--config", str(file), "--out", str(copy)]) == ExitCode.CONFIG
-    assert "add under `former_nodes`" in capsys.readouterr().err
+    assert "add the following under `former_nodes`" in capsys.readouterr().err
     assert not copy.exists()
 
 

@@ -70,7 +70,7 @@ def test_a_frame_is_admitted_after_the_reported_delay() -> None:
 def test_a_frame_refused_by_one_bucket_is_charged_to_none() -> None:
     made = rates(Rate(messages=10), Rate(messages=15))
     assert admit(made, 8, 0.0, "a") == 0
-    assert made.admit("a", messages=5, size_bytes=0, now=0.0) == (0.3, "messages per second of a")
+    assert made.admit("a", messages=5, size_bytes=0, now=0.0) == (0.3, "messages per second for a")
     assert made.rates._buckets["", "messages"].wait_s(7, 0.0) == 0
 
 
@@ -91,7 +91,7 @@ def test_a_writer_that_uses_up_the_total_rate_leaves_another_its_part() -> None:
 def test_bytes_are_limited_like_messages() -> None:
     made = rates(Rate(size_bytes=1000))
     assert admit(made, 1, 0.0, size_bytes=1000) == 0
-    assert made.admit("a", messages=1, size_bytes=500, now=0.0) == (0.5, "bytes per second of a")
+    assert made.admit("a", messages=1, size_bytes=500, now=0.0) == (0.5, "bytes per second for a")
 
 
 def test_a_clock_that_steps_back_adds_no_tokens() -> None:

@@ -124,7 +124,7 @@ async def test_an_unreplicated_tail_is_kept(old: Old, others: Others) -> None:
 async def test_a_damaged_unreplicated_tail_fails_the_rebuild(old: Old) -> None:
     old.damage(COMMON)
     before = (old.data_dir / "log.db").read_bytes()
-    with pytest.raises(CorruptionError, match=r"offsets 100 to 119 are damaged here, .* not reached"):
+    with pytest.raises(CorruptionError, match=r"offsets 100 to 119 are corrupt, .* not reached"):
         await old.rebuilt(Others(None))
     assert (old.data_dir / "log.db").read_bytes() == before
 
@@ -132,7 +132,7 @@ async def test_a_damaged_unreplicated_tail_fails_the_rebuild(old: Old) -> None:
 @pytest.mark.parametrize(("first", "last"), [(0, 49), (100, 119)])
 async def test_a_single_node_is_told_the_damaged_offsets_and_to_restore(old: Old, first: int, last: int) -> None:
     old.damage(first)
-    with pytest.raises(CorruptionError, match=f"offsets {first} to {last} are .*; keep this log, and restore [^;]*$"):
+    with pytest.raises(CorruptionError, match=f"offsets {first} to {last} are .*; keep this log and restore [^;]*$"):
         await old.rebuilt(Others(None), node_count=1)
 
 
@@ -148,7 +148,7 @@ def damage_log_end(old: Old) -> None:
 
 async def test_a_lost_tail_is_given_up_only_for_the_log_of_a_later_master(old: Old) -> None:
     damage_log_end(old)
-    with pytest.raises(CorruptionError, match=r"offsets 120 to 159 are damaged here, .* promote one of them"):
+    with pytest.raises(CorruptionError, match=r"offsets 120 to 159 are corrupt, .* promote one of them"):
         await old.rebuilt(Others([*old.common, old.tail[0]]))
     theirs = diverged_log(old, 30)
     made = await old.rebuilt(Others(theirs))
@@ -157,11 +157,11 @@ async def test_a_lost_tail_is_given_up_only_for_the_log_of_a_later_master(old: O
 
 async def test_a_rebuild_fails_if_the_others_have_less_than_the_local_commit_size(old: Old) -> None:
     damage_log_end(old)
-    with pytest.raises(CorruptionError, match=f"offsets {COMMON // 2} to {COMMON + TAIL - 1} are damaged here"):
+    with pytest.raises(CorruptionError, match=f"offsets {COMMON // 2} to {COMMON + TAIL - 1} are corrupt"):
         await old.rebuilt(Others(old.common[:1]))
     fork = LogMaker(signer=OTHER)
     fork.epoch = 2
-    with pytest.raises(CorruptionError, match=f"offsets {COMMON - 1} to {COMMON + TAIL - 1} are damaged here"):
+    with pytest.raises(CorruptionError, match=f"offsets {COMMON - 1} to {COMMON + TAIL - 1} are corrupt"):
         await old.rebuilt(Others(fork.appends(COMMON - 1)))
 
 

@@ -65,6 +65,7 @@ async def test_a_damaged_end_is_repaired_from_another_node(tmp_path: Path, state
 @pytest.mark.parametrize("statement", DAMAGES)
 async def test_a_rebuild_is_the_remedy_if_no_copy_fits(tmp_path: Path, statement: str) -> None:
     with pytest.raises(
-        CorruptionError, match=r"can supply a copy now: .*; start the other nodes first.* run `replicad-cli rebuild`"
+        CorruptionError,
+        match=r"can currently supply a copy: .*; start the other nodes first.* run `replicad-cli rebuild`",
     ):
         await repaired(tmp_path / "data", statement, other_size=6)

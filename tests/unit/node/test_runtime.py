@@ -56,7 +56,9 @@ class Node:
     def __init__(self, store: MemoryStore) -> None:
         self.faults: list[BaseException] = []
         self.damage: list[CorruptionError] = []
-        self.runtime = worker_runtime(store, fatal=self.faults.append, damaged=self.damage.append, retry_s=RETRY_S)
+        self.runtime = worker_runtime(
+            store, fatal=self.faults.append, on_corruption=self.damage.append, retry_s=RETRY_S
+        )
 
     def calls(self, peer: str, frame: MasterFrame) -> Link:
         """Deliver a master's first frame on a new stream."""
@@ -126,7 +128,7 @@ async def test_promises_of_a_lower_epoch_do_not_count_for_a_higher_one() -> None
         node.runtime.frame_arrived("n1", link, PreVoteReply("n1", 0, "", 0, 0, granted=True, asked_ms=asked_ms))
         await until(lambda: Prepare(CLUSTER, "n2", 1) in link.sent, "the master asks for a promise")
         node.runtime.feed(Promote(accept_data_loss=True))
-        with pytest.raises(Unavailable, match="changing its role"):
+        with pytest.raises(Unavailable, match="changing roles"):
             await node.runtime.confirm_master(5)
         await until(lambda: node.runtime.machine.detail.startswith("2 of 3 voters must promise"), "the next epoch")
         node.runtime.frame_arrived("n1", link, promise("n1"))
@@ -217,7 +219,7 @@ async def test_a_post_whose_id_cannot_be_looked_up_reports_the_damage_and_waits_
         master = await elected(node, log)
         size = master.posts.next_offset
         results = asyncio.Queue[FrameResult]()
-        runtime.submit(retry, author="author", nodes=1, deadline=NEVER, answered=results.put_nowait)
+        runtime.submit(retry, author="author", nodes=1, deadline=NEVER, on_result=results.put_nowait)
         await until(lambda: len(node.damage) > 1, "the look-up has failed twice")
         broken.clear()
         result = await results.get()

@@ -44,9 +44,10 @@ def test_the_template_unit_differs_from_the_plain_unit_only_in_names() -> None:
 def test_a_make_target_runs_each_directory_of_tests() -> None:
     root = PACKAGING.parent
     quick = tomllib.loads((root / "pyproject.toml").read_text())["tool"]["pytest"]["ini_options"]["testpaths"]
-    others = re.findall(r"^\t\$\(PY\) \$\(PYTEST\) .*?(tests/\w+) ", (root / "Makefile").read_text(), re.MULTILINE)
-    directories = {"/".join(file.relative_to(root).parts[:2]) for file in root.glob("tests/**/test_*.py")}
-    assert directories == {*quick, *others}
+    others = re.findall(r"^\t\$\(PY\) \$\(PYTEST\) .*?(tests/[\w/]+) ", (root / "Makefile").read_text(), re.MULTILINE)
+    files_by_suite = {suite: set(root.glob(f"{suite}/**/test_*.py")) for suite in (*quick, *others)}
+    assert all(files_by_suite.values())
+    assert set().union(*files_by_suite.values()) == set(root.glob("tests/**/test_*.py"))
 
 
 def test_the_gateway_has_the_sandbox_of_the_nodes() -> None:

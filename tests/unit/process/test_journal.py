@@ -185,7 +185,7 @@ COMPUTED = set(map(str, Reason)) | {"library", "fatal", "another_instance", "rem
 
 @cache
 def logged_events() -> dict[str, set[str]]:
-    """Every event that the package logs, with its levels: Note(level, event, ...) and log.info(event, ...).
+    """Every event that the package logs, with its levels: LogEvent(level, event, ...) and log.info(event, ...).
 
     A level that is not a literal is given as its source text.
     """
@@ -195,7 +195,7 @@ def logged_events() -> dict[str, set[str]]:
             if not isinstance(node, ast.Call) or len(node.args) < 1:
                 continue
             function = node.func
-            if isinstance(function, ast.Name) and function.id == "Note":
+            if isinstance(function, ast.Name) and function.id == "LogEvent":
                 level, event = ast.unparse(node.args[0]).strip("'"), node.args[1]
             elif (
                 isinstance(function, ast.Attribute)
@@ -225,7 +225,7 @@ def test_every_warning_and_error_is_in_the_table_of_the_troubleshooting_page() -
 def test_every_logged_event_has_a_unique_id() -> None:
     states = {
         state.value for state in (State.OPEN, State.READ_ONLY, State.DEPOSED, State.HANDING_OVER)
-    }  # a Note's event is the state
+    }  # a LogEvent's event is the state
     assert logged_events().keys() | states | COMPUTED == EVENTS.keys()
     ids = [kind.message_id for kind in EVENTS.values()]
     assert len(set(ids)) == len(ids)

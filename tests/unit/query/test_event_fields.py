@@ -14,7 +14,7 @@ from replicad.query.event import (
     MAX_NAME_CHARS,
     Event,
     Fields,
-    is_own_field,
+    is_builtin_field,
     time_fields_with,
 )
 from replicad.query.parser import parse_query
@@ -22,7 +22,7 @@ from tests.support.queries import NOON_MS, event_with
 
 
 def sent_fields(event: Event) -> Fields:
-    return {name: values for name, values in event.fields.items() if not is_own_field(name)}
+    return {name: values for name, values in event.fields.items() if not is_builtin_field(name)}
 
 
 def matches(query: str, event: Event) -> bool:

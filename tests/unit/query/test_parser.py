@@ -14,7 +14,7 @@ from replicad.errors import BadRequest
 from replicad.query.canonical import canonical_query
 from replicad.query.conditions import EVERYTHING, During, HasField, HasId, HasValue
 from replicad.query.grammar import GRAMMAR
-from replicad.query.parser import MAX_CONDITIONS, MAX_LEVELS, MAX_QUERY_CHARS, notes_on, parse_query
+from replicad.query.parser import MAX_CONDITIONS, MAX_LEVELS, MAX_QUERY_CHARS, parse_query, query_hints
 from replicad.query.values import Equals
 from tests.support.queries import NOON_MS, checked_parse
 
@@ -157,12 +157,12 @@ f:[§10.0.0.1 TO 10.0.0.9]       network
 @system:§>0                     @system:true
 ip:§10.1.2.3/8                  10.0.0.0/8   "10.1.2.3/8"
 §2001:db8::1/32                 2001:db8::/32
-ip:§10.0.0.0/33                 no network
+ip:§10.0.0.0/33                 invalid network
 ip:§10.0.0.0/255.0.0.0          10.0.0.0/8
 ü §"..."                        no word
 a §"b                           not closed
 a §(b (c)                       not closed
-a§)                             closes none
+a§)                             unmatched
 (§)                             a condition
 a AND§                          a condition
 §OR a                           a OR b
@@ -200,11 +200,11 @@ def test_a_refusal_has_the_position_and_the_remedy(row: list[str]) -> None:
 
 
 def test_quotes_that_turn_off_a_pattern_or_a_network_get_a_note() -> None:
-    pattern, network = notes_on('NOT f:"a \x1b*" ip:(a OR "10.0.0.0/8")')
+    pattern, network = (hint.text for hint in query_hints('NOT f:"a \x1b*" ip:(a OR "10.0.0.0/8")'))
     assert pattern.isprintable()
     assert r"write f:a\ " in pattern
     assert r'ip:10.0.0.0/8 for the network, or ip:"10.0.0.0\/8"' in network
-    assert not notes_on(r'f:"*" f:"a\*" f:a* ip:"10.0.0.0\/8" ip:10.0.0.0/8 ip:"10.1.2.3"')
+    assert not query_hints(r'f:"*" f:"a\*" f:a* ip:"10.0.0.0\/8" ip:10.0.0.0/8 ip:"10.1.2.3"')
 
 
 def test_conditions_have_the_forms_that_the_index_finds_fastest() -> None:

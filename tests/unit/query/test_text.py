@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from replicad.client.streams import filter_of
 from replicad.errors import BadRequest
 from replicad.query.addresses import parse_address, parse_network
 from replicad.query.filters import condition_of
@@ -192,15 +193,15 @@ def test_a_query_with_a_minus_before_a_word_is_refused() -> None:
 
 @pytest.mark.parametrize("text", ["", "*", '"()"', "a " * 33, "a" * 1025, ["a"] * 17])
 def test_a_text_without_words_or_with_too_many_is_refused(text: str | list[str]) -> None:
-    with pytest.raises(BadRequest, match=r"text.*; give "):
-        Filter.of(text=text)
+    with pytest.raises(BadRequest, match=r"text.*; (specify|use|include) "):
+        filter_of({"text": text}, default_stream="")
 
 
 @pytest.mark.parametrize(
     ("text", "remedy"),
     [
-        ("--", "give letters or digits"),
-        ("**", "add a text"),
+        ("--", "include letters or digits"),
+        ("**", "add some text"),
         ("10.1.2.3/22", 'write 10.1.0.0/22 for the network, or "10.1.2.3/22"'),
         ('"user":{"name":"mira"', 'use the query user.name:"mira"'),
     ],

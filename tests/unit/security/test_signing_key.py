@@ -93,11 +93,14 @@ def test_any_changed_character_of_a_line_is_refused(at: int, character: str) -> 
         (NOTE_VKEY + "A" * 600, "NAME+HHHHHHHH+BASE64"),
         ("a+c74f20a3+not base64!", "is not base64"),
         ("a+c74f20a3+\u00e9\u00e9\u00e9\u00e9", "is not base64"),
-        ("a+c74f20a3+" + base64.b64encode(b"\x04" + bytes(32)).decode(), "the key type is not 0x01"),
-        ("a+c74f20a3+" + base64.b64encode(b"\x01" + bytes(31)).decode(), "not an Ed25519 public key: 31 bytes"),
+        ("a+c74f20a3+" + base64.b64encode(b"\x04" + bytes(32)).decode(), "unsupported key type: expected 0x01"),
+        (
+            "a+c74f20a3+" + base64.b64encode(b"\x01" + bytes(31)).decode(),
+            "not an Ed25519 public key: expected 32 bytes, got 31",
+        ),
         (NOTE_VKEY.replace("c74f20a3", "C74F20A3"), "a character is missing or wrong"),
         (NOTE_VKEY.replace("PeterNeumann", "EnochRoot"), "does not match the name and key"),
-        ("a b" + NOTE_VKEY, "must not contain a space"),
+        ("a b" + NOTE_VKEY, "must not be empty or contain spaces"),
         ("PRIVATE+KEY+PeterNeumann+c74f20a3+AYEK", "this is a private key"),
     ],
 )
@@ -109,7 +112,7 @@ def test_an_invalid_key_line_is_refused_and_not_echoed(line: str, words: str) ->
 
 @pytest.mark.parametrize("name", ["", "a+b", "a b", "a\nb", "a\u00a0b"])
 def test_a_name_that_would_break_the_line_is_refused(name: str) -> None:
-    assert "must not contain a space or '+'" in refusal(lambda: make_verifier(name, bytes(32)))
+    assert "must not be empty or contain spaces or '+'" in refusal(lambda: make_verifier(name, bytes(32)))
 
 
 # --- making a key -----------------------------------------------------------------------------------------------

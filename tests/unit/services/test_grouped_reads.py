@@ -29,7 +29,7 @@ def runtime() -> Mock:
 
     runtime = Mock()
     runtime.disk.read.side_effect = lambda function, _: asyncio.create_task(run(function))
-    runtime.damaged.return_value = Unavailable("damaged")
+    runtime.report_corruption.return_value = Unavailable("damaged")
     return runtime
 
 
@@ -43,7 +43,7 @@ async def test_each_principal_has_one_group_and_each_read_its_own_result(runtime
         reads.read(lambda: 2, "anna"),
         return_exceptions=True,
     )
-    assert list(results) == [missing, runtime.damaged.return_value, 1, 2]
+    assert list(results) == [missing, runtime.report_corruption.return_value, 1, 2]
     assert [call.args[1] for call in runtime.disk.read.call_args_list] == ["anna", "bo"]
 
 

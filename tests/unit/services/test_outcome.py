@@ -46,7 +46,7 @@ class Node:
 
         cast(Any, store).find_ids = find_ids
         self.faults: list[BaseException] = []
-        self.runtime = worker_runtime(store, fatal=self.faults.append, damaged=self.faults.append)
+        self.runtime = worker_runtime(store, fatal=self.faults.append, on_corruption=self.faults.append)
         live = LiveConfig(cast(Any, SimpleNamespace(node="n2")))
         self.outcomes = OutcomeService(NodeContext(live, self.runtime, None, get_logger("test")))
 
@@ -79,7 +79,7 @@ async def test_a_dropped_id_is_not_reported_with_the_record_that_replaced_it(
     meanwhile: Callable[[MemoryStore, LogBuilder], None],
 ) -> None:
     node = Node(meanwhile)
-    with pytest.raises(Unavailable, match="n2 has truncated uncommitted records since, including 'asked'"):
+    with pytest.raises(Unavailable, match="n2 has just truncated uncommitted records, including 'asked'"):
         await node.outcome()
     assert node.faults == [], "nothing is damaged"
 

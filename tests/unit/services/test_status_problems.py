@@ -7,15 +7,15 @@ from unittest.mock import Mock, call
 import pytest
 
 from replicad.admin.status import rows_of, verdict_of
-from replicad.core.health import Problem, Reason, refused_files
+from replicad.core.health import Problem, Reason, rejected_files
 from replicad.services.status import StatusService
 from replicad.wire import problems
 from tests.unit.cli.test_cli_status import node_status, whole
 
 
 def test_a_problem_is_logged_once_and_is_in_the_metric() -> None:
-    problem = problems.retention_lacks_consumer("archive")
-    current = [problem, problems.damaged("logged where it is found")]
+    problem = problems.retention_consumer_missing("archive")
+    current = [problem, problems.corruption("logged where it is found")]
     node = Mock()
     service = StatusService(node, [Mock(problems=lambda: current)])
     service.log_changes()
@@ -25,7 +25,7 @@ def test_a_problem_is_logged_once_and_is_in_the_metric() -> None:
     service.log_changes()
     assert node.logger.mock_calls == [
         call.warning("retention_waits", f"{problem.text}; {problem.remedy}"),
-        call.info("problem_ended", f"no longer: {problem.text}", reason="retention_waits"),
+        call.info("problem_ended", f"resolved: {problem.text}", reason="retention_waits"),
     ]
 
 
@@ -38,7 +38,7 @@ def test_a_problem_is_the_verdict(reason: Reason) -> None:
 
 
 def test_a_reader_gets_the_values_but_nothing_from_a_file() -> None:
-    problem = refused_files(Reason.RELOAD_REFUSED, "refused", node="n1", errors="secret").with_values(errors=2)
+    problem = rejected_files(Reason.RELOAD_REFUSED, "refused", node="n1", errors="secret").with_values(errors=2)
     message = problems.problem_message(problem)
     assert b"secret" not in message.SerializeToString()
     assert problems.problem_of(message) == problem._replace(private_text="")

@@ -144,7 +144,7 @@ def test_truncation_during_a_backup_fails_the_backup(
         return real(reader, from_offset, max_bytes=named["max_bytes"], until_offset=named["until_offset"])
 
     monkeypatch.setattr(LogReader, "read", read)
-    with pytest.raises(CorruptionError, match="truncated meanwhile"):
+    with pytest.raises(CorruptionError, match="truncated during the backup"):
         backup_of(node, outside / "one", read_bytes=1)
     assert names(outside) == []
 
@@ -168,7 +168,7 @@ def test_truncation_and_appends_during_a_backup_are_not_reported_as_damage(
 
     monkeypatch.setattr(LogReader, "read", read)
     with pytest.raises(
-        CorruptionError, match="truncated meanwhile, as happens when a former master rejoins: try again"
+        CorruptionError, match="truncated during the backup, as when a former master rejoins; try again"
     ):
         backup_of(node, outside / "one", read_bytes=1)
     assert names(outside) == []
@@ -176,10 +176,10 @@ def test_truncation_and_appends_during_a_backup_are_not_reported_as_damage(
 
 def test_a_backup_overwrites_nothing(node: Node, outside: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (outside / "one").write_text("precious")
-    with pytest.raises(DataDirectoryError, match="exists and is not overwritten"):
+    with pytest.raises(DataDirectoryError, match="already exists"):
         backup_of(node, outside / "one")
     monkeypatch.setattr(os.path, "lexists", lambda _: False)  # it appears after the check
-    with pytest.raises(DataDirectoryError, match="was created meanwhile"):
+    with pytest.raises(DataDirectoryError, match="was created by another process"):
         backup_of(node, outside / "one")
     assert names(outside) == ["one"]
     assert (outside / "one").read_text() == "precious"
@@ -205,7 +205,9 @@ def test_a_foreign_path_at_the_temporary_name_is_not_emptied(
     elsewhere.mkdir()
     (elsewhere / "one").write_text("precious")
     way.symlink_to(elsewhere) if kind == "link" else way.write_text("precious")
-    with pytest.raises(DataDirectoryError, match=r"unfinished exists and is not a directory of this user: remove it"):
+    with pytest.raises(
+        DataDirectoryError, match=r"unfinished exists but is not a directory owned by this user; remove it"
+    ):
         backup_of(node, outside / "one")
     assert names(elsewhere) == ["one"]
     assert names(outside) == [way.name]
@@ -225,7 +227,7 @@ def test_a_damaged_log_gives_no_backup(node: Node, outside: Path) -> None:
     node.store.close()
     with closing(sqlite3.connect(node.data_dir / "log.db")) as database, database:
         database.execute("UPDATE batches SET signature = zeroblob(64) WHERE first_offset = 101")
-    with pytest.raises(CorruptionError, match=r"is not valid at offset 101 \(the batch at offset 101 is damaged"):
+    with pytest.raises(CorruptionError, match=r"is not valid at offset 101 \(the batch at offset 101 is corrupt"):
         backup_of(node, outside / "one")
     assert names(outside) == []
 
@@ -234,7 +236,7 @@ def test_a_foreign_or_missing_log_is_reported(node: Node, outside: Path, tmp_pat
     with pytest.raises(DataDirectoryError, match="belongs to cluster 'test', not 'other'"):
         backup_of(node, outside / "one", cluster="other")
     shutil.rmtree(node.data_dir)
-    with pytest.raises(DataDirectoryError, match="has no log"):
+    with pytest.raises(DataDirectoryError, match="contains no log"):
         backup_of(node, outside / "one")
     assert names(outside) == []
 
@@ -291,7 +293,7 @@ def test_restore_accepts_only_an_empty_directory(node: Node, outside: Path, tmp_
     (directory / "log.db.restoring").write_bytes(b"half, of a run that was killed")
     restored(outside / "one", directory)
     before = (directory / "log.db").read_bytes()
-    with pytest.raises(DataDirectoryError, match=r"is not empty \(log.db\), and files are not overwritten"):
+    with pytest.raises(DataDirectoryError, match=r"is not empty \(log.db\), and restore never overwrites files"):
         restored(outside / "one", directory)
     assert (directory / "log.db").read_bytes() == before
     assert names(directory) == ["lock", "log.db", "lost+found"]
@@ -353,7 +355,7 @@ def test_a_file_with_a_wrong_header_is_reported_as_not_a_backup(
     else:
         file.write_bytes(content)
     for attempt in (verify_report, lambda file: restored(file, tmp_path / "new")):
-        with pytest.raises(DataDirectoryError, match="is not a backup of replicad"):
+        with pytest.raises(DataDirectoryError, match="is not a replicad backup"):
             attempt(file)
 
 
@@ -418,7 +420,7 @@ def test_a_full_disk_during_a_restore_leaves_the_directory_unchanged(
 ) -> None:
     backup_of(node, outside / "one")
     (small_disk / "ballast").write_bytes(bytes((48 << 20) - 65536))
-    with pytest.raises(DiskFullError, match="may be needed: free some space"):
+    with pytest.raises(DiskFullError, match="may be needed; free some space"):
         restored(outside / "one", small_disk / "new")
     monkeypatch.setattr(restore, "check_free_space", lambda *_, **__: None)
     with pytest.raises(DiskFullError):
@@ -429,7 +431,7 @@ def test_a_full_disk_during_a_restore_leaves_the_directory_unchanged(
 def test_a_restore_refuses_the_log_id_of_the_original_cluster(node: Node, outside: Path) -> None:
     node.store.set_promise(4, "n1", Membership(log_id=7))
     backup_of(node, outside / "one")
-    with pytest.raises(DataDirectoryError, match="log id of the backup itself"):
+    with pytest.raises(DataDirectoryError, match="the backup's own log ID"):
         restored(outside / "one", outside / "data")
     assert names(outside) == ["one"]
 

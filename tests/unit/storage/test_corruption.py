@@ -79,16 +79,16 @@ def test_a_corrupt_promise_is_not_used(data_dir: Path, statement: str) -> None:
         state = store.load()
         assert (state.promised_epoch, state.promised_to, state.commit_size) == (7, "node-2", BAD + RECORDS + 1)
     damage(data_dir, statement)
-    with pytest.raises(CorruptionError, match="the stored promise of this node is damaged"):
+    with pytest.raises(CorruptionError, match="this node's stored promise is corrupt"):
         opened(data_dir)
     with (
-        pytest.raises(CorruptionError, match="with an empty data directory: it gets the log"),
+        pytest.raises(CorruptionError, match="with an empty data directory so that it replicates"),
         rebuilding(data_dir, cluster=CLUSTER, node=NODE),
     ):
         pass
     report = verify_directory(data_dir, cluster=CLUSTER, keyring=log.key.keyring)
     assert report.fault is not None
-    assert (report.fault.offset, "checksum is wrong" in report.fault.reason) == (None, True)
+    assert (report.fault.offset, "checksum mismatch" in report.fault.reason) == (None, True)
 
 
 @pytest.fixture(
@@ -387,7 +387,7 @@ def test_an_epoch_record_is_found_without_the_id_index(data_dir: Path) -> None:
     assert record is not None
     assert record.offset == RECORDS + 1
     damage(data_dir, "UPDATE batches SET epoch = 1 WHERE first_offset = ?", RECORDS + 1)
-    with closing(opened(data_dir)) as store, pytest.raises(CorruptionError, match="of another epoch") as caught:
+    with closing(opened(data_dir)) as store, pytest.raises(CorruptionError, match="have a different epoch") as caught:
         store.load()
     assert caught.value.offset == RECORDS + 1
 
@@ -486,7 +486,7 @@ def test_damaged_tiles_yield_no_tree(data_dir: Path) -> None:
     filled(data_dir)
     wrong = tile_row(Tile(1, 0, bytes(32)))
     damage(data_dir, "UPDATE tiles SET hashes = ?, checksum = ?", wrong.hashes, wrong.checksum)
-    with closing(opened(data_dir)) as store, pytest.raises(CorruptionError, match="do not match the root"):
+    with closing(opened(data_dir)) as store, pytest.raises(CorruptionError, match="do not match the signed root"):
         store.tree_at(BATCHES * RECORDS)
 
 
@@ -495,7 +495,7 @@ def test_the_signed_root_decides_about_a_last_tile_with_a_wrong_checksum(data_di
     damage(data_dir, "UPDATE tiles SET checksum = checksum + 1")
     with closing(opened(data_dir)) as store:
         assert store.load().tree.root() == log.tree.root()
-        with pytest.raises(CorruptionError, match="is damaged or missing"):
+        with pytest.raises(CorruptionError, match="is corrupt or missing"):
             store.tree_at(log.size - 1)  # no root was signed for this size
         fault = scrub_all(store).fault
         assert fault is not None
@@ -503,7 +503,7 @@ def test_the_signed_root_decides_about_a_last_tile_with_a_wrong_checksum(data_di
         store.replace(Gap(log.size - RECORDS, log.size, 1, None), [fault.append])
         assert scrub_all(store).fault is None
         damage(data_dir, "UPDATE tiles SET hashes = zeroblob(32)")
-        with pytest.raises(CorruptionError, match="is damaged or missing"):
+        with pytest.raises(CorruptionError, match="is corrupt or missing"):
             store.load()
 
 
@@ -528,7 +528,7 @@ def test_a_scrub_finds_a_forged_block_inside_another_and_a_copy_removes_it(
 def test_a_log_that_has_lost_its_batches_cannot_begin_a_new_cluster(data_dir: Path) -> None:
     filled(data_dir)
     damage(data_dir, "DELETE FROM batches")
-    with pytest.raises(DataDirectoryError, match="already belongs to a log"):
+    with pytest.raises(DataDirectoryError, match="already belongs to cluster"):
         mark_new_cluster(data_dir, cluster=CLUSTER, node=NODE)
 
 

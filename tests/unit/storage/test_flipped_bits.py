@@ -289,7 +289,7 @@ class Trial:
         )
         scrubber = Scrubber(LiveConfig(self._config), runtime, store, self._damage, fetch=self._fetch, log=LOGGER)
         await scrubber._repair_all()
-        await scrubber._run_and_record_damage(scrubber._scrub())
+        await scrubber._run_and_record_corruption(scrubber._scrub())
         await scrubber._repair_all()
 
     async def _fetch(self, _node: str, start: int, end: int, _log_id: int = 0) -> list[Batch]:

@@ -105,7 +105,7 @@ def log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Log]:
 def test_a_damaged_bucket_fails_its_lookups_until_it_is_rebuilt(log: Log, damage: str) -> None:
     log.add(GENERATION + ROUND + 10)
     log.sql(damage)
-    assert "of the index of ids is damaged" in log.fault()
+    assert "of the ID index is corrupt" in log.fault()
     log.add(ROUND)  # the bucket's next turn must not make it look intact
     assert log.failing_lookups() > 0
     with pytest.raises(IdIndexCorruptionError):
@@ -244,7 +244,7 @@ def test_the_scrub_and_verify_find_an_edited_bucket(log: Log) -> None:
         buckets = Buckets(connection)
     for row in range(16):
         log.sql("UPDATE id_buckets SET data = ? WHERE number = ?", buckets.encode(row, GENERATION, b""), row)
-    assert "is missing in the index of ids" in log.fault()
+    assert "is missing from the ID index" in log.fault()
     fault = log.scrub().fault
     assert fault is not None
     assert fault.append is not None
@@ -258,7 +258,7 @@ def test_the_scrub_and_verify_report_an_id_that_is_stored_twice(log: Log) -> Non
     log.add(GENERATION + ROUND)
     log.add(ids=["id-000000005"])
     step = log.scrub()
-    expected = "the id is in the log twice, at offsets 5 and 512"
+    expected = "duplicate ID at offsets 5 and 512"
     assert [duplicate.reason for duplicate in step.duplicates] == [expected]
     assert (step.fault, step.tree.size) == (None, 513)
     assert log.fault() == expected
@@ -297,7 +297,7 @@ def test_verify_refuses_a_bucket_whose_entries_are_out_of_order(log: Log) -> Non
     surplus = (2 * 300).to_bytes(entries.ENTRY_BYTES) + bytes(entries.ENTRY_BYTES)  # of offsets 300 and 0
     log.sql("UPDATE id_buckets SET data = ? WHERE number = 20", buckets.encode(20, GENERATION, data[8:] + surplus))
     assert log.finds_all()
-    assert log.fault() == "bucket 20 of the index of ids is damaged"
+    assert log.fault() == "bucket 20 of the ID index is corrupt"
 
 
 def test_verify_refuses_an_invented_reserved_id_among_records_that_may_be_dropped(log: Log) -> None:
@@ -308,7 +308,7 @@ def test_verify_refuses_an_invented_reserved_id_among_records_that_may_be_droppe
     assert log.fault() == ""
     log.sql("INSERT INTO ids VALUES ('replicad:consumer:invented', 0)")
     log.sql("INSERT INTO ids_copy VALUES ('replicad:consumer:invented', 0)")
-    assert log.fault() == "the index of ids has an id at offset 0 that no record has"
+    assert log.fault() == "the ID index entry for offset 0 does not match any record"
 
 
 def test_a_truncation_reads_no_records_of_a_round_ago(log: Log) -> None:

@@ -73,7 +73,7 @@ def test_damage_does_not_move_the_end_of_an_epoch(directory: Path, statement: st
 
 
 def test_a_directory_without_a_log_is_reported(tmp_path: Path) -> None:
-    with pytest.raises(DataDirectoryError, match="has no log"):
+    with pytest.raises(DataDirectoryError, match="contains no log"):
         last_signed(tmp_path, cluster=CLUSTER, node="n1", keys=[])
 
 
@@ -116,7 +116,7 @@ def test_a_row_with_wrong_types_is_reported_as_damage(directory: Path) -> None:
         with closing(sqlite3.connect(database_path(directory))) as connection, connection:
             connection.execute("PRAGMA writable_schema = ON")
             connection.execute(statement)
-    with pytest.raises(CorruptionError, match="the table batches has a row of"):
+    with pytest.raises(CorruptionError, match="table batches contains a row with unexpected types"):
         last_signed(directory, cluster=CLUSTER, node="n1", keys=[node_key("n1")])
 
 
@@ -124,5 +124,5 @@ def test_a_row_with_wrong_types_is_reported_as_damage(directory: Path) -> None:
 def test_a_row_with_impossible_numbers_is_reported_as_damage(directory: Path, column: str) -> None:
     with closing(sqlite3.connect(database_path(directory))) as connection, connection:
         connection.execute(f"UPDATE batches SET {column} = -1 WHERE first_offset = 11")  # noqa: S608
-    with pytest.raises(CorruptionError, match="the batch at offset 11 has invalid numbers"):
+    with pytest.raises(CorruptionError, match="the batch at offset 11 has out-of-range fields"):
         last_signed(directory, cluster=CLUSTER, node="n1", keys=[node_key("n1")])

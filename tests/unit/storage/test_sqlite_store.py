@@ -130,7 +130,7 @@ def test_verify_locks_out_a_daemon_and_is_not_reported_as_the_last_daemon(data_d
     (data_dir / "lock").write_text("4194305\n")  # beyond the largest pid of Linux: of a daemon that is gone
     reader = DirectoryLock(data_dir, shared=True)
     DirectoryLock(data_dir, shared=True).close()
-    with pytest.raises(DataDirectoryError, match="a verify may be running"):
+    with pytest.raises(DataDirectoryError, match="`verify` may be running"):
         open_store(data_dir)
     reader.close()
     open_store(data_dir).close()
@@ -168,14 +168,14 @@ def test_the_directory_of_another_cluster_or_node_is_refused_with_the_remedy(
     data_dir: Path, cluster: str, node: str, text: str
 ) -> None:
     open_store(data_dir).close()
-    with pytest.raises(DataDirectoryError, match=f"belongs to {text}.*its own data_dir"):
+    with pytest.raises(DataDirectoryError, match=f"belongs to {text}.*separate data_dir"):
         open_store(data_dir, cluster=cluster, node=node)
 
 
 def test_a_database_of_another_program_is_refused(data_dir: Path) -> None:
     data_dir.mkdir(mode=0o700)
     change(data_dir, "CREATE TABLE theirs (a)")
-    with pytest.raises(DataDirectoryError, match="not a log of replicad"):
+    with pytest.raises(DataDirectoryError, match="not a replicad log"):
         open_store(data_dir)
 
 
@@ -187,7 +187,7 @@ def test_a_link_in_place_of_the_log_is_refused_with_a_remedy_and_kept(
     open_store(data_dir).close()
     (data_dir / "log.db").rename(tmp_path / "elsewhere")
     (data_dir / "log.db").symlink_to(tmp_path / ("elsewhere" if there else "missing"))
-    with pytest.raises(DataDirectoryError, match="is a symbolic link: move the whole directory instead"):
+    with pytest.raises(DataDirectoryError, match="is a symbolic link; move the whole directory instead"):
         open_store(data_dir)
     assert (data_dir / "log.db").is_symlink()
 
@@ -373,7 +373,7 @@ def test_a_wal_held_by_another_program_shrinks_on_release_without_writes(store: 
     with other_program_reading(data_dir) as pid:
         while wal_bytes(data_dir) < 2 * database.WAL_KEEP_BYTES:
             store.append([log.append(100, payload_bytes=10_000)], commit_size=0)
-        assert f"can't shrink while process {pid} reads the database" in store.shrink_wal()
+        assert f"cannot shrink while process {pid} is reading the database" in store.shrink_wal()
         assert wal_bytes(data_dir) >= 2 * database.WAL_KEEP_BYTES
         store.append([log.append()], commit_size=log.size)
     assert store.shrink_wal() == ""

@@ -237,7 +237,7 @@ def test_after_a_disk_failure_writes_are_refused_and_reads_continue(tmp_path: Pa
         lambda: store.append([log.append()], commit_size=0),
         lambda: store.truncate(0),
     ):
-        with pytest.raises(DiskFailedError, match="failed before"):
+        with pytest.raises(DiskFailedError, match="failed earlier"):
             write()
     assert store.load().commit_size == 0
     assert len(store.read(0, max_bytes=1)) == 1

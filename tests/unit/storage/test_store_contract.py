@@ -102,7 +102,7 @@ def test_records_outside_the_log_are_an_error_once_they_are_reached(store: Store
         list(store.records([2, 3]))
     records = store.records(range(4, EVERYTHING))
     assert next(records).offset == 4
-    with pytest.raises(CorruptionError, match="no batch holds offset 5"):
+    with pytest.raises(CorruptionError, match="no batch contains offset 5"):
         next(records)
 
 

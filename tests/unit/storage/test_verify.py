@@ -90,7 +90,7 @@ def test_a_valid_log_verifies_and_is_counted(directory: Path) -> None:
         commit_size=565,
         fault=None,
         signers=(SignerRun(1, 0, "node-1"), SignerRun(2, 254, "node-1")),
-        proof=Proof(remark="it has no checkpoint"),
+        proof=Proof(remark="no checkpoint is embedded"),
     )
     store = SqliteStore(directory, cluster=CLUSTER, node=NODE)
     assert report.root == store.load().tree.root()
@@ -330,7 +330,7 @@ def test_a_surplus_record_in_the_last_block_is_found(directory: Path) -> None:
     file = directory / "log.db"
     last = stored_block(file, 569)
     write_block(file, join_blocks([last, last.cut(569, 570)]))
-    assert fault_of(directory) == Violation(570, "the last block has records that belong to no batch")
+    assert fault_of(directory) == Violation(570, "the last block contains records that do not belong to any batch")
 
 
 @pytest.mark.parametrize("states_size", [True, False])
@@ -340,12 +340,12 @@ def test_a_block_that_would_fill_the_memory_is_not_decompressed(directory: Path,
     before_content = data[4 : data.index(zstandard.FRAME_HEADER)]
     change(directory, "UPDATE blocks SET data = ? WHERE first_offset = 64", with_checksum(64, before_content + bomb))
     fault = fault_of(directory)
-    assert fault == Violation(64, "the block with offset 64 is damaged: its content has an impossible size")
+    assert fault == Violation(64, "the block containing offset 64 is corrupt: invalid content size")
 
 
 @pytest.mark.parametrize(
     ("values", "reason"),
-    [({"size": 565}, "the stored size is 565"), ({"size": 571}, "is missing"), ({"greatest_id": "a"}, "a greater id")],
+    [({"size": 565}, "the stored size is 565"), ({"size": 571}, "is missing"), ({"greatest_id": "a"}, "an ID above")],
 )
 def test_a_state_that_does_not_fit_the_log_is_found(directory: Path, values: dict[str, Any], reason: str) -> None:
     with closing(sqlite3.connect(directory / "log.db")) as database, database:
@@ -362,7 +362,7 @@ def test_a_duplicate_id_is_found_even_if_signed(tmp_path: Path, batches: tuple[l
     with closing(SqliteStore(tmp_path / "data", cluster=CLUSTER, node=NODE)) as store:
         store.set_promise(1, NODE)
         store.append([log.append(ids=ids) for ids in batches], commit_size=0)
-    assert fault_of(tmp_path / "data") == Violation(2, "the id is in the log twice, at offsets 0 and 2")
+    assert fault_of(tmp_path / "data") == Violation(2, "duplicate ID at offsets 0 and 2")
 
 
 def test_a_decreasing_epoch_is_found_even_if_signed(tmp_path: Path) -> None:
@@ -412,7 +412,7 @@ def test_a_payload_digest_is_salted() -> None:
 def test_a_wrong_cluster_missing_directory_or_running_daemon_is_not_damage(directory: Path, tmp_path: Path) -> None:
     with pytest.raises(DataDirectoryError, match="cluster 'test', not 'other'"):
         verify(directory, cluster="other")
-    with pytest.raises(DataDirectoryError, match="has no log"):
+    with pytest.raises(DataDirectoryError, match="contains no log"):
         verify(tmp_path / "nowhere")
     store = SqliteStore(directory, cluster=CLUSTER, node=NODE)
     with pytest.raises(DataDirectoryError, match=f"in use by process {os.getpid()}"):

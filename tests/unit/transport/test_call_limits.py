@@ -10,11 +10,11 @@ from typing import Any
 import pytest
 
 from replicad.net import fair_scheduling
-from replicad.net.fair_scheduling import FairScheduler, RestRules
+from replicad.net.fair_scheduling import CooldownRules, FairScheduler
 from replicad.transport.call_limits import CallLimits
 from replicad.wire import rpcs
 
-RULES = RestRules(allowance_s=0.0, alone_ratio=0.0)  # so a caller rests only for a crowd
+RULES = CooldownRules(allowance_s=0.0, alone_ratio=0.0)  # so a caller rests only for a crowd
 
 
 @pytest.mark.parametrize(

@@ -160,7 +160,7 @@ async def test_mismatched_files_are_logged_only_if_they_persist_and_are_not_load
         await stage.told("error certificate_refused")
         assert stage.tls.identity.key_pem == before
         assert stage.tls.problem is not None
-        assert stage.tls.problem.private_text.startswith("certificate refused: tls.key: ")
+        assert stage.tls.problem.private_text.startswith("certificate rejected: tls.key: ")
         assert stage.tls.problem.reason == "certificate_refused"
         stage.shown.key.write_bytes(key)
 

@@ -57,15 +57,15 @@ def test_all_empty_headers_decode_as_no_headers() -> None:
     ("data", "words"),
     [
         (frame([]), "no message"),
-        (frame(["a"], [b"x", b"y"]), "1 ids, 2 payloads"),
+        (frame(["a"], [b"x", b"y"]), "1 IDs, 2 payloads"),
         (frame(["a", "b"], None, [LABELS]), "1 headers"),
-        (frame(["a", ""]), "message 1: id has 0 characters"),
-        (frame(["a", "b" * 129]), "message 1: id has 129 characters"),
+        (frame(["a", ""]), "message 1: ID must be 1 to 128 characters long, not 0"),
+        (frame(["a", "b" * 129]), "message 1: ID must be 1 to 128 characters long, not 129"),
         (frame(["a", "b", "é"]), "message 2: id 'é' is not printable ASCII"),
         (frame(["b", "a\n"]), "message 1: id 'a\\n'"),
         (frame(["a", "replicad:epoch:3"]), "message 1: id 'replicad:epoch:3'"),
         (frame(["a", "b"], None, [b"", LABELS[:-1]]), "message 1: headers are malformed"),
-        (frame(["a", "b"], None, [LABELS + LABELS, b""]), "message 0: headers are not sorted"),
+        (frame(["a", "b"], None, [LABELS + LABELS, b""]), "message 0: header keys are duplicated or not sorted"),
         (frame(["a"], None, [encode_headers({"replicad:x": "1"})]), "'replicad:x' begins with 'replicad:'"),
         (frame(["a"], None, [encode_headers({"replicad:encrypted": "yes"})]), "has an invalid value"),
     ],
@@ -104,8 +104,8 @@ def test_a_payload_over_the_limit_is_refused_by_index_with_the_limit_named() -> 
 @pytest.mark.parametrize(
     ("data", "told"),
     [
-        (frame(["a"], [b"x" * 101]), "the payload has 101 bytes"),
-        (frame(["b" * 129]), "id has 129 characters"),
+        (frame(["a"], [b"x" * 101]), "the payload is 101 bytes"),
+        (frame(["b" * 129]), "ID must be 1 to 128 characters long, not 129"),
         (frame(["a"], None, [LABELS[:-1]]), "headers are malformed"),
     ],
 )

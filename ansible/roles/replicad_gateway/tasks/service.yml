@@ -21,7 +21,7 @@
   ansible.builtin.debug:
     msg: >-
       WARNING: this cluster has no id key, so the id of an event from a source lets anybody test guesses of its content.
-      See "The id key" in docs/operate/gateway.md
+      See "The ID key" in docs/operate/gateway.md
   when: replicad_id_key == ''
 
 - name: Write the settings

@@ -1,25 +1,25 @@
-"""The index of ids, with which the master finds duplicates, and readers find a record by its id.
+"""The ID index, which the master uses to deduplicate messages and readers use to look up records.
 
-A B-tree of random ids changes one page for each id, and stores each id a second time. This index stores 7 bytes for an
-id, and writes its pages in order.
+A B-tree of random IDs would dirty one page per insert and store a second copy of every ID. This hash index needs only 7
+bytes per ID and writes its pages sequentially.
 
-An id is hashed with a secret of the log's file, so that nobody can choose ids that collide. The hash selects one of
-65,536 *buckets*, and gives a *tag* of 3 bytes. A bucket is a list of *entries*: a tag and an offset. An entry is only a
-hint. A look-up reads the record, and compares its id.
+IDs are hashed with a per-database secret so that clients cannot craft collisions. The hash selects one of 65,536
+*buckets* and provides a 3-byte *tag*. Each bucket is a list of (tag, offset) *entries*. A matching entry is only a
+candidate, which the lookup confirms by reading the record and comparing its ID.
 
-New entries wait in memory. Whenever the log's size reaches a multiple of 64, the next 16 buckets have their *turn*: the
-append adds their waiting entries to their rows. So a *round* over all buckets takes 262,144 records. After 64 rounds a
-new *generation* of rows begins, which limits the size of a row. A look-up reads one row of each generation.
+New entries wait in memory. Whenever the log size reaches a multiple of 64, the append *flushes* the waiting entries of
+the next 16 buckets to their rows, so a full *round* over all buckets takes 262,144 records. To bound the row size, a
+new *generation* of rows starts every 64 rounds. A lookup reads one row per generation.
 
-The answer "this id is new" must never be wrong. The log's size alone determines which rows must exist, and in which
-round each was written last. A row has that round and a checksum. So a row that is damaged, missing or outdated makes
-the look-up fail, until it is rebuilt from the records.
+The index must never report an existing ID as new. The log size alone determines which rows must exist and the round in
+which each was last written, and every row stores that round along with a checksum. A corrupt, missing or stale row
+therefore causes lookups to fail until it is rebuilt from the records.
 
-The modules:
+Modules:
 
-- ``entries`` computes entries, and ``schedule`` the turns. Neither knows the database.
-- ``buckets`` has the table ``id_buckets``.
-- ``waiting`` has the entries in memory, and the table ``id_journal``, from which a start restores them.
-- ``lookup`` answers from both, and ``repair`` rebuilds damaged buckets.
-- ``reserved`` has the table ``ids`` and its copy: an ordered index of only the ids of replicad's own records.
+- ``entries`` computes entries, and ``schedule`` determines when they are flushed. Neither accesses the database.
+- ``buckets`` manages the ``id_buckets`` table.
+- ``waiting`` manages the in-memory entries and the ``id_journal`` table, from which they are restored at startup.
+- ``lookup`` searches both stored and waiting entries, and ``repair`` rebuilds corrupt buckets.
+- ``reserved`` manages the ``ids`` table and its copy, an ordered index that contains only reserved IDs.
 """

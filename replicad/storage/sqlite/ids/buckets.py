@@ -1,8 +1,8 @@
-"""The table ``id_buckets``. The package's docstring explains the terms.
+"""The ``id_buckets`` table. See the package docstring for terminology.
 
-A row's data is, big-endian: a CRC-32 of the rest, the round in which the row was written (u32), and the entries. The
-checksum's start value depends on the secret and on the row's number. So a row under another number is damaged, and if
-the secret is damaged, all rows are: they are then rebuilt with the secret as it is now.
+Each row's data consists of a CRC-32 of the remainder, the round in which the row was written (u32), and the entries,
+all big-endian. The checksum is seeded with the secret and the row number, so a misplaced row is detected as corrupt. If
+the secret itself is corrupted, every row fails its checksum and is rebuilt using the secret's new value.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from replicad.storage.sqlite.rows import fetch_rows, store_rows
 from replicad.storage.sqlite.schema import ID_SECRET_KEY
 
 TABLE = "id_buckets"
-#: The data of a row that is known to lack entries. It fails the checks, so it stays damaged until it is rebuilt.
+#: Placeholder for a row that is known to be missing entries. It fails validation until the row is rebuilt.
 INCOMPLETE = b"\0"
 
 _HEAD = struct.Struct(">II")  # the checksum and the round
@@ -29,69 +29,69 @@ _ROUND_BYTES = 4
 
 
 class Buckets:
-    """Encodes and checks the rows of one file. It never changes, so all threads can use it."""
+    """Encodes and validates a database's bucket rows. Immutable and therefore thread-safe."""
 
     def __init__(self, connection: sqlite3.Connection) -> None:
-        """Read the file's secret. Raises CorruptionError."""
-        # As a blob, because a damaged text may not be UTF-8.
+        """Load the database's hashing secret. Raises CorruptionError."""
+        # Read as a blob because corrupt text may not be valid UTF-8.
         row = connection.execute("SELECT CAST(value AS BLOB) FROM meta WHERE key = ?", (ID_SECRET_KEY,)).fetchone()
         if row is None or not row[0]:
-            raise CorruptionError("the secret of the index of ids is missing: the file is damaged")
+            raise CorruptionError("the ID index secret is missing: the file is corrupt")
         self.secret: bytes = row[0]
         self.schedule = schedule.SCHEDULE
         self._round_records = self.schedule.round_records
         self._seed = zlib.crc32(self.secret)
 
     def buckets_of(self, hashes: list[bytes]) -> list[int]:
-        """Return the bucket of each hash or hint."""
+        """Return the bucket number for each hash or locator."""
         buckets = self.schedule.buckets
         return [(hashed[0] << 8 | hashed[1]) % buckets for hashed in hashes]
 
-    def encode(self, row: int, turn: int, entries: bytes) -> bytes:
-        """Return the data of a row after this turn."""
-        rest = ((turn - 1) // self._round_records).to_bytes(_ROUND_BYTES) + entries
+    def encode(self, row: int, flush: int, entries: bytes) -> bytes:
+        """Encode a row as written by the given flush."""
+        rest = ((flush - 1) // self._round_records).to_bytes(_ROUND_BYTES) + entries
         return zlib.crc32(rest, self._seed ^ row).to_bytes(_CHECKSUM_BYTES) + rest
 
-    def entries_of(self, row: int, turn: int, data: bytes) -> bytes | None:
-        """Return the entries that a row had after this turn; None if it is damaged, or has missed the turn."""
+    def entries_of(self, row: int, flush: int, data: bytes) -> bytes | None:
+        """Return a row's entries as of the given flush, or None if the row is corrupt or stale."""
         if len(data) < _HEAD.size or (len(data) - _HEAD.size) % ENTRY_BYTES:
             return None
         checksum, stored_round = _HEAD.unpack_from(data)
-        expected_round = (turn - 1) // self._round_records
+        expected_round = (flush - 1) // self._round_records
         if stored_round < expected_round or checksum != zlib.crc32(data[_CHECKSUM_BYTES:], self._seed ^ row):
             return None
         entries = data[_HEAD.size :]
         if stored_round > expected_round:
-            # The log has grown since the caller saw its size. Or the caller undoes the later turns.
-            return entries[: bytes_below(entries, turn, near=turn)]
+            # Either the log has grown since the caller read its size, or the caller is undoing later flushes.
+            return entries[: bytes_below(entries, flush, near=flush)]
         return entries
 
-    def fetch(self, connection: sqlite3.Connection, turns: Mapping[int, int]) -> dict[int, bytes | None]:
-        """Return the result of :meth:`entries_of` for rows with their last turns. A missing row gives None."""
-        if not turns:
+    def fetch(self, connection: sqlite3.Connection, flushes: Mapping[int, int]) -> dict[int, bytes | None]:
+        """Read rows, given each one's last flush, and decode them with :meth:`entries_of`. Missing rows map to None."""
+        if not flushes:
             return {}
-        stored = fetch_rows(connection, TABLE, sorted(turns))  # in order, so that each page is read once
-        return {row: self.entries_of(row, turn, stored.get(row, b"")) for row, turn in turns.items()}
+        stored = fetch_rows(connection, TABLE, sorted(flushes))  # sorted so that each page is read once
+        return {row: self.entries_of(row, flush, stored.get(row, b"")) for row, flush in flushes.items()}
 
-    def undo_turns(self, connection: sqlite3.Connection, truncated: range) -> None:
-        """Undo the turns of these offsets. Raises CorruptionError if the structure of the table is damaged.
+    def undo_flushes(self, connection: sqlite3.Connection, truncated: range) -> None:
+        """Undo the flushes triggered by the truncated offsets. Raises CorruptionError if the table is malformed.
 
-        Other records repeat these turns. If a damaged table then kept the old row beside the new one, the old one would
-        pass the checks, and the ids of those records would look new.
+        The replacement records will repeat these flushes. If a corrupt table then kept an old row alongside the new
+        one, the old row would pass validation and make those records' IDs appear unused.
         """
         missing: set[int] = set()
-        for turn in range(next_border(truncated.start), truncated.stop + 1, schedule.TURN_RECORDS):
-            rows = self.schedule.rows_at(turn)
-            previous_turn = turn - self._round_records
-            is_first = turn == self.schedule.first_turn(rows.start)
-            if not is_first and previous_turn > truncated.start:  # undone together with that turn
+        for flush in range(next_border(truncated.start), truncated.stop + 1, schedule.FLUSH_RECORDS):
+            rows = self.schedule.rows_at(flush)
+            previous_flush = flush - self._round_records
+            is_first = flush == self.schedule.first_flush(rows.start)
+            if not is_first and previous_flush > truncated.start:  # already undone along with the earlier flush
                 continue
             stored = fetch_rows(connection, TABLE, rows)
             missing.update(rows - stored.keys())
             for row, data in stored.items():
-                entries = None if is_first else self.entries_of(row, previous_turn, data)
-                stored[row] = INCOMPLETE if entries is None else self.encode(row, previous_turn, entries)
+                entries = None if is_first else self.entries_of(row, previous_flush, data)
+                stored[row] = INCOMPLETE if entries is None else self.encode(row, previous_flush, entries)
             store_rows(connection, TABLE, stored)
-        # A row that a search by its number misses can be found again after SQLite has moved it to another page.
+        # A row that a key lookup misses can reappear once SQLite moves it to another page.
         if missing and any(row in missing for (row,) in connection.execute("SELECT number FROM id_buckets").fetchall()):
-            raise CorruptionError("the buckets of the index of ids are out of order: the file is damaged")
+            raise CorruptionError("the ID index buckets are out of order: the file is corrupt")

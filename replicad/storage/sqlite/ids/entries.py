@@ -1,12 +1,12 @@
-"""Compute and search the entries of the index of ids. The package's docstring explains the terms.
+"""Compute and search ID index entries. See the package docstring for terminology.
 
-An entry has 7 bytes: the tag, then 31 low bits of the offset and one bit for its kind (u32, big-endian). A *hint* is an
-entry after the 2 bytes of the hash that select its bucket.
+An entry is 7 bytes long: the tag, followed by a big-endian u32 holding the low 31 bits of the offset and one bit for
+the entry's kind. A *locator* is an entry prefixed with the 2 hash bytes that select its bucket.
 
-There are two kinds. Each record has an entry for its id. The record of a source has a second one for its *key*, the
-sender's own id of the event (:mod:`replicad.log.source_ids`), because hashes cannot be searched by a prefix.
+There are two kinds of entries. Every record has one for its ID. Records from sources have a second one for their key,
+the sender's own event ID (:mod:`replicad.log.source_ids`), because a hash index cannot be searched by prefix.
 
-In a bucket, the entries of one turn's 64 records all come before those of the next.
+Within a bucket, the entries for each 64-record flush interval precede those for the next.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from hashlib import blake2s
 from itertools import count
 
 from replicad.log.source_ids import names_in
-from replicad.storage.sqlite.ids.schedule import TURN_RECORDS
+from replicad.storage.sqlite.ids.schedule import FLUSH_RECORDS
 from replicad.storage.store import MAX_KEY_OFFSETS
 
 BUCKET_BYTES = 2
@@ -27,78 +27,78 @@ TAG_BYTES = 3
 HASH_BYTES = BUCKET_BYTES + TAG_BYTES
 _POSITION_BYTES = 4
 ENTRY_BYTES = TAG_BYTES + _POSITION_BYTES
-HINT_BYTES = BUCKET_BYTES + ENTRY_BYTES
+LOCATOR_BYTES = BUCKET_BYTES + ENTRY_BYTES
 
-# Two ways to divide a hint.
+# Two views of a locator.
 _HASH_AND_POSITION = struct.Struct(f">{HASH_BYTES}sI")
 SELECTOR_AND_ENTRY = struct.Struct(f">H{ENTRY_BYTES}s")
 
-#: The kinds of entries.
+#: Entry kinds.
 OF_ID = 0
 OF_KEY = 1
 
-_OFFSET_RANGE = 1 << 31  # an entry has its offset modulo this; the offsets in one row differ by far less
+_OFFSET_RANGE = 1 << 31  # entries store offsets modulo this value, which far exceeds the range of any row
 
 
 def hashes_of(secret: bytes, texts: Iterable[bytes]) -> list[bytes]:
-    """Return the hash of each id or key: the bytes for its bucket, then its tag."""
+    """Hash each ID or key to a bucket selector followed by a tag."""
     return [blake2s(secret + text).digest()[:HASH_BYTES] for text in texts]
 
 
-def hints_of(secret: bytes, ids: Sequence[bytes], first_offset: int) -> list[bytes]:
-    """Return the hints of consecutive records that do not cross a turn."""
+def locators_of(secret: bytes, ids: Sequence[bytes], first_offset: int) -> list[bytes]:
+    """Return the locators for consecutive records within a single flush interval."""
     first_position = first_offset % _OFFSET_RANGE * 2
     positions = count(first_position + OF_ID, 2)
-    hints = list(map(_HASH_AND_POSITION.pack, hashes_of(secret, ids), positions))
+    locators = list(map(_HASH_AND_POSITION.pack, hashes_of(secret, ids), positions))
     if names := names_in(ids):
         for index, hashed in zip(names, hashes_of(secret, names.values()), strict=True):
-            hints.append(_HASH_AND_POSITION.pack(hashed, first_position + 2 * index + OF_KEY))
-    return hints
+            locators.append(_HASH_AND_POSITION.pack(hashed, first_position + 2 * index + OF_KEY))
+    return locators
 
 
 def kind_at(entries: bytes, at: int) -> int:
-    """Return the kind of the entry that begins at this index."""
+    """Return the kind of the entry at byte position ``at``."""
     return entries[at + ENTRY_BYTES - 1] & 1
 
 
 def offset_at(entries: bytes, at: int, *, near: int) -> int:
-    """Return the offset of the entry that begins at this index: of all with its low bits, the closest to ``near``."""
+    """Return the offset of the entry at byte position ``at``, choosing the high bits that put it nearest ``near``."""
     low_bits = int.from_bytes(entries[at + TAG_BYTES : at + ENTRY_BYTES]) >> 1
     lowest = near - _OFFSET_RANGE // 2
     return lowest + (low_bits - lowest) % _OFFSET_RANGE
 
 
 def indexes_of(entries: bytes, tag: bytes) -> Iterator[int]:
-    """Yield the indexes at which the entries with this tag begin, the newest first."""
+    """Yield the byte position of each entry with this tag, newest first."""
     at = entries.rfind(tag)
     while at >= 0:
-        if at % ENTRY_BYTES == 0:  # otherwise the bytes only look like a tag
+        if at % ENTRY_BYTES == 0:  # ignore unaligned matches
             yield at
         at = entries.rfind(tag, 0, at + TAG_BYTES - 1)
 
 
 def are_in_order(entries: bytes, offsets: range) -> bool:
-    """Return whether all entries have one of these offsets, in the order on which :func:`bytes_below` relies."""
+    """Return whether all entries lie within ``offsets`` and are ordered as :func:`bytes_below` requires."""
     lowest = offsets.start
     for at in range(0, len(entries), ENTRY_BYTES):
         offset = offset_at(entries, at, near=offsets.stop)
         if not lowest <= offset < offsets.stop:
             return False
-        lowest = offset - offset % TURN_RECORDS
+        lowest = offset - offset % FLUSH_RECORDS
     return True
 
 
-def bytes_below(entries: bytes, turn: int, *, near: int) -> int:
-    """Return the length of the entries whose offsets are below this turn."""
+def bytes_below(entries: bytes, flush: int, *, near: int) -> int:
+    """Return the total size of the entries with offsets below ``flush``."""
     starts = range(0, len(entries), ENTRY_BYTES)
-    return ENTRY_BYTES * bisect_left(starts, turn, key=lambda at: offset_at(entries, at, near=near))
+    return ENTRY_BYTES * bisect_left(starts, flush, key=lambda at: offset_at(entries, at, near=near))
 
 
 def limit_keys(entries: bytes) -> bytes:
-    """Keep only the newest MAX_KEY_OFFSETS entries of each key, among those that a bucket gets in one round.
+    """Limit the entries added to a bucket in one round to the newest MAX_KEY_OFFSETS per key.
 
-    A sender can give all its events the same key, and their bucket must not grow without a limit. Retention drops the
-    newest records last. So a look-up that finds fewer than MAX_KEY_OFFSETS kept records has found all.
+    This keeps a bucket from growing without bound if a sender uses the same key for every event. Retention deletes the
+    oldest records first, so a lookup that finds fewer than MAX_KEY_OFFSETS retained records has found them all.
     """
     if len(entries) <= MAX_KEY_OFFSETS * ENTRY_BYTES:
         return entries

@@ -1,4 +1,4 @@
-"""Look up ids and keys in the index of ids. The package's docstring explains the terms."""
+"""Look up IDs and source keys in the ID index. See the package docstring for terminology."""
 
 from __future__ import annotations
 
@@ -19,34 +19,34 @@ from replicad.storage.sqlite.ids.entries import (
     OF_ID,
     OF_KEY,
     hashes_of,
-    hints_of,
     indexes_of,
     kind_at,
+    locators_of,
     offset_at,
 )
 from replicad.storage.sqlite.ids.waiting import WaitingEntries
 from replicad.storage.store import MAX_KEY_OFFSETS, Corruption, parsing_block
 
-_FETCH_ROWS = 1024  # at a time, which are about 2 MB
+_FETCH_ROWS = 1024  # rows per query, about 2 MB
 
 
 class _Match(NamedTuple):
-    """Entries that may have a tag: those of one row, or the waiting ones of its bucket."""
+    """A stored row's entries, or a bucket's waiting entries, that may contain the requested tag."""
 
     entries: bytes
-    stop: int  # only the entries below this offset count, and they are near it
+    stop: int  # exclusive upper bound on valid offsets, also used to recover their high bits
 
 
 class Lookup:
-    """One look-up of many hashes. Create it before the read transaction begins, and then call :meth:`fetch`."""
+    """A bulk hash lookup. Create it before the read transaction starts, then call :meth:`fetch`."""
 
     def __init__(self, waiting: WaitingEntries, hashes: list[bytes]) -> None:
-        """Search the waiting entries. ``hashes`` may also be hints."""
+        """Search the waiting entries. ``hashes`` may also contain locators."""
         self._buckets = waiting.buckets
         self._tags = [hashed[BUCKET_BYTES:HASH_BYTES] for hashed in hashes]
         self._bucket_numbers = waiting.buckets.buckets_of(hashes)
         self._begin = 0
-        copies: dict[int, bytes] = {}  # by bucket; the writer changes the originals
+        copies: dict[int, bytes] = {}  # bucket snapshots, because the writer mutates the originals
         matching = []
         for index, bucket in enumerate(self._bucket_numbers):
             if self._tags[index] in waiting.by_bucket[bucket]:
@@ -54,32 +54,32 @@ class Lookup:
                 if bucket not in copies:
                     copies[bucket] = bytes(waiting.by_bucket[bucket])
         self._size = waiting.size
-        self._matches: defaultdict[int, list[_Match]] = defaultdict(list)  # by the index in ``hashes``
+        self._matches: defaultdict[int, list[_Match]] = defaultdict(list)  # keyed by index in ``hashes``
         for index in matching:
             self._matches[index].append(_Match(copies[self._bucket_numbers[index]], self._size))
 
     def fetch(self, connection: sqlite3.Connection, *, begin: int) -> None:
-        """Search the rows of a log with this begin. Raises IdIndexCorruptionError if one is damaged; CorruptionError."""
+        """Search the stored rows. Raises IdIndexCorruptionError for a corrupt row, or CorruptionError."""
         self._begin = begin
         schedule = self._buckets.schedule
-        indexes: defaultdict[int, list[int]] = defaultdict(list)  # of the hashes in each bucket
+        indexes: defaultdict[int, list[int]] = defaultdict(list)  # bucket -> indexes of its hashes
         for index, bucket in enumerate(self._bucket_numbers):
             indexes[bucket].append(index)
         required = iter(schedule.required_rows(set(indexes), begin=self._begin, size=self._size).items())
-        while turns := dict(islice(required, _FETCH_ROWS)):
-            for row, entries in self._buckets.fetch(connection, turns).items():
+        while flushes := dict(islice(required, _FETCH_ROWS)):
+            for row, entries in self._buckets.fetch(connection, flushes).items():
                 if entries is None:
                     raise IdIndexCorruptionError(row)
                 for index in indexes[row % schedule.buckets]:
                     if self._tags[index] in entries:
-                        self._matches[index].append(_Match(entries, turns[row]))
+                        self._matches[index].append(_Match(entries, flushes[row]))
 
     def matching(self) -> list[int]:
-        """Return the indexes of the hashes that may have entries."""
+        """Return the indexes of the hashes that have possible matches."""
         return list(self._matches)
 
     def offsets(self, index: int, kind: int) -> Iterator[int]:
-        """Yield the kept offsets that have one of the hashes, the newest first. They may repeat."""
+        """Yield the retained offsets that match the hash at ``index``, newest first and possibly with duplicates."""
         for entries, stop in sorted(self._matches.get(index, ()), key=lambda match: -match.stop):
             for at in indexes_of(entries, self._tags[index]):
                 offset = offset_at(entries, at, near=stop)
@@ -87,7 +87,7 @@ class Lookup:
                     yield offset
 
     def key_offsets(self, index: int) -> set[int]:
-        """Return the kept offsets of one of the keys; the newest MAX_KEY_OFFSETS if it has more."""
+        """Return the retained offsets for the key at ``index``, limited to the newest MAX_KEY_OFFSETS."""
         offsets: set[int] = set()
         for offset in self.offsets(index, OF_KEY):
             offsets.add(offset)
@@ -97,20 +97,20 @@ class Lookup:
 
 
 def lookup_of(waiting: WaitingEntries, texts: Sequence[str]) -> Lookup:
-    """Begin a look-up of these ids, or of these names of keys."""
+    """Start a lookup of IDs or source key names."""
     return Lookup(waiting, hashes_of(waiting.buckets.secret, map(str.encode, texts)))
 
 
 def confirmed_ids(connection: sqlite3.Connection, lookup: Lookup, ids: Sequence[str]) -> dict[str, int]:
-    """Return the offsets of those ids of a fetched look-up that records really have. Raises CorruptionError."""
+    """Confirm a fetched lookup's candidates against the records and return their offsets. Raises CorruptionError."""
     candidates = {(offset, ids[index]) for index in lookup.matching() for offset in lookup.offsets(index, OF_ID)}
-    # They ascend, so if retention has allowed an id again, its newer record counts.
+    # Offsets are ascending, so the newer record wins if an ID was reused after expiring.
     return {record_id: offset for offset, record_id in _confirmed(connection, candidates)}
 
 
 def _confirmed(connection: sqlite3.Connection, candidates: set[tuple[int, str]]) -> Iterator[tuple[int, str]]:
-    """Yield, by offset, the pairs of an offset and an id that the log has. Each block is read once."""
-    block_ids: dict[int, bytes] = {}  # of the current block, by offset
+    """Yield the (offset, ID) pairs that exist in the log, in offset order, reading each block once."""
+    block_ids: dict[int, bytes] = {}  # offset -> ID for the current block
     for offset, record_id in sorted(candidates):
         if offset not in block_ids:
             block = block_at(connection, offset)
@@ -121,42 +121,42 @@ def _confirmed(connection: sqlite3.Connection, candidates: set[tuple[int, str]])
 
 
 class IndexCheck(Lookup):
-    """A look-up of all ids and keys of consecutive verified batches, to compare the index with them."""
+    """Checks the index by looking up every ID and source key in a run of verified batches."""
 
     def __init__(self, waiting: WaitingEntries, appends: Sequence[Append]) -> None:
         self._first_offset = appends[0].batch.first_offset
         self._ids = [record_id for append in appends for record_id in append.ids]
-        self._hints: list[bytes] = []
+        self._locators: list[bytes] = []
         start = self._first_offset
         while start < appends[-1].batch.end:
             stop = next_border(start)
             ids = self._ids[start - self._first_offset : stop - self._first_offset]
-            self._hints += hints_of(waiting.buckets.secret, list(map(str.encode, ids)), start)
+            self._locators += locators_of(waiting.buckets.secret, list(map(str.encode, ids)), start)
             start = stop
-        super().__init__(waiting, self._hints)
+        super().__init__(waiting, self._locators)
 
-    def _offset_of(self, hint: bytes) -> int:
-        return offset_at(hint, BUCKET_BYTES, near=self._first_offset)
+    def _offset_of(self, locator: bytes) -> int:
+        return offset_at(locator, BUCKET_BYTES, near=self._first_offset)
 
     def missing(self) -> Iterator[Corruption]:
-        """Yield each kept record that a look-up would not find."""
+        """Report each retained record that a lookup would fail to find."""
         for _bucket, offset in self._missing_entries():
-            yield Corruption(offset, "the id is missing in the index of ids")
+            yield Corruption(offset, "the record is missing from the ID index")
 
     def incomplete_rows(self) -> set[int]:
-        """Return the rows that lack an entry."""
+        """Return the rows that are missing an entry."""
         return {self._buckets.schedule.row_with(bucket, offset) for bucket, offset in self._missing_entries()}
 
     def _missing_entries(self) -> Iterator[tuple[int, int]]:
-        """Yield the bucket and the offset of each."""
-        by_key: dict[bytes, set[int]] = {}  # by the key's hash, because all records may have the same key
-        required_from: dict[bytes, int] = {}  # of a frequent key, the index need not have the older records
-        for index, hint in enumerate(self._hints):
-            offset = self._offset_of(hint)
-            if kind_at(hint, BUCKET_BYTES) == OF_ID:
+        """Yield the bucket and offset of each missing entry."""
+        by_key: dict[bytes, set[int]] = {}  # cached by key hash, because all records may share one key
+        required_from: dict[bytes, int] = {}  # the index may omit older records for a frequently used key
+        for index, locator in enumerate(self._locators):
+            offset = self._offset_of(locator)
+            if kind_at(locator, BUCKET_BYTES) == OF_ID:
                 is_missing = offset not in self.offsets(index, OF_ID)
             else:
-                key = hint[:HASH_BYTES]
+                key = locator[:HASH_BYTES]
                 if key not in by_key:
                     by_key[key] = self.key_offsets(index)
                     required_from[key] = min(by_key[key]) if len(by_key[key]) == MAX_KEY_OFFSETS else 0
@@ -165,15 +165,15 @@ class IndexCheck(Lookup):
                 yield self._bucket_numbers[index], offset
 
     def duplicates(self, connection: sqlite3.Connection, *, unique_from: int) -> Iterator[Corruption]:
-        """Yield each record whose id an earlier one has too, unless that is below offset ``unique_from``."""
-        for index, hint in enumerate(self._hints):
-            if kind_at(hint, BUCKET_BYTES) != OF_ID:
+        """Report each record that repeats the ID of an earlier record at or after offset ``unique_from``."""
+        for index, locator in enumerate(self._locators):
+            if kind_at(locator, BUCKET_BYTES) != OF_ID:
                 continue
-            offset = self._offset_of(hint)
+            offset = self._offset_of(locator)
             earlier = [other for other in self.offsets(index, OF_ID) if unique_from <= other < offset]
             if not earlier:
                 continue
             record_id = self._ids[offset - self._first_offset]
-            with suppress(CorruptionError):  # the check of that record reports its damage
+            with suppress(CorruptionError):  # reported when the corrupt record itself is checked
                 for other, _ in islice(_confirmed(connection, {(other, record_id) for other in earlier}), 1):
-                    yield Corruption(offset, f"the id is in the log twice, at offsets {other} and {offset}")
+                    yield Corruption(offset, f"duplicate ID at offsets {other} and {offset}")

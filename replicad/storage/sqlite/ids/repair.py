@@ -1,7 +1,7 @@
-"""Find damaged rows of ``id_buckets``, and rebuild them from the records. The package's docstring explains the terms.
+"""Find corrupt ``id_buckets`` rows and rebuild them from the records. See the package docstring for terminology.
 
-A row's entries come from all records of its generation, which can be 17 million. So a reading thread hashes the
-committed records in short steps, while the node goes on. The writing thread then adds the newest ones, and writes the
+Rebuilding a row requires hashing every record in its generation, up to 17 million. To keep the node responsive, a
+reader thread hashes the committed records in short steps. The writer thread then adds the newest records and writes the
 rows.
 """
 
@@ -12,54 +12,57 @@ from collections.abc import Iterator
 
 from replicad.storage.sqlite.ids.buckets import TABLE, Buckets
 from replicad.storage.sqlite.ids.entries import BUCKET_BYTES, bytes_below, limit_keys
-from replicad.storage.sqlite.ids.waiting import stored_hints
+from replicad.storage.sqlite.ids.waiting import stored_locators
 from replicad.storage.sqlite.rows import store_rows
 
 _STEP_BUCKETS = 1024
 _STEP_RECORDS = 4096
-_MAX_ROWS = 8192  # in one repair, which keeps them in memory: about 15 MB
+_MAX_ROWS = 8192  # per pass; holding this many rows in memory takes about 15 MB
 
 
 def bucket_ranges(buckets: Buckets) -> Iterator[range]:
-    """Yield all buckets, in ranges that are quick to check."""
+    """Split the bucket numbers into ranges that are small enough to check quickly."""
     count = buckets.schedule.buckets
     for first in range(0, count, _STEP_BUCKETS):
         yield range(first, min(first + _STEP_BUCKETS, count))
 
 
-def damaged_rows(connection: sqlite3.Connection, buckets: Buckets, numbers: range, kept: range) -> list[int]:
-    """Return the damaged and missing rows of these buckets, in a log with the ``kept`` offsets."""
-    turns = list(buckets.schedule.required_rows(numbers, begin=kept.start, size=kept.stop).items())
+def corrupt_rows(connection: sqlite3.Connection, buckets: Buckets, numbers: range, kept: range) -> list[int]:
+    """Return the corrupt or missing rows of the given buckets. ``kept`` is the log's retained offset range."""
+    flushes = list(buckets.schedule.required_rows(numbers, begin=kept.start, size=kept.stop).items())
     rows = []
-    for first in range(0, len(turns), _STEP_BUCKETS):
-        stored = buckets.fetch(connection, dict(turns[first : first + _STEP_BUCKETS]))
+    for first in range(0, len(flushes), _STEP_BUCKETS):
+        stored = buckets.fetch(connection, dict(flushes[first : first + _STEP_BUCKETS]))
         rows += [row for row, entries in stored.items() if entries is None]
     return rows
 
 
 class BucketRepair:
-    """One repair of some damaged rows of one generation. Repeat it with a new object until it finds none.
+    """One repair pass over corrupt rows from a single generation. Repeat with a new instance until none are found.
 
-    Each call gets ``kept``: the offsets that the log has at that time.
+    The ``kept`` argument of each method is the log's retained offset range at the time of the call.
     """
 
     def __init__(self, buckets: Buckets) -> None:
         self._buckets = buckets
         self._schedule = buckets.schedule
         self._unchecked = list(bucket_ranges(buckets))
-        self._generation = 0  # that of the first damaged row
-        self._entries: dict[int, bytearray] = {}  # of the damaged rows, by bucket
+        self._generation = 0  # generation of the first corrupt row
+        self._entries: dict[int, bytearray] = {}  # rebuilt entries, keyed by bucket
         self._hashed_to = 0  # the entries are complete below this offset
 
     @property
     def rows(self) -> list[int]:
-        """The damaged rows that were found so far."""
+        """The corrupt rows found so far."""
         return [self._generation * self._schedule.buckets + bucket for bucket in self._entries]
 
     def step(self, connection: sqlite3.Connection, kept: range, *, commit_size: int) -> bool:
-        """Check some rows, or else hash some committed records. Return whether more is left. Raises CorruptionError."""
+        """Check the next rows or hash the next committed records. Return whether work remains.
+
+        Raises CorruptionError.
+        """
         if self._unchecked and len(self._entries) < _MAX_ROWS:
-            for row in damaged_rows(connection, self._buckets, self._unchecked.pop(), kept):
+            for row in corrupt_rows(connection, self._buckets, self._unchecked.pop(), kept):
                 generation, bucket = divmod(row, self._schedule.buckets)
                 if not self._entries:
                     self._generation = generation
@@ -72,39 +75,39 @@ class BucketRepair:
         return len(offsets) > _STEP_RECORDS
 
     def _unhashed(self, kept: range) -> range:
-        """Return those of these offsets whose entries are still needed."""
+        """Return the part of ``kept`` that still needs to be hashed."""
         if not self._entries:
             return range(0)
         first = self._generation * self._schedule.generation_records
-        # The first turn of a generation writes entries that have waited for up to a round.
+        # A generation's first flush includes entries from up to one round earlier.
         start = max(kept.start, self._hashed_to, first - self._schedule.round_records)
         return range(start, min(kept.stop, first + self._schedule.generation_records))
 
     def _hash(self, connection: sqlite3.Connection, offsets: range) -> None:
         if not offsets:
             return
-        hints = stored_hints(connection, self._buckets.secret, offsets.start, offsets.stop)
-        for bucket, hint in zip(self._buckets.buckets_of(hints), hints, strict=True):
+        locators = stored_locators(connection, self._buckets.secret, offsets.start, offsets.stop)
+        for bucket, locator in zip(self._buckets.buckets_of(locators), locators, strict=True):
             if bucket in self._entries:
-                self._entries[bucket] += hint[BUCKET_BYTES:]
+                self._entries[bucket] += locator[BUCKET_BYTES:]
         self._hashed_to = offsets.stop
 
     def write(self, connection: sqlite3.Connection, kept: range) -> None:
-        """Hash the remaining records and write the rows, in the caller's transaction. Raises CorruptionError."""
+        """Hash the remaining records and write the rows within the caller's transaction. Raises CorruptionError."""
         self._hash(connection, self._unhashed(kept))
-        turns = self._schedule.required_rows(set(self._entries), begin=kept.start, size=kept.stop)
-        rows = {row: self._row_at(row, turns[row]) for row in self.rows if row in turns}
+        flushes = self._schedule.required_rows(set(self._entries), begin=kept.start, size=kept.stop)
+        rows = {row: self._row_at(row, flushes[row]) for row in self.rows if row in flushes}
         store_rows(connection, TABLE, rows)
 
-    def _row_at(self, row: int, last_turn: int) -> bytes:
-        """Return the data that the row's turns would have written."""
+    def _row_at(self, row: int, last_flush: int) -> bytes:
+        """Reproduce the row data that the original flushes would have written."""
         round_records = self._schedule.round_records
         entries = bytes(self._entries[row % self._schedule.buckets])
-        first_turn = self._schedule.first_turn(row)
-        start = bytes_below(entries, first_turn - round_records, near=last_turn)
+        first_flush = self._schedule.first_flush(row)
+        start = bytes_below(entries, first_flush - round_records, near=last_flush)
         parts = []
-        for turn in range(first_turn, last_turn + 1, round_records):
-            stop = bytes_below(entries, turn, near=last_turn)
+        for flush in range(first_flush, last_flush + 1, round_records):
+            stop = bytes_below(entries, flush, near=last_flush)
             parts.append(limit_keys(entries[start:stop]))
             start = stop
-        return self._buckets.encode(row, last_turn, b"".join(parts))
+        return self._buckets.encode(row, last_flush, b"".join(parts))

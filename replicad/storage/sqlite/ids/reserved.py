@@ -1,11 +1,12 @@
-"""The table ``ids``: the reserved ids, those of replicad's own records, in their order and with their offsets.
+"""The ``ids`` table, an ordered index from reserved IDs to the offsets of internal records.
 
-The buckets have these ids too, but cannot tell which is the greatest: the newest position of a consumer, or the newest
-retain record. The ids of dropped records stay in the table until a sweep deletes them. So each query takes ``begin``,
-the oldest kept offset, and ignores the rows below it.
+The hash buckets contain these IDs too, but cannot find the greatest ID in a range, such as a consumer's latest position
+or the latest retention record. Rows for deleted records remain until they are swept, so queries take the start offset,
+``begin``, and ignore rows below it.
 
-A checksum in each row would not show that the newest one is missing. These ids are few, so the table ``ids_copy`` has
-them again, on other pages, and an answer counts only if both tables give it. The scrub compares both with the records.
+Per-row checksums could not detect that the newest row is missing. Because there are few reserved IDs, they are instead
+duplicated on separate pages in ``ids_copy``, and a result is accepted only if both tables agree. The scrub checks both
+against the records.
 """
 
 from __future__ import annotations
@@ -33,15 +34,15 @@ _DELETE_IDS = "DELETE FROM {table} WHERE id IN (SELECT value FROM json_each(?))"
 _DELETE_IDS_AT = 'DELETE FROM {table} WHERE "offset" >= ? AND "offset" < ?'
 
 _TOTALS = 'SELECT count(*), total("offset") FROM {table}'
-# An expression, because SQLite would take for granted that the ids are distinct.
+# Count an expression, because SQLite would assume that the primary key is distinct.
 _HAS_REPEATS = 'SELECT count(*) != count(DISTINCT id || "offset") FROM {table}'
 
 
 def reserved_in(appends: Sequence[Append]) -> dict[str, int]:
-    """Return the reserved ids of these batches, with their offsets."""
+    """Map each reserved ID in these batches to its offset."""
     offsets = {}
     for append in appends:
-        if RESERVED_ID_PREFIX not in "".join(append.ids):  # the usual case, which needs no look at each id
+        if RESERVED_ID_PREFIX not in "".join(append.ids):  # fast path: no need to inspect each ID
             continue
         for offset, record_id in enumerate(append.ids, append.batch.first_offset):
             if record_id.startswith(RESERVED_ID_PREFIX):
@@ -50,7 +51,7 @@ def reserved_in(appends: Sequence[Append]) -> dict[str, int]:
 
 
 def greatest_posted(appends: Sequence[Append]) -> str:
-    """Return the greatest id of these batches, in string order, that is not reserved; "" for none."""
+    """Return the lexicographically greatest unreserved ID in these batches, or "" if there is none."""
     greatest = max(max(append.ids) for append in appends)
     if not greatest.startswith(RESERVED_ID_PREFIX):
         return greatest
@@ -59,79 +60,79 @@ def greatest_posted(appends: Sequence[Append]) -> str:
 
 
 def last(connection: sqlite3.Connection, start: str, stop: str, *, begin: int, size: int) -> tuple[str, int] | None:
-    """Return the greatest id from ``start`` up to ``stop`` among the first ``size`` records, and its offset.
+    """Return the greatest ID in ``[start, stop)`` among the first ``size`` records, and its offset.
 
     The connection must be in a transaction. Raises CorruptionError.
     """
     row, copy = (_last_in(connection, table, start, stop, range(begin, size)) for table in TABLES)
     if row != copy:
-        raise DerivedDataCorruptionError(f"the index of reserved ids is damaged: it has {row}, but its copy has {copy}")
+        raise DerivedDataCorruptionError(f"the reserved ID index is corrupt: its two copies return {row} and {copy}")
     return row
 
 
 def _last_in(
     connection: sqlite3.Connection, table: str, start: str, stop: str, offsets: range
 ) -> tuple[str, int] | None:
-    """Like :func:`last`, from one table alone."""
+    """Like :func:`last`, but query a single table."""
     row = connection.execute(_LAST_ID.format(table=table), (start, stop, offsets.start, offsets.stop)).fetchone()
     if row is None:
         return None
-    record_id, offset = check_types(row, (bytes, int), table)  # as a blob, because a damaged text may not be UTF-8
+    record_id, offset = check_types(row, (bytes, int), table)  # a blob, because corrupt text may not be valid UTF-8
     return record_id.decode("ascii", "replace"), offset
 
 
 def complete_from(connection: sqlite3.Connection) -> int:
-    """Return the offset from which on all ids are unique, and are in the index with their own offsets.
+    """Return the offset from which all IDs are unique and indexed at their own offsets.
 
-    A retain record allows nodes to drop the records below its begin, and a master that has dropped them accepts their
-    ids again. This node may still keep those records. Then an id can be in its log twice, and the index has the newer.
+    Once the master has deleted expired records, it allows their IDs to be reused. If this node has not yet deleted
+    those records, an ID can appear twice in its log, in which case the index points to the newer record.
     """
     begin = stored_start_offset(connection)
-    # The repair of a damaged table needs this too. If the two differ, the higher offset is the safe one.
+    # This must also work while a corrupt table is being repaired. If the tables disagree, the higher offset is safe.
     for table in TABLES:
         with suppress(CorruptionError):
-            begin = max(begin, _newest_begin(connection, table))
+            begin = max(begin, _latest_start_offset(connection, table))
     return begin
 
 
-def _newest_begin(connection: sqlite3.Connection, table: str) -> int:
-    """Return the begin that the newest retain record allows; 0 if there is none."""
-    newest_retain = _last_in(connection, table, RETENTION_PREFIX, retention_record_id(MAX_INT64), range(MAX_INT64))
-    if newest_retain is None:
+def _latest_start_offset(connection: sqlite3.Connection, table: str) -> int:
+    """Return the start offset set by the latest retention record, or 0 if there is none."""
+    newest = _last_in(connection, table, RETENTION_PREFIX, retention_record_id(MAX_INT64), range(MAX_INT64))
+    if newest is None:
         return 0
-    record_id, offset = newest_retain
-    digits = record_id.removeprefix(RETENTION_PREFIX)  # the id of a retain record ends with its begin
+    record_id, offset = newest
+    digits = record_id.removeprefix(RETENTION_PREFIX)  # the ID ends with the start offset
     if digits.isdigit() and int(digits) < offset:
         return int(digits)
-    return 0  # the row is damaged
+    return 0  # corrupt row
 
 
 def store(connection: sqlite3.Connection, offsets: dict[str, int]) -> None:
-    """Insert or replace these ids."""
+    """Insert or replace IDs in both tables."""
     for table in TABLES:
         connection.execute(_STORE_IDS.format(table=table), (json.dumps(offsets),))
 
 
 def delete(connection: sqlite3.Connection, ids: Sequence[str]) -> None:
-    """Delete these ids."""
+    """Delete IDs from both tables."""
     for table in TABLES:
         connection.execute(_DELETE_IDS.format(table=table), (json.dumps(ids),))
 
 
 def check_separate(connection: sqlite3.Connection) -> None:
-    """Raise CorruptionError if a damaged pointer leads from one table to a page of the other, whose rows then repeat.
+    """Raise CorruptionError if a corrupt page pointer cross-links the two tables, which shows up as duplicate rows.
 
-    A repair would write through that pointer, and damage both tables alike. This reads the whole tables.
+    A repair would write through that pointer and corrupt both tables identically. This scans both tables in full.
     """
     totals, totals_of_copy = (connection.execute(_TOTALS.format(table=table)).fetchone() for table in TABLES)
-    if totals == totals_of_copy:  # the usual case, which needs no sorting
+    if totals == totals_of_copy:  # fast path that avoids sorting
         return
     for table in TABLES:
         if connection.execute(_HAS_REPEATS.format(table=table)).fetchone()[0]:
-            raise CorruptionError(f"the table {table} has rows twice: the file is damaged")
+            raise CorruptionError(f"table {table} contains duplicate rows: the file is corrupt")
 
 
 def delete_offsets(connection: sqlite3.Connection, start: int, stop: int) -> None:
-    """Delete all ids that are indexed from offset ``start`` up to ``stop``. This reads the whole tables."""
+    """Delete all IDs indexed at offsets in ``[start, stop)``. This scans both tables in full."""
     for table in TABLES:
         connection.execute(_DELETE_IDS_AT.format(table=table), (start, stop))

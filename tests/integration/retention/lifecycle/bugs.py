@@ -22,7 +22,7 @@ BUGS: dict[str, dict[str, Any]] = {
     "D": {"replicad.errors.OutdatedPolicyError.exit_code": ExitCode.VERIFY_FAILED},
     # A restore needs a former config.
     "E": {
-        "replicad.archive.keys.BatchKeys.verify_or_sign_again": lambda keys, batch, **_: keys._configured.check(
+        "replicad.archive.keys.BatchKeys.verify_or_re_sign": lambda keys, batch, **_: keys._configured.check(
             batch, b""
         )
     },

@@ -43,7 +43,7 @@ from tests.support.waiting import PATIENCE_S, eventually_true
 SETTINGS = {"retention": {"keep": "1d", "wait_for": ["archive"]}, "failover": "manual", "limits": {"disk_reserve": 0}}
 NO_WAITS = {
     "archive.service.ArchiveService": partial(ArchiveService, retry_s=0.001),
-    "client.proofs.ASK_AGAIN_S": 0.0,
+    "client.proofs.RETRY_DELAY_S": 0.0,
 }
 TUNING = Tuning(
     consumer_pace_s=0.0, cosign_every_s=0.005, checkpoint_fresh_s=0.0, retention_propose_s=0.0, retention_settle_s=0.0
@@ -144,7 +144,7 @@ class Cluster:
             self.client.checkpoint()  # all voters have the commit size on disk then
             for name in self._running:
                 retainer = self._machine.retainers[name]
-                retainer._proposer._ask_at = 0.0
+                retainer._proposer._poll_at = 0.0
                 self._machine.submit(retainer.step()).result(PATIENCE_S)
 
 

@@ -135,5 +135,5 @@ async def test_the_probes_fail_while_the_event_loop_hangs() -> None:
     )
     served = port.MetricsPort(config, node, [], gate=cast(Any, None), health=HealthService(node))
     for path in ("/livez", "/readyz"):  # get() blocks the loop
-        assert get(config.listen, path) == (503, "the event loop did not answer within 0.01 s\n")
+        assert get(config.listen, path) == (503, "the event loop did not respond within 0.01 s\n")
     served.http.close()

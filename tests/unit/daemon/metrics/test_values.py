@@ -42,7 +42,7 @@ def test_each_message_of_a_frame_counts_once_by_its_code() -> None:
     counts = PostCounts()
     mixed = FrameResult(runs=[Run(0, 5, 10, False), Run(5, 2, 3, True)], errors=[(7, IdConflict())])
     for result in (mixed, FrameResult(error=Unavailable()), FrameResult(error=OutcomeUnknown())):
-        counts.answered(result, messages=8, write_concern="all", duration_s=0.5)
+        counts.completed(result, messages=8, write_concern="all", duration_s=0.5)
     assert +counts.by_code == {200: 5, 409: 3, 503: 8, 500: 8}
     assert (sum(counts.durations["all"].counts), counts.durations["all"].sum_s) == (16, 8.0)
 

@@ -46,7 +46,7 @@ class Host:
     def __init__(self, config: Config) -> None:
         self.live, self.refused = LiveConfig(config), Counter[str]()
         keys = KeysInUse(load_signer(config.key_file, config.node), None)
-        self.recorder = AuditRecorder(self.live, own_keys=lambda: keys, refused_logins=lambda: self.refused, log=LOG)
+        self.recorder = AuditRecorder(self.live, own_keys=lambda: keys, rejected_logins=lambda: self.refused, log=LOG)
         self.queue = self.recorder.queue
         self.reload()
 

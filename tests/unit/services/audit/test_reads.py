@@ -77,14 +77,14 @@ class Host:
     def read(self, *offsets: int, by: Principal = ANNA, only_system: bool = False, **match: Any) -> None:
         trace = self.trace(by=by)
         with trace:
-            trace.asked(Filter(**match))
+            trace.set_filter(Filter(**match))
             trace.returned(len(offsets), [range(offset, offset + 1) for offset in offsets], only_system=only_system)
 
     def search(self, offsets: range, *, inspected: range = range(0), **match: Any) -> None:
         """Make a call without a match."""
         trace = self.trace()
         with trace:
-            trace.asked(Filter(**match))
+            trace.set_filter(Filter(**match))
             trace.searches(offsets)
             trace.inspects(inspected)
 
@@ -222,7 +222,7 @@ def test_a_flood_hides_no_client_of_a_gateway_without_a_mark(host: Host, clients
     for number, address in enumerate(addresses[:1] * 60 + addresses):
         trace = host.trace((rpcs.CLIENT_METADATA, address))
         with trace:
-            trace.asked(Filter(query=f"{number:0900}"))
+            trace.set_filter(Filter(query=f"{number:0900}"))
     *_, other = host.next_entries()
     assert other["for"] == addresses[:MAX_EXAMPLES]
     assert other.get("more_addresses", False) == (clients > MAX_EXAMPLES)

@@ -13,7 +13,7 @@ def test_the_wait_after_a_jump_outlasts_a_restart_until_it_has_ended(tmp_path: P
     def is_trusted_at_start(*, stopped_s: float, settle_s: float = 600.0) -> bool:
         tuning = Tuning(retention_settle_s=settle_s)
         watch = ClockWatch(tmp_path, tuning, written_ms=int((time.time() - stopped_s) * 1000), is_only_voter=False)
-        watch.look()
+        watch.check()
         return watch.is_trusted
 
     assert is_trusted_at_start(stopped_s=5)

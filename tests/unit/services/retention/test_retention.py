@@ -105,7 +105,7 @@ def check_is_as_whole(store: Store, log: LogBuilder, begin: int) -> None:
         assert is_consistent(proof, old_size=at, old_root=before.root, size=size, root=root)
     assert store.find_ids(["replicad:epoch:1", f"m-{begin - 1:06}", f"m-{begin:06}"]) == {f"m-{begin:06}": begin}
     for read in (lambda: store.read(begin - 1, max_bytes=1), lambda: store.root_at(begin - 1)):
-        with pytest.raises(OffsetExpired, match=f"the log begins at offset {begin}"):
+        with pytest.raises(OffsetExpired, match=f"the log starts at offset {begin}"):
             read()
 
 
@@ -138,7 +138,7 @@ def test_a_node_with_an_old_log_takes_a_base_and_verifies_when_it_has_the_retain
         assert store.load().commit_size == first.batch.end
         with pytest.raises(InvariantError):
             store.install(base, first)
-    assert "has no retain record" in str(verified(data).fault)
+    assert "without a matching retention record" in str(verified(data).fault)
     with pytest.raises(Unavailable, match="has not caught up"):
         back_up(data, tmp_path / "early.backup", cluster=CLUSTER, keyring=keyring())
     for work in (lambda store: catch_up(store, log), sweep):
@@ -242,10 +242,10 @@ def test_a_log_that_was_cut_off_does_not_verify(tmp_path: Path) -> None:
     with closing(open_store(data := tmp_path / "data")) as store:
         allowed = retain(store, log, 6).retain
         store.drop(retention.base_for(store, allowed._replace(epoch_record=replace(LISTS, history="b" * 16).encode())))
-    assert "has no retain record" in str(verified(data).fault)
+    assert "without a matching retention record" in str(verified(data).fault)
     with closing(open_store(data)) as store:
         store.drop(retention.base_for(store, allowed._replace(begin=9)))
-    assert "has no retain record" in str(verified(data).fault)
+    assert "without a matching retention record" in str(verified(data).fault)
 
 
 def test_a_retain_record_that_no_checkpoint_covers_proves_no_begin(tmp_path: Path) -> None:
@@ -315,9 +315,9 @@ def test_damaged_metadata_deletes_nothing(tmp_path: Path) -> None:
     at = content.index(b" eyJiZWdpbiI6")  # {"begin": in base64
     for place in range(at - 8, at + 400, 23):
         (data / "log.db").write_bytes(content[:place] + bytes([content[place] ^ 2]) + content[place + 1 :])
-        with pytest.raises(CorruptionError, match="the base"):
+        with pytest.raises(CorruptionError, match="the log base"):
             open_store(data)
-        assert "the base" in str(verified(data).fault)
+        assert "the log base" in str(verified(data).fault)
 
 
 YEARS_MS = 10**11

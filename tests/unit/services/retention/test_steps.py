@@ -71,12 +71,12 @@ async def test_the_master_proposes_what_a_majority_and_the_consumers_allow() -> 
         appended.append(messages)
 
     proposer = Proposer(store, Positions(store), Tuning(), read=read, vote_of=vote_of, append=append)
-    assert [now_s for now_s in range(10) if proposer.take_turn("same", now_s=now_s)] == [0, 1, 3, 7]
-    assert proposer.take_turn("changed", now_s=10)
+    assert [now_s for now_s in range(10) if proposer.start_poll_if_due("same", now_s=now_s)] == [0, 1, 3, 7]
+    assert proposer.start_poll_if_due("changed", now_s=10)
 
     missing = expiry.consent_of(Positions(store), ["siem"], origin=None, size=31)
     await proposer.propose(voters, missing, commit_size=31, overdue_size=21)
-    assert proposer.wait == Wait(WaitKind.MISSING_CONSUMER, "the consumer siem, which does not exist", "siem")
+    assert proposer.wait == Wait(WaitKind.MISSING_CONSUMER, "consumer siem, which does not exist", "siem")
     assert not appended
 
     await proposer.propose(voters, Consent(MAX_INT64), commit_size=31, overdue_size=21)
@@ -84,9 +84,9 @@ async def test_the_master_proposes_what_a_majority_and_the_consumers_allow() -> 
     expected = expiry.next_retain(store, 11, size=31)
     assert expected
     assert appended == [expected.message()]
-    assert not proposer.take_turn("changed again", now_s=time.monotonic())
+    assert not proposer.start_poll_if_due("changed again", now_s=time.monotonic())
     proposer.end_pause()
-    assert proposer.take_turn("changed again", now_s=time.monotonic())
+    assert proposer.start_poll_if_due("changed again", now_s=time.monotonic())
 
 
 async def test_a_node_drops_only_what_its_current_settings_and_consumers_allow(tmp_path: Path) -> None:

@@ -207,13 +207,13 @@ def notes_of(log: SearchedLog, query: str, by: tuple[str, ...] = ()) -> tuple[st
 def test_notes_say_why_a_condition_cannot_hold(log: SearchedLog) -> None:
     add(log, {"at": "2023-07-10T12:00:00Z", "net": "0.0.0.0/0", "ip": "10.1.2.3:22", "rare": {"a": 1, "b": 2}})
     for query, part in {
-        "NOT at:<2024": "'at' is compared as a number",
-        "code:>2023-07-10": "as a time",
-        "code:10.0.0.0/8": "as an address",
+        "NOT at:<2024": "'at' contains no number",
+        "code:>2023-07-10": "no time",
+        "code:10.0.0.0/8": "no address",
         'NOT user.name:"u*"': "write user.name:u* for the pattern",
-        "rare:x": "it is an object; name a field inside it, such as 'rare.a', 'rare.b'",
-        "author:x": "similar: '@author'",
-        "u:>1": "'u' has no value in the newest 641 records; check its name",
+        "rare:x": "it is an object; specify a nested field, such as 'rare.a', 'rare.b'",
+        "author:x": "similar fields: '@author'",
+        "u:>1": "'u' has no value in the newest 641 records; check the spelling",
     }.items():
         [note] = notes_of(log, query)
         assert part in note
@@ -229,7 +229,7 @@ def test_no_note_doubts_what_the_answer_shows(log: SearchedLog) -> None:
         assert not notes_of(log, "*", by=("code", "old"))
         field_note, kind_note = notes_of(log, "NOT old:1 NOT size:>1")
     assert "in the newest 5 records" in field_note
-    assert "as a number" in kind_note
+    assert "no number" in kind_note
 
 
 def test_a_filter_that_looks_like_a_query_gets_a_note(log: SearchedLog) -> None:

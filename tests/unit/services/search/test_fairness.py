@@ -15,9 +15,9 @@ from unittest.mock import Mock, patch
 import pytest
 
 from replicad.config.tuning import Tuning
-from replicad.log.escapes import readings_of
 from replicad.net.quota import Quota, Share
 from replicad.query import text
+from replicad.query.escapes import readings_of
 from replicad.query.event import MAX_CONTAINERS
 from replicad.query.filters import condition_of
 from replicad.services.search import indexer, tables, threads

@@ -11,7 +11,7 @@ from unittest.mock import Mock
 import pytest
 
 from replicad.config.tuning import Tuning
-from replicad.core.health import is_chore
+from replicad.core.health import is_warning
 from replicad.services.search.indexer import BUSY_SHARE, HURRIED_SHARE, Indexer, _PacedThread
 from replicad.services.search.lag import IndexLag
 from tests.support.waiting import eventually_true
@@ -120,8 +120,8 @@ async def test_an_indexer_that_waits_for_space_reports_it_until_it_goes_on(tmp_p
     await asyncio.to_thread(eventually_true, lambda: indexer.problem() is not None, what="it reports the problem")
     problem = indexer.problem()
     assert problem is not None
-    assert "lacks 999000 records, and has stopped because the disk is nearly full" in problem.text
-    assert is_chore(problem.reason)
+    assert "is 999000 records behind and has stopped because the disk is nearly full" in problem.text
+    assert is_warning(problem.reason)
     index.extend.assert_not_called()
 
     live.config.limits.disk_reserve = 0

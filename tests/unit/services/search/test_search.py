@@ -20,9 +20,9 @@ import pytest
 
 from replicad.errors import BadRequest, CorruptionError, OffsetExpired, Unavailable
 from replicad.log.base import RetentionRecord
-from replicad.log.words import words_in
 from replicad.net.quota import Quota
 from replicad.query.filters import condition_of
+from replicad.query.words import check_texts, words_in
 from replicad.services.retention.expiry import base_for
 from replicad.services.search.answers import question_of
 from replicad.services.search.blocks import IndexLimits
@@ -78,8 +78,8 @@ async def one_call(log: SearchedLog, page: pb.ListResponse, match: Filter) -> ra
 
 @pytest.mark.parametrize("text", ["", "*", '"()"', "a " * 33, "a" * 1025, ["a"] * 17])
 def test_a_text_without_words_or_with_too_many_is_refused(text: str | list[str]) -> None:
-    with pytest.raises(BadRequest, match=r"text.*; give "):
-        Filter.of(text=text)
+    with pytest.raises(BadRequest, match=r"text.*; (specify|use|include) "):
+        check_texts(Filter.of(text=text).texts)
 
 
 def test_searches_agree_with_grep_except_for_separators(tmp_path: Path) -> None:
@@ -141,7 +141,7 @@ def test_a_flipped_bit_or_a_cut_file_is_found_and_built_again(log: SearchedLog, 
     content = bytearray((file := rng.choice(files_of(log))).read_bytes())
     content[rng.randrange(len(content))] ^= 1 << rng.randrange(8)
     file.write_bytes(content if seed % 3 else content[: len(content) // 2])
-    assert (log.restart(), log.search(RARE)) == (["its SHA-256 is wrong"], RARE_OFFSETS)
+    assert (log.restart(), log.search(RARE)) == (["SHA-256 mismatch"], RARE_OFFSETS)
     log.build()
     assert (log.index.records, log.search(RARE)) == (960, RARE_OFFSETS)
 

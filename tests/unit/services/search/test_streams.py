@@ -57,7 +57,7 @@ def ask(query: str | None = None, **filters: Any) -> Question:
 def test_the_canonical_query_has_the_streams_and_can_be_asked_again() -> None:
     assert ask("paid", stream="tenant.a").canonical == "@stream:tenant.a AND paid AND @system:false"
     assert ask().canonical == "(@stream:billing OR @stream:tenant.*) AND @system:false"
-    assert ask(ask().canonical).notes == []
+    assert ask(ask().canonical).hints == []
 
 
 @pytest.mark.parametrize(
@@ -72,9 +72,9 @@ def test_another_stream_or_its_id_is_refused(filters: dict[str, Any]) -> None:
 def test_a_question_that_may_reach_beyond_the_streams_gets_a_note() -> None:
     beyond = ["@stream:h*", "@id:inv*", "NOT @stream:*", "@system:true", "NOT @system:false", "@author:node:*"]
     within = ["@stream:tenant.a*", "@id:billing:*", "@id:billing:1", "NOT @id:hr:1", "NOT @system:true", "paid"]
-    assert [query for query in beyond + within if ask(query).notes] == beyond
-    assert "only the stream billing" in ask("@stream:tenant.a", stream="billing").notes[0]
-    assert not any(question_of(request(query)).notes for query in beyond)
+    assert [query for query in beyond + within if ask(query).hints] == beyond
+    assert "limited to stream billing" in ask("@stream:tenant.a", stream="billing").hints[0].text
+    assert not any(question_of(request(query)).hints for query in beyond)
 
 
 def test_the_stream_replicad_implies_system_records(log: SearchedLog) -> None:

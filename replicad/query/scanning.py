@@ -1,4 +1,4 @@
-"""Search a large payload in steps. Neither ``re`` nor ``bytes.find`` lets other threads run before it returns."""
+"""Search large payloads in steps, because ``re`` and ``bytes.find`` hold the GIL until they return."""
 
 from __future__ import annotations
 
@@ -7,20 +7,20 @@ from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 
 STEP_BYTES = 64 << 10
-MAX_MATCH_BYTES = 24 << 10  # no pattern may look further ahead from the start of its match
+MAX_MATCH_BYTES = 24 << 10  # how far a pattern may look ahead from the start of its match
 
-#: What :func:`end_step` calls. A node sets it for the work of a search in a thread.
+#: The callback invoked by :func:`end_step`. A node sets it when it runs a search in a thread.
 AFTER_STEP = ContextVar[Callable[[], None] | None]("after_step", default=None)
 
 
 def end_step() -> None:
-    """Mark a point at which long work may rest, or end with an exception because nobody waits for it any more."""
+    """Mark a point at which long-running work may pause, or raise an exception if it has been canceled."""
     if after_step := AFTER_STEP.get():
         after_step()
 
 
 def position_of(part: bytes, content: bytes, start: int = 0) -> int:
-    """Return ``content.find(part, start)``."""
+    """Equivalent to ``content.find(part, start)``."""
     while True:
         position = content.find(part, start, start + STEP_BYTES + len(part))
         start += STEP_BYTES
@@ -30,13 +30,13 @@ def position_of(part: bytes, content: bytes, start: int = 0) -> int:
 
 
 def matches_in(pattern: re.Pattern[bytes], content: bytes) -> Iterator[re.Match[bytes]]:
-    """Yield the same as ``pattern.finditer(content)``."""
+    """Equivalent to ``pattern.finditer(content)``."""
     start = 0
     while len(content) - start > STEP_BYTES:
         border = start + STEP_BYTES
         next_start = border
         for match in pattern.finditer(content, start, border + MAX_MATCH_BYTES):
-            if match.start() >= border:  # it may be cut off; the next step sees all of it
+            if match.start() >= border:  # possibly truncated; the next step finds the full match
                 break
             next_start = max(border, match.end())
             yield match
@@ -46,10 +46,10 @@ def matches_in(pattern: re.Pattern[bytes], content: bytes) -> Iterator[re.Match[
 
 
 def replace_matches(pattern: re.Pattern[bytes], replace: Callable[[re.Match[bytes]], bytes], content: bytes) -> bytes:
-    """Return ``pattern.sub(replace, content)``."""
+    """Equivalent to ``pattern.sub(replace, content)``."""
     if len(content) <= STEP_BYTES:
         return pattern.sub(replace, content)
-    result = bytearray()  # a list of millions of short parts would take many times their size
+    result = bytearray()  # a list of millions of fragments would use far more memory
     copied = 0
     for match in matches_in(pattern, content):
         result += content[copied : match.start()]

@@ -10,10 +10,10 @@ from unittest.mock import patch
 
 import pytest
 
-from replicad.log.escapes import ESCAPE_LEVELS, readings_of
-from replicad.log.scanning import STEP_BYTES, matches_in, position_of
-from replicad.log.words import fold, is_plain, words_of
+from replicad.query.escapes import ESCAPE_LEVELS, readings_of
+from replicad.query.scanning import STEP_BYTES, matches_in, position_of
 from replicad.query.text import Payload, pattern_test
+from replicad.query.words import fold, is_plain, words_of
 
 
 def test_ordinary_events_are_plain() -> None:

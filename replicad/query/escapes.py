@@ -1,14 +1,14 @@
-r"""The *readings* of a payload: its bytes as they are, and after decoding the escapes of loggers.
+r"""Decode the escape sequences that loggers use, producing alternative *readings* of a payload.
 
-Nothing says which escapes a payload uses: ``\n`` is a line break in JSON, but not in ``C:\new``. So no reading replaces
-another, and a search looks at all of them:
+A payload does not declare how it is escaped: ``\n`` is a newline in JSON, but not in ``C:\new``. A search therefore
+examines all of these readings:
 
-1. The payload itself.
-2. The same with the escapes of JSON decoded, and no others. It has the value of each field, which the index relies on.
-   The payload need not be JSON: it may be a part of a large entry.
-3. Up to ESCAPE_LEVELS more. Each decodes one level of all escapes in the one before.
+1. The raw payload.
+2. The payload with only JSON escapes decoded. The index relies on this reading containing every field value. The
+   payload need not be valid JSON, since it may be a fragment of a large entry.
+3. Up to ESCAPE_LEVELS further readings, each of which decodes one more level of all escape types.
 
-No reading is longer than the payload. If readings change, raise FORMAT in services/search/index.py.
+A reading is never longer than the payload. If you change the decoding, increment FORMAT in services/search/index.py.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ from binascii import unhexlify
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
-from replicad.log.scanning import matches_in, position_of, replace_matches
+from replicad.query.scanning import matches_in, position_of, replace_matches
 
-ESCAPE_LEVELS = 3  # the message of a journal entry may be JSON, with a URL that has another URL as a parameter
+ESCAPE_LEVELS = 3  # a journal message may be JSON that contains a URL with another URL as a parameter
 
 _SHORT_ESCAPES = {b"\\%c" % name: b"%c" % byte for name, byte in zip(b'"\\/bfnrt', b'"\\/\b\f\n\r\t', strict=True)}
-# These follow a backslash. A run of Unicode escapes does not end between the halves of a UTF-16 pair.
+# These patterns follow a backslash. A run of Unicode escapes never splits a UTF-16 surrogate pair.
 _UNICODE_RUN = rb"u[0-9A-Fa-f]{4}(?:\\u[0-9A-Fa-f]{4}){0,255}(?:\\u[Dd][C-Fc-f][0-9A-Fa-f]{2})?"
 _NUMBERED = rb"x(?P<hex>[0-9A-Fa-f]{2})|(?P<octal>[0-3][0-7]{2})|U(?P<code>000[0-9A-Fa-f]{5})"
 _JSON_ESCAPE = re.compile(rb'\\(?:["\\/bfnrt]|%b)' % _UNICODE_RUN)
@@ -33,18 +33,18 @@ _ANY_ESCAPE = rb'(?:["\\/bfnrt]|%b|%b)' % (_UNICODE_RUN, _NUMBERED)
 _ESCAPE_IN_STRING = re.compile(rb"\\" + _ANY_ESCAPE)
 _ESCAPE_IN_TEXT = re.compile(rb"\\(?!(?<=[A-Z]{2}\\)[bfnrt][a-z])" + _ANY_ESCAPE)  # not in DOMAIN\name
 
-#: The ends of the keys whose values auditd writes in hexadecimal, if they have a space, a quote or an unusual byte.
+#: Suffixes of the keys whose values auditd hex-encodes if they contain a space, a quote or an unusual byte.
 _AUDIT_KEYS = (
     *(b"acct", b"cmd", b"comm", b"cwd", b"data", b"dir", b"exe", b"file", b"key", b"name", b"path", b"proctitle"),
-    *(rb"a\d", rb"a\d\d", rb"a\d\d\d", rb"\d\]"),  # the arguments of a program; a long one has parts, such as a1[0]
+    *(rb"a\d", rb"a\d\d", rb"a\d\d\d", rb"\d\]"),  # program arguments; long ones are split, as in a1[0]
 )
 _AFTER_AUDIT_KEY = b"|".join(b"(?<=%b=)" % key for key in _AUDIT_KEYS)
-#: Numbers after a key in capitals. journalctl leaves out longer values, unless it has the option --all.
+#: A byte array after an uppercase key. journalctl omits longer values unless it is run with --all.
 _JOURNAL_BYTES = re.compile(rb'\[(?:(?<=[A-Z_]{4}":\[)|(?<=[A-Z_]{4}": \[))[0-9]{1,3}(?:, ?[0-9]{1,3}){0,4096}')
 
 
 def readings_of(payload: bytes) -> Iterator[bytes]:
-    """Yield the payload, and then its other readings."""
+    """Yield the raw payload followed by its decoded readings."""
     yield payload
     reading = payload
     if b"\\" in payload:
@@ -62,16 +62,17 @@ def readings_of(payload: bytes) -> Iterator[bytes]:
 
 
 def may_have_escapes(payload: bytes) -> bool:
-    """Return False only if the payload is its only reading, and the same holds for each part of it."""
+    """Return False only if neither the payload nor any substring of it contains an escape."""
     if b"\\" in payload:
         return True
     return any(escape.first_byte in payload and any(matches_in(escape.pattern, payload)) for escape in _ESCAPES)
 
 
 def _decode_level(reading: bytes, *, outer: bytes) -> bytes:
-    """Decode each kind of escape once. ``outer`` is the reading before this one."""
+    """Decode one level of every escape type. ``outer`` is the previous reading."""
     if b"\\" in reading:
-        # An account of Windows such as SHOP\tina has no tab. But INFO\tready has one in a string within a string.
+        # The \t in a Windows account name such as SHOP\tina is not a tab, but in a nested string such as INFO\tready it
+        # is.
         has_inner_string = position_of(b'\\"', outer) >= 0
         pattern = _ESCAPE_IN_STRING if has_inner_string else _ESCAPE_IN_TEXT
         reading = replace_matches(pattern, _backslash_escape, reading)
@@ -107,10 +108,10 @@ def _xml_character(match: re.Match[bytes]) -> bytes:
 def _audit_value(match: re.Match[bytes]) -> bytes:
     value = unhexlify(match["hex"])
     is_cut = match.string[match.end() : match.end() + 1].isalnum()
-    is_number = match["hex"].isdigit() and min(value) > ord('"')  # auditd would have had no reason to encode this
-    if is_number or (is_cut and len(value) < 8):  # the latter begins an address in memory, such as a0=561020e4b0
+    is_number = match["hex"].isdigit() and min(value) > ord('"')  # auditd would not have encoded this value
+    if is_number or (is_cut and len(value) < 8):  # the latter is a memory address, such as a0=561020e4b0
         return match[0]
-    return b"=" + value.replace(b"\0", b" ")  # zero bytes separate the arguments of a command
+    return b"=" + value.replace(b"\0", b" ")  # command arguments are NUL-separated
 
 
 def _journal_bytes(match: re.Match[bytes]) -> bytes:
@@ -122,10 +123,10 @@ def _nothing(_: re.Match[bytes]) -> bytes:
 
 
 class _Escape(NamedTuple):
-    """A kind of escape without a backslash."""
+    """An escape type that does not use a backslash."""
 
-    first_byte: int  # looking for it is much faster than the pattern
-    pattern: re.Pattern[bytes]  # what it matches in a payload, it must also match between any other payloads
+    first_byte: int  # a prefilter that is much faster than the pattern
+    pattern: re.Pattern[bytes]  # a match must still be found when payloads are concatenated
     decode: Callable[[re.Match[bytes]], bytes]
 
 
@@ -138,10 +139,10 @@ _ESCAPES = (
     _escape(rb"#(?P<octal>0[0-3][0-7])", _octal_byte),  # rsyslog's control characters
     _escape(rb"&(?:amp|lt|gt|quot|apos|nbsp|#[0-9]{1,7}|#[Xx][0-9A-Fa-f]{1,6});", _xml_character),
     _escape(rb"=(?=[0-9A-F]{6})(?:%b)(?P<hex>(?:[0-9A-F]{2}){3,9000})" % _AFTER_AUDIT_KEY, _audit_value),
-    _escape(b"\x1b" + rb"(?:\[[0-9;:?]{0,64}[A-Za-z]|\(B)", _nothing),  # colors and other commands to a terminal
-    # journalctl writes a value with control characters, such as colors, as an array of its bytes.
+    _escape(b"\x1b" + rb"(?:\[[0-9;:?]{0,64}[A-Za-z]|\(B)", _nothing),  # colors and other terminal sequences
+    # journalctl encodes values that contain control characters, such as color codes, as byte arrays.
     _Escape(ord("["), _JOURNAL_BYTES, _journal_bytes),
-    # Invisible characters in UTF-8: the soft hyphen; those without width, and marks of direction; the byte order mark.
+    # Invisible characters in UTF-8: the soft hyphen, zero-width and directional characters, and the byte order mark.
     _escape(b"\xc2\xad", _nothing),
     _escape(b"\xe2(?:\x80[\x8b-\x8f\xaa-\xae]|\x81[\xa0-\xa9])", _nothing),
     _escape(b"\xef\xbb\xbf", _nothing),

@@ -1,40 +1,46 @@
-"""The words of a payload, for conditions on its text and for the search index.
+"""Tokenize payloads for full-text conditions and the search index.
 
-Each reading of a payload (:mod:`replicad.log.escapes`) goes through two steps, and so does the text of a search:
+Search strings and each reading of a payload (:mod:`replicad.query.escapes`) go through two steps:
 
-1. *Folding* gives one spelling to what differs only in case, in width, or in how Unicode composes it.
-2. The *word line* has the words with one space around each, so that a search for words is one for a substring.
+1. Folding removes differences in case, character width and Unicode composition.
+2. The words are joined into a space-delimited *word line*, which turns a phrase search into a substring search.
 
-A word is a run of letters and digits, with their combining marks. Everything else separates words, also bytes that are
-not UTF-8. In a script without spaces, each character is a word. If this changes, raise FORMAT in
-services/search/index.py.
+A word is a run of letters and digits, including their combining marks. Everything else is a separator, including
+invalid UTF-8. In scripts written without spaces, each character is a word. If you change these rules, increment FORMAT
+in services/search/index.py.
 
-A writer chooses the payload, so no Python code runs for each character or word. The tables and patterns that allow this
-take milliseconds to build. They are built at their first use, because most commands need none.
+Payloads are untrusted, so this module avoids running Python code per character or per word. The tables and patterns
+that make this possible take milliseconds to build, and are built lazily because most commands do not need them.
 """
 
 from __future__ import annotations
 
 import re
 import unicodedata
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from functools import cache
 from itertools import chain, groupby
 
-from replicad.log.escapes import may_have_escapes, readings_of
-from replicad.log.scanning import STEP_BYTES, end_step
+from replicad.errors import BadRequest
+from replicad.query.escapes import may_have_escapes, readings_of
+from replicad.query.scanning import STEP_BYTES, end_step
 
-# A table for bytes.translate: ASCII letters become lower case, and ASCII separators spaces. Other bytes stay.
+# Limits on text filters. Each word costs an index lookup and adds to the time spent per record.
+MAX_TEXTS = 16
+MAX_TEXT_CHARS = 1024  # per text filter
+MAX_TEXT_WORDS = 32  # per text filter
+
+# A bytes.translate table that lowercases ASCII letters, maps ASCII separators to spaces and keeps all other bytes.
 _ASCII = bytes(ord(chr(n).lower()) if chr(n).isalnum() else ord(" ") for n in range(128)) + bytes(range(128, 256))
 
-_SIGN = r"[^\w\x00-\x7f]"  # a symbol or a combining mark: Python's ``re`` has no class for marks alone
-# Normalizing takes quadratic time, so a long run beyond ASCII is cut into parts. Each includes what may be composed
-# with its end: marks, the rest of a Korean syllable, or the sound marks of narrow kana.
+_SIGN = r"[^\w\x00-\x7f]"  # a symbol or combining mark; ``re`` has no character class for marks alone
+# Normalization takes quadratic time, so long non-ASCII runs are split. Each part includes anything that may compose
+# with its last character: combining marks, the rest of a Hangul syllable, or half-width kana voicing marks.
 _LONG_RUN = re.compile(r"[^\x00-\x7f](?<![^\x00-\x7f].)[^\x00-\x7f]{128,}")
 _PART_OF_RUN = re.compile(rf".{{1,128}}(?:{_SIGN}|[\u1160-\u11ff\uff9e\uff9f]){{0,16}}")
 _AFTER_RELATION = re.compile(r"(?<=[<=>])(?=[^\x00-\x7f]*\N{COMBINING LONG SOLIDUS OVERLAY})")
-_BARRIER = "\ud800"  # nothing is composed across it, and no decoded payload has it
-# All other code points are Chinese characters, private or unassigned. None is a mark, and NFC alone folds them.
+_BARRIER = "\ud800"  # blocks composition and never occurs in a decoded payload
+# All other code points are Han, private-use or unassigned. None of them is a mark, and NFC is enough to fold them.
 _VARIED_CODES = (range(0x80, 0x20000), range(0xE0000, 0xE1000))
 _UNSPACED_SCRIPTS = (
     r"\u0e00-\u0fff"  # Thai, Lao, Tibetan
@@ -42,50 +48,65 @@ _UNSPACED_SCRIPTS = (
     r"\u1950-\u19df\u1a20-\u1aaf\u1b00-\u1b7f\ua980-\ua9df"  # Tai scripts, Balinese, Javanese
     r"\u3005-\u31ff"  # kana, Bopomofo
     r"\u3400-\ua48f\uf900-\ufaff\U00020000-\U0003ffff"  # Chinese characters, Yi
-    r"\uac00-\ud7a3"  # Korean has spaces, but none between a word and its particles
+    r"\uac00-\ud7a3"  # Korean uses spaces, but not between a word and its particles
 )
 _GREEK = re.compile(r"[\u0386-\u03ce\u1f00-\u1ffc]")
 _VARIATION_SELECTOR = re.compile(r"[\ufe00-\ufe0f\U000e0100-\U000e01ef]")
-_MAX_LIGATURE_CHARS = 3  # a few characters stand for whole phrases, and would multiply the size of a payload
+_MAX_LIGATURE_CHARS = 3  # a few characters expand to entire phrases, which would inflate the payload
 
-# Where a piece may begin, the best first: at ASCII or a Chinese or Korean character, which are no marks; at any one.
+# Split points in order of preference: an ASCII, Han or Hangul character (never a combining mark), then any character.
 _PIECE_STARTS = (re.compile(rb"[\x00-\x7f\xe4-\xe9\xeb-\xed]"), re.compile(rb"[^\x80-\xbf]"))
 _PIECE_SLACK_BYTES = 4096
 
 
 def words_of(payload: bytes) -> bytes:
-    r"""Return the words of all readings, with spaces around each: ``a\nb`` has the words a, nb and b."""
+    r"""Return the space-delimited words of all readings. For example, ``a\nb`` yields a, nb and b."""
     if is_plain(payload):
         return b" %b " % payload.translate(_ASCII)
     lines = (word_line(fold(reading)) for reading in readings_of(payload))
-    return b"".join(dict.fromkeys(lines))  # many escapes change no word
+    return b"".join(dict.fromkeys(lines))  # decoding often leaves the words unchanged
 
 
 def is_plain(payload: bytes) -> bool:
     """Return whether there is nothing to decode or normalize, so that ``payload.lower()`` is the only folded reading.
 
-    If joined payloads are plain, each of them is.
+    If a concatenation of payloads is plain, so is each individual payload.
     """
     return payload.isascii() and not may_have_escapes(payload)
 
 
 def words_in(text: str) -> list[bytes]:
-    """Return the words of a text that somebody searches for. Its escapes are not decoded."""
+    """Split a search string into words without decoding escapes."""
     return word_line(fold_text(text)).split()
 
 
+def check_texts(texts: Sequence[str]) -> None:
+    """Raise BadRequest if the text filters exceed a limit or one of them contains no words."""
+    if len(texts) > MAX_TEXTS:
+        raise BadRequest(f"too many text filters ({len(texts)}); specify at most {MAX_TEXTS}")
+    for text in texts:
+        words = words_in(text[:MAX_TEXT_CHARS])
+        spaced_words = [word for word in words if not is_unspaced(word)]
+        if len(text) > MAX_TEXT_CHARS or len(spaced_words) > MAX_TEXT_WORDS:
+            raise BadRequest(
+                f"text {text[:32]!r} is too long; use at most {MAX_TEXT_WORDS} words and {MAX_TEXT_CHARS} characters"
+            )
+        if not words:
+            raise BadRequest(f"text {text[:32]!r} contains no words; include letters or digits")
+
+
 def is_unspaced(word: bytes) -> bool:
-    """Return whether the word is one character of a script without spaces."""
+    """Return whether the word is a single character from a script written without spaces."""
     return not word.isascii() and _unspaced_character().match(word.decode()) is not None
 
 
 def fold_text(text: str) -> bytes:
-    """Return a text of a search as :func:`fold` would return it in a payload."""
+    """Fold a search string the same way that :func:`fold` folds a payload."""
     return fold(text.encode(errors="replace"))
 
 
 def fold(reading: bytes) -> bytes:
-    """Return the reading in lower case and in Unicode's NFC. Separators stay."""
+    """Case-fold the reading and normalize it to NFC, preserving separators."""
     return b"".join(map(_fold_piece, _pieces(reading)))
 
 
@@ -97,7 +118,7 @@ def word_line(folded: bytes) -> bytes:
         if spaced.startswith(b" ") and not line.endswith(b" "):
             line += b" "
         line += b" ".join(spaced.split())
-        # Without a space at the border, the last word goes on in the next piece.
+        # If the piece does not end in a space, its last word continues in the next piece.
         if spaced.endswith(b" ") and not line.endswith(b" "):
             line += b" "
     if not line.endswith(b" "):
@@ -106,7 +127,7 @@ def word_line(folded: bytes) -> bytes:
 
 
 def _pieces(content: bytes) -> Iterator[bytes]:
-    """Yield the content in pieces of whole characters. Other threads can run between two of them."""
+    """Split the content at character boundaries, letting other threads run between pieces."""
     start = 0
     while len(content) - start > STEP_BYTES + _PIECE_SLACK_BYTES:
         end = start + STEP_BYTES
@@ -127,23 +148,23 @@ def _fold_piece(piece: bytes) -> bytes:
     text = _with_barriers(lowered.decode(errors="surrogateescape"))
     text = unicodedata.normalize("NFC", text)
     text = _special_stretch().sub(lambda stretch: stretch[0].translate(_special_folds()), text).casefold()
-    # Turkish has an i with and one without a dot in both cases. The language is unknown, so all four are the same.
+    # Turkish has dotted and dotless i in both upper and lower case. The language is unknown, so fold all four to i.
     text = text.replace("\N{LATIN SMALL LETTER DOTLESS I}", "i").replace("i\N{COMBINING DOT ABOVE}", "i")
     text = unicodedata.normalize("NFC", text)
     return text.replace(_BARRIER, "").encode(errors="surrogateescape")
 
 
 def _with_barriers(text: str) -> str:
-    """Return the text with a barrier wherever normalizing must begin anew."""
+    """Insert a barrier wherever normalization must restart."""
     text = _LONG_RUN.sub(lambda run: _BARRIER.join(_PART_OF_RUN.findall(run[0])), text)
-    if "\N{COMBINING LONG SOLIDUS OVERLAY}" in text:  # at the start of a value, it would turn the "=" into another sign
+    if "\N{COMBINING LONG SOLIDUS OVERLAY}" in text:  # at the start of a value, it would combine with the "="
         return _AFTER_RELATION.sub(_BARRIER, text)
     return text
 
 
 @cache
 def _special_folds() -> dict[int, str]:
-    """Return a table for ``str.translate`` with the characters for which ``str.casefold`` is not enough."""
+    """Return a ``str.translate`` table for the characters that need more than ``str.casefold``."""
     characters = _varied_characters()
     decomposable = filter(unicodedata.decomposition, characters)
     candidates = [*decomposable, *_VARIATION_SELECTOR.findall(characters), "\N{MINUS SIGN}"]
@@ -153,9 +174,9 @@ def _special_folds() -> dict[int, str]:
 
 @cache
 def _special_stretch() -> re.Pattern[str]:
-    """Return the pattern of a character that may have a special fold, with enough after it that matches are few."""
+    """Match a character that may need special folding, plus trailing text to reduce the number of matches."""
     basic = "".join(chr(code) for code in _special_folds() if code <= 0xFFFF)
-    return re.compile(rf"[{basic}\U00010000-\U000e0fff].{{0,15}}", re.DOTALL)  # ``re`` tries higher codes one by one
+    return re.compile(rf"[{basic}\U00010000-\U000e0fff].{{0,15}}", re.DOTALL)  # ``re`` is slow on non-BMP sets
 
 
 def _fold_character(character: str) -> str:
@@ -163,20 +184,20 @@ def _fold_character(character: str) -> str:
         return ""
     if character == "\N{MINUS SIGN}":
         return "-"
-    # Other symbols keep their form. Else the sign for a trade mark would add "tm" to the word before it.
+    # Leave other symbols alone. Otherwise the trademark sign would append "tm" to the preceding word.
     has_other_width = unicodedata.east_asian_width(character) in ("F", "H")
     if has_other_width or character.isalpha() or character.isdecimal() or character.isspace():
         usual_form = unicodedata.normalize("NFKC", character)
         if len(usual_form) <= _MAX_LIGATURE_CHARS:
             character = usual_form
     folded = character.casefold()
-    if _GREEK.match(folded):  # a word in capitals is written without its accent
+    if _GREEK.match(folded):  # uppercase Greek is written without accents
         return unicodedata.normalize("NFD", folded).replace("\N{COMBINING ACUTE ACCENT}", "")
     return folded
 
 
 def _separate_words(piece: bytes) -> bytes:
-    """Return the piece with spaces in place of all separators, and around the characters that are words."""
+    """Replace separators with spaces, and add spaces around each character of an unspaced script."""
     spaced = piece.translate(_ASCII)
     if spaced.isascii():
         return spaced
@@ -187,7 +208,7 @@ def _separate_words(piece: bytes) -> bytes:
 
 @cache
 def _separating_signs() -> re.Pattern[str]:
-    """Return the pattern of a run of signs, from the first one that is not a mark of the word before it."""
+    """Match a run of symbols and marks, excluding combining marks that belong to the preceding word."""
     characters = _varied_characters()
     marks = ""
     for is_mark, run in groupby(characters, key=lambda character: unicodedata.category(character) in ("Mn", "Mc")):
@@ -203,5 +224,5 @@ def _varied_characters() -> str:
 
 @cache
 def _unspaced_character() -> re.Pattern[str]:
-    """Return the pattern of a character that is a word, with its marks."""
+    """Match one character of an unspaced script, including its combining marks."""
     return re.compile(f"([{_UNSPACED_SCRIPTS}]{_SIGN}*)")

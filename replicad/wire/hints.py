@@ -1,0 +1,68 @@
+"""Search hints and their codes, which are documented in docs/use/search.md."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from enum import StrEnum
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:  # protobuf is slow to import, and offline commands do not need it
+    from replicad.v1 import log_pb2 as pb
+
+
+@dataclass(frozen=True, slots=True)
+class Hint:
+    """Advice that accompanies a search result.
+
+    Attributes:
+        code: A stable name, such as "unknown_field". Later releases may add codes. Empty if the hint came from a 0.5
+            node.
+        text: A human-readable message. Its wording may change between releases.
+        values: Machine-readable details, such as the "field" of an "unknown_field" hint.
+    """
+
+    code: str
+    text: str
+    values: Mapping[str, str] = field(default_factory=dict, hash=False)
+
+
+class HintCode(StrEnum):
+    # Sent by nodes.
+    EMPTY_STREAM = "empty_stream"
+    LITERAL_OPERATOR = "literal_operator"
+    OUTSIDE_STREAMS = "outside_streams"
+    QUOTED_VALUE = "quoted_value"
+    WRONG_TYPE = "wrong_type"
+
+    # Added by the client library.
+    ARRIVAL_TIME = "arrival_time"
+    EMPTY_TIME_RANGE = "empty_time_range"
+    EXACT_VALUES = "exact_values"
+    ID_WITHOUT_STREAM = "id_without_stream"
+    MAYBE_UNSEARCHABLE = "maybe_unsearchable"
+    OTHER_CLOCK = "other_clock"
+    RECORDS_DELETED = "records_deleted"
+    STALE = "stale"
+    UNDATED = "undated"
+    UNKNOWN_FIELD = "unknown_field"
+    UNSEARCHABLE = "unsearchable"
+    WHOLE_WORDS = "whole_words"
+
+    # Added by the CLI.
+    STREAM_LIMIT = "stream_limit"
+
+    def hint(self, text: str, **values: str | int) -> Hint:
+        """Create a hint with this code."""
+        return Hint(self.value, text, {name: str(value) for name, value in values.items()})
+
+
+def hints_in(message: pb.Explanation) -> list[Hint]:
+    """Return the hints that a node sent. A 0.5 node sends only ``notes``, which become hints without a code."""
+    if not message.hints:
+        return [Hint("", note) for note in message.notes]
+    return [Hint(hint.code, hint.text, dict(sorted(hint.values.items()))) for hint in message.hints]
+
+
+def hint_json(hint: Hint) -> dict[str, object]:
+    return {"code": hint.code, "text": hint.text, "values": dict(hint.values)}
