@@ -1,10 +1,10 @@
-# Three nodes and the HTTP gateway on this machine: docker compose up --build
+# Run three nodes and the HTTP gateway on this machine: docker compose up --build
 #
-# docs/operate/containers.md describes this cluster, and how to run one node on each host.
+# docs/operate/containers.md describes this cluster and explains how to run one node per host.
 x-node: &node
   image: replicad
   pull_policy: never
-  # For podman-compose 1.0, which does not wait for `setup`, and cannot leave a variable unset.
+  # Work around podman-compose 1.0, which does not wait for `setup` and cannot leave a variable unset.
   command:
     - sh
     - -c
@@ -16,7 +16,7 @@ x-node: &node
   depends_on:
     setup:
       condition: service_completed_successfully
-  init: true                                    # as process 1, a node that still starts would ignore SIGTERM
+  init: true                                    # as PID 1, a node would ignore SIGTERM during startup
   restart: unless-stopped
   stop_grace_period: 20s
   read_only: true
@@ -24,7 +24,7 @@ x-node: &node
   security_opt: ["no-new-privileges:true"]
 
 x-environment: &environment
-  SHARED_TOKEN: ${AUTH_TOKEN:-}                 # one token for all, if it is set here
+  SHARED_TOKEN: ${AUTH_TOKEN:-}                 # optional token shared by all clients and nodes
   # For replicad-cli in the containers:
   REPLICAD_ADDRESS: localhost:50152
   REPLICAD_CA: /etc/replicad/ca.crt
@@ -51,7 +51,7 @@ services:
       - worker2-data:/data/worker2
       - gateway-config:/gateway
 
-  master:                                       # the first master; later, the nodes elect any of the three
+  master:                                       # the initial master; any node can be elected later
     <<: *node
     environment: {<<: *environment, MACHINE_ID: master, PORT: 50052}
     ports: ["127.0.0.1:50052:50052"]
@@ -71,7 +71,7 @@ services:
 
   gateway:
     <<: *node
-    command:                                    # a cluster from an earlier release has no id key
+    command:                                    # clusters created by earlier releases have no ID key
       - sh
       - -c
       - test -e /etc/replicad-gateway/id.key && export REPLICAD_GATEWAY_ID_KEY=/etc/replicad-gateway/id.key;
@@ -88,11 +88,11 @@ services:
     volumes: ["gateway-config:/etc/replicad-gateway:ro"]
 
 volumes:
-  admin:                                        # the CA's key, the id key and the token: no node mounts it
+  admin:                                        # CA key, ID key and token; not mounted by any node
   master-config:
   master-data:
   worker1-config:
   worker1-data:
   worker2-config:
   worker2-data:
-  gateway-config:                               # the CA's certificate and the id key
+  gateway-config:                               # CA certificate and ID key

@@ -1,4 +1,4 @@
 ---
-# For a checkout: the same as ansible-playbook replicad.cluster.deploy.
+# Shortcut for `ansible-playbook replicad.cluster.deploy` in a source checkout.
 - name: Deploy
   ansible.builtin.import_playbook: replicad.cluster.deploy

@@ -3,7 +3,7 @@
 namespace: replicad
 name: cluster
 version: 0.6.0
-description: Deploy and operate replicad, a signed audit log, replicated from a master to its workers over gRPC
+description: Deploy and operate replicad, a tamper-evident audit log, replicated from a master to its workers over gRPC
 authors:
   - replicad maintainers
 license:

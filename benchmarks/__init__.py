@@ -1,1 +1,21 @@
-"""Benchmarks: workloads (``python -m benchmarks``), comparison of commits (compare.py) and systems (others/)."""
+"""The benchmark suite. Run ``python -m benchmarks --help`` for usage, and see README.md for results."""
+
+from typing import NamedTuple
+
+
+class Subcommand(NamedTuple):
+    module: str  # a module in this package that defines main(argv)
+    summary: str
+
+
+SUBCOMMANDS = {
+    "search": Subcommand("search", "query latency, compared with PostgreSQL and DuckDB (W10)"),
+    "indexing": Subcommand("indexing", "throughput including search indexing"),
+    "failover": Subcommand("failover", "how long posts stall during a change of master"),
+    "receipts": Subcommand("receipts", "time to fetch and verify a receipt"),
+    "archive": Subcommand("archive", "archiver run time, memory use and output size"),
+    "sweep": Subcommand("sweep", "throughput while retention deletes records"),
+    "deploy": Subcommand("deploy", "playbook run times, compared with the previous release"),
+    "compare": Subcommand("compare", "comparison of two commits or checkouts"),
+    "others": Subcommand("others.command", "comparison with etcd, PostgreSQL and Redis"),
+}

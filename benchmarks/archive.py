@@ -1,6 +1,6 @@
-"""``python -m benchmarks.archive [--records N] [--large]``: size, time and memory of the archive.
+"""``python -m benchmarks archive``: measure the archiver's run time, memory use and output size.
 
-Posts the events of W9 to three nodes, then runs ``replicad-archive run --once`` and ``verify``.
+Post W9 events to a three-node cluster, then run ``replicad-archive run --once`` and ``verify``.
 """
 
 from __future__ import annotations
@@ -14,13 +14,13 @@ import time
 from collections.abc import Mapping
 from pathlib import Path
 
-import replicad.net.os_fork  # noqa: F401 - before anything imports gRPC
+import replicad.net.os_fork  # noqa: F401 - must be imported before gRPC
 from benchmarks.events import new_events
 from replicad.client import Client, NewMessage, Posted
 from replicad.dev import DevCluster, create, free_ports
 
-STEP = 100_000  # events that are made at a time
-#: A child's peak memory begins at that of its parent, so a small process starts the program.
+STEP = 100_000  # events generated at a time
+#: A child process inherits its parent's peak memory figure, so the archiver is launched from this small wrapper.
 _MEASURED = (
     "import resource, subprocess, sys; subprocess.run(sys.argv[1:], check=True, stdout=subprocess.DEVNULL);"
     "print(resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss >> 10)"
@@ -28,31 +28,33 @@ _MEASURED = (
 
 
 def post(client: Client, count: int, *, large: bool) -> float:
-    """Return the seconds of posting, without the time to make the messages."""
+    """Post ``count`` messages and return the elapsed seconds, excluding message generation."""
     seconds, step = 0.0, 100 if large else STEP
     for first in range(0, count, step):
         size = min(step, count - first)
         messages = [NewMessage(os.urandom(1 << 19).hex()) for _ in range(size)] if large else new_events(size)
-        began = time.perf_counter()
+        started_at = time.perf_counter()
         for results in client.post_many(messages):
             assert all(isinstance(each, Posted) for each in results), results
-        seconds += time.perf_counter() - began
+        seconds += time.perf_counter() - started_at
     return seconds
 
 
 def measure(env: Mapping[str, str], *arguments: str) -> tuple[float, int]:
-    """Return the seconds and the peak memory in MiB of a run of replicad-archive."""
-    command, began = [sys.executable, "-m", "replicad.archive", *arguments], time.perf_counter()
+    """Run replicad-archive and return the elapsed seconds and its peak memory in MiB."""
+    command, started_at = [sys.executable, "-m", "replicad.archive", *arguments], time.perf_counter()
     peak_mib = int(subprocess.check_output([sys.executable, "-c", _MEASURED, *command], env=os.environ | dict(env)))
-    return time.perf_counter() - began, peak_mib
+    return time.perf_counter() - started_at, peak_mib
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(prog="python -m benchmarks.archive", description=__doc__.split("\n\n")[1])
-    parser.add_argument("--records", type=int, default=1_000_000, help="default: 1000000; each needs 0.5 KB of disk")
-    parser.add_argument("--large", action="store_true", help="post payloads of 1 MiB instead; give fewer --records")
-    parser.add_argument("--dir", type=Path, default=Path("/var/tmp"), help="for the data; default: /var/tmp")  # noqa: S108
-    options = parser.parse_args()
+def main(argv: list[str]) -> int:
+    parser = argparse.ArgumentParser(prog="python -m benchmarks archive", description=__doc__.split("\n\n")[1])
+    parser.add_argument(
+        "--records", type=int, default=1_000_000, help="log size, at 0.5 KB each (default: %(default)s)"
+    )
+    parser.add_argument("--large", action="store_true", help="post 1 MiB payloads instead; use with fewer --records")
+    parser.add_argument("--dir", type=Path, default=Path("/var/tmp"), help="data directory (default: %(default)s)")  # noqa: S108
+    options = parser.parse_args(argv)
     with (
         tempfile.TemporaryDirectory(dir=options.dir, prefix="replicad-archive-") as directory,
         DevCluster(create(Path(directory, "cluster"), ports=free_ports(3))) as cluster,
@@ -64,14 +66,10 @@ def main() -> int:
             posting_s = post(client, options.records, large=options.large)
         print(f"posting: {posting_s:.1f} s")
         seconds, peak_mib = measure(env, "run", "--once", str(target))
-        print(f"run --once: {seconds:.1f} s, {seconds / posting_s:.2f} of that; {peak_mib} MiB of memory")
+        print(f"run --once: {seconds:.1f} s ({seconds / posting_s:.2f} x posting time); {peak_mib} MiB of memory")
         cluster.stop()
         print("verify: {:.1f} s; {} MiB of memory".format(*measure(env, "verify", str(target))))
         size = sum(file.stat().st_size for file in target.glob("*/*/*.parquet"))
         log_size = (cluster.master.data_dir / "log.db").stat().st_size
-        print(f"log.db has {log_size >> 20} MiB, the archive {size >> 20} MiB: {size / log_size:.3f} of it")
+        print(f"log.db: {log_size >> 20} MiB; archive: {size >> 20} MiB; ratio: {size / log_size:.3f}")
     return 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())

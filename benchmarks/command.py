@@ -1,4 +1,4 @@
-"""The command line of ``python -m benchmarks``."""
+"""The default benchmark, which runs workloads W1 to W9 when no subcommand is specified."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from typing import Any
 
 import click
 
-from benchmarks import events, workloads, wrk
+from benchmarks import SUBCOMMANDS, events, workloads, wrk
 from benchmarks.report import TITLES, Report, size_text
 from benchmarks.rig import Rig, own_rig
 from benchmarks.workloads import Measured
@@ -35,7 +35,7 @@ _OVER_HTTP = ("W8/1", "W8/64", "W9/batch")
 
 
 class _Workload(click.Choice):  # type: ignore[type-arg,unused-ignore]  # generic in newer releases only
-    """Accept W1 and w1. With case_sensitive=False, click would show the names in lower case."""
+    """A case-insensitive workload name. click's own case_sensitive=False would display the names in lower case."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         return super().convert(str(value).capitalize(), param, ctx)
@@ -43,36 +43,37 @@ class _Workload(click.Choice):  # type: ignore[type-arg,unused-ignore]  # generi
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """The parameters of a run."""
+    """The parameters for a benchmark run."""
 
     names: tuple[str, ...]
-    sizes: tuple[int, ...]  # bytes of payload
-    seconds: float  # of W1, W2, W6, W7 and W8
-    messages: int  # of W3, W4 and W9
-    missed: int  # of W5
+    sizes: tuple[int, ...]  # payload sizes in bytes
+    seconds: float  # duration of W1, W2, W6, W7 and W8
+    messages: int  # message count for W3, W4 and W9
+    missed: int  # messages that the stopped worker misses in W5
 
 
 @click.command(
     "python -m benchmarks",
     context_settings={"help_option_names": ["-h", "--help"]},
     epilog=epilog(
+        "Subcommands (see `python -m benchmarks SUBCOMMAND --help`):\n"
+        + "\n".join(f"  {name:8}  {subcommand.summary}" for name, subcommand in SUBCOMMANDS.items()),
         """\
-Workloads, all with write concern majority, everything synced and signed:
-  W1  one client, one message in flight
-  W2  64 concurrent calls of post in one process
-  W3  bulk, batching allowed
-  W4  read the whole log from one node
-  W5  one worker is stopped for 200,000 messages: the time from its start
-      until it is in sync
-  W6  as W2, with unary calls of a stock gRPC client to the master
-  W7  as W1, with the client of W6
-  W8  wrk posts through the gateway, on 1 and on 64 connections
-  W9  bulk, audit events of about 300 bytes with random ids and two headers:
-      with the library, and through the gateway's /v1/batch
-The warm-up of each is not counted. Percentiles are nearest-rank.
-JSON, one per line: workload, size, messages, seconds, msg_per_s, p50_ms and
-  p99_ms (null where messages are not waited for one by one), mb_per_s
-  (payload, in 10^6 bytes), rss_mib (by node, afterwards), filesystem.""",
+Workloads (every post is signed and synced to disk on a majority):
+  W1  sequential posts from one client
+  W2  64 concurrent posts from one process
+  W3  bulk posts, with batching
+  W4  a read of the entire log from one node
+  W5  time for a restarted worker to catch up on 200,000 missed messages
+  W6  like W2, using unary RPCs from a stock gRPC client to the master
+  W7  like W1, using the same client as W6
+  W8  HTTP posts from wrk to the gateway, over 1 and 64 connections
+  W9  bulk posts of audit events (about 300 bytes, random IDs, two headers),
+      through the library and through the gateway's /v1/batch
+Results exclude the warm-up. Percentiles use the nearest-rank method.
+JSON, one object per line: workload, size, messages, seconds, msg_per_s,
+  p50_ms and p99_ms (null unless posts are awaited individually), mb_per_s
+  (payload, in 10^6 bytes), rss_mib (per node, after the run), filesystem.""",
         """\
 Examples:
   python -m benchmarks
@@ -87,7 +88,7 @@ Examples:
     type=_Workload(sorted({*TITLES, "W8", "W9"})),
     multiple=True,
     metavar="W1|...|W9",
-    help="Run only this workload, or a variant such as W8/64; may be repeated.  [default: all]",
+    help="Run only this workload, or a variant such as W8/64; can be repeated.  [default: all]",
 )
 @click.option(
     "--size",
@@ -95,7 +96,7 @@ Examples:
     type=size,
     multiple=True,
     metavar="BYTES",
-    help="Payload size of a message; may be repeated.  [default: 100 and 1KiB]",
+    help="Payload size; can be repeated.  [default: 100 and 1KiB]",
 )
 @click.option(
     "--seconds",
@@ -119,7 +120,7 @@ Examples:
     default=200_000,
     show_default=True,
     metavar="N",
-    help="Number of messages that the worker of W5 misses.",
+    help="Number of messages that the stopped worker misses in W5.",
 )
 @click.option(
     "--dir",
@@ -131,7 +132,7 @@ Examples:
     help="Directory for the cluster's data. Use a real disk, not tmpfs.",
 )
 @click.option("--tls", is_flag=True, help="Use TLS for all connections.")
-@partial(common_options, address_help="a cluster of its own")
+@partial(common_options, address_help="start a temporary cluster")
 @click.pass_obj
 def command(
     session: Session,
@@ -144,11 +145,13 @@ def command(
     parent: Path,
     tls: bool,
 ) -> None:
-    """Measure nine workloads with messages of 100 bytes and 1 KiB. This takes about three minutes.
+    """Run nine workloads with 100-byte and 1 KiB messages, which takes about three minutes.
 
-    Starts a temporary cluster of three nodes on this machine. With --address, it measures an existing cluster: the
-    posted messages STAY in its log, and the workloads that stop a node or start a gateway are skipped. REPLICAD_ADDRESS
-    is ignored, to avoid this by accident.
+    By default, the benchmark starts a temporary three-node cluster on this machine. With --address, it uses an existing
+    cluster and skips workloads that stop a node or start a gateway. The posted messages REMAIN in that cluster's log,
+    so REPLICAD_ADDRESS is ignored to prevent accidents.
+
+    To run a different benchmark, pass one of the subcommands below as the first argument.
     """
     plan = Plan(
         names=tuple(name for name in TITLES if not names or name in names or name.partition("/")[0] in names),
@@ -175,7 +178,7 @@ def _rig(session: Session, parent: Path, report: Report, *, tls: bool) -> Iterat
         yield Rig(node_addresses(session), None, None, "", (session.ca, session.certificate, session.key))
         return
     with ExitStack() as stack:
-        with report.busy("starting a cluster of three nodes"):
+        with report.busy("starting a three-node cluster"):
             rig = stack.enter_context(own_rig(parent, tls=tls))
         yield rig
 
@@ -187,7 +190,7 @@ async def _measure(rig: Rig, plan: Plan, size_bytes: int, report: Report) -> Non
         if reason := _why_skipped(name, rig):
             report.skipped(name, reason)
             continue
-        if name.startswith("W9") and size_bytes != plan.sizes[0]:  # its events have a size of their own
+        if name.startswith("W9") and size_bytes != plan.sizes[0]:  # W9 ignores the payload size, so run it only once
             continue
         with report.busy(f"{name} {TITLES[name]}, {size_text(size_bytes)}"):
             measured = await (_over_http if name in _OVER_HTTP else _drive)(name, rig, plan, payload)
@@ -197,9 +200,9 @@ async def _measure(rig: Rig, plan: Plan, size_bytes: int, report: Report) -> Non
 
 def _why_skipped(name: str, rig: Rig) -> str:
     if name == "W5" and rig.cluster is None:
-        return "it stops a node, so it runs only on its own cluster"
+        return "it stops a node, so it cannot be used with --address"
     if name in _OVER_HTTP and rig.cluster is None:
-        return "it starts a gateway, so it runs only on its own cluster"
+        return "it starts a gateway, so it cannot be used with --address"
     if name in _OVER_HTTP and find_spec("aiohttp") is None:
         return "aiohttp is missing; run: pip install '.[gateway]'"
     return "wrk is missing; run: apt install wrk" if name.startswith("W8") and not wrk.is_installed() else ""
@@ -237,7 +240,7 @@ async def _drive(name: str, rig: Rig, plan: Plan, payload: bytes) -> Measured:
 
 
 async def _fill(rig: Rig, payload: bytes, messages: int) -> None:
-    """Post messages until the log has at least this number, without measuring."""
+    """Fill the log to at least ``messages`` records. This step is not timed."""
     async with rig.client() as client:
         missing = messages - (await client.status()).commit_size
         if missing > 0:

@@ -1,7 +1,7 @@
-"""Compare the speed of two checkouts: ``python benchmarks/compare.py OLD [NEW] [--rounds N] [-- options of bench]``
+"""``python -m benchmarks compare OLD [NEW]``: compare the performance of two checkouts.
 
-Runs `python -m benchmarks` of both alternately. Prints for each result the medians, the median of the ratios new to
-old, and the lowest and highest ratio. The checkouts alternate because results change over time with the machine's load.
+The default benchmark runs in each checkout alternately, because results drift with the machine's load. For each metric,
+the report shows both medians, and the median, lowest and highest new-to-old ratio.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from statistics import median
 ROOT = Path(__file__).resolve().parent.parent
 DEFAULT_ROUNDS = 5  # by chance, all five rounds agree in 1 of 16 comparisons
 
-#: The compared fields of the benchmark's JSON output, and whether a higher value is better.
+#: The JSON output fields to compare, mapped to whether a higher value is better.
 METRICS = {"msg_per_s": True, "p50_ms": False, "p99_ms": False, "rss_mib": False}
 
 #: Identifies a result: workload, size in bytes, metric.
@@ -35,7 +35,7 @@ class CompareError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Comparison:
-    """One result of both checkouts. ``ratios`` are new to old for each round."""
+    """One metric for both checkouts, with the median, lowest and highest new-to-old ratio across rounds."""
 
     key: Key
     old: float
@@ -53,7 +53,7 @@ class Comparison:
 
 
 def figures(lines: str) -> dict[Key, float]:
-    """Return the results from the output of ``bench --output json``, with the memory of the largest node."""
+    """Parse the benchmark's JSON output. The memory figure is the highest among the nodes."""
     found: dict[Key, float] = {}
     for line in lines.splitlines():
         row = json.loads(line)
@@ -65,7 +65,7 @@ def figures(lines: str) -> dict[Key, float]:
 
 
 def compare(rounds: Sequence[tuple[Figures, Figures]]) -> list[Comparison]:
-    """Return a comparison for each result that all rounds have; ``rounds`` are pairs of old and new."""
+    """Compare the metrics that are present in every round. Each round is an (old, new) pair."""
     common = [key for key in rounds[0][0] if all(key in side for pair in rounds for side in pair)]
     made = []
     for key in common:
@@ -85,7 +85,7 @@ def compare(rounds: Sequence[tuple[Figures, Figures]]) -> list[Comparison]:
 
 @contextmanager
 def checkout(what: str) -> Iterator[Path]:
-    """Return the directory ``what``, or a temporary git worktree of that revision."""
+    """Yield ``what`` if it is a checkout directory, or otherwise a temporary git worktree at that revision."""
     directory = Path(what)
     if (directory / "replicad").is_dir():
         yield directory.resolve()
@@ -98,7 +98,7 @@ def checkout(what: str) -> Iterator[Path]:
         except FileNotFoundError:  # git is not installed
             added = False
         if not added:
-            raise CompareError(f"{what} is neither the directory of a checkout nor a git revision")
+            raise CompareError(f"{what} is neither a checkout directory nor a git revision")
         try:
             yield tree
         finally:
@@ -107,12 +107,12 @@ def checkout(what: str) -> Iterator[Path]:
 
 def bench(tree: Path, options: Sequence[str]) -> dict[Key, float]:
     """Run the checkout's benchmarks. Raises CompareError."""
-    # The nodes that bench starts must use the same checkout, too.
+    # The nodes that the benchmark starts must also run this checkout's code.
     env = os.environ | {"PYTHONPATH": str(tree)}
     command = [sys.executable, "-m", "benchmarks", "--output", "json", *options]
     ran = subprocess.run(command, cwd=tree, env=env, stdout=subprocess.PIPE, text=True, check=False)
     if ran.returncode:
-        raise CompareError(f"bench of {tree} ended with exit code {ran.returncode}")
+        raise CompareError(f"the benchmark in {tree} failed with exit code {ran.returncode}")
     return figures(ran.stdout)
 
 
@@ -128,7 +128,7 @@ def report(comparisons: Sequence[Comparison]) -> str:
 
 
 def run(trees: Sequence[Path], *, rounds: int, options: Sequence[str]) -> list[Comparison]:
-    """Measure both alternately for this number of rounds. Raises CompareError."""
+    """Benchmark the two checkouts alternately, ``rounds`` times each. Raises CompareError."""
     pairs = []
     for number in range(rounds):
         print(f"round {number + 1} of {rounds} ...", file=sys.stderr, flush=True)
@@ -140,18 +140,21 @@ def run(trees: Sequence[Path], *, rounds: int, options: Sequence[str]) -> list[C
     return compare(pairs)
 
 
-def main() -> int:
+def main(argv: list[str]) -> int:
     parser = argparse.ArgumentParser(
-        description="Compare the speed and memory of two checkouts, side by side.",
-        epilog="Options after -- are passed to `python -m benchmarks`: -- --workload W3 --size 100 --messages 1000000",
+        prog="python -m benchmarks compare",
+        description="Compare the speed and memory use of two checkouts.",
+        epilog="Options after -- are passed to `python -m benchmarks`, for example: -- --workload W3 --size 100",
     )
-    parser.add_argument("old", metavar="OLD", help="a git revision or the directory of a checkout")
-    parser.add_argument("new", metavar="NEW", nargs="?", default=str(ROOT), help="likewise (default: this checkout)")
-    parser.add_argument("--rounds", type=int, default=DEFAULT_ROUNDS, metavar="N", help="default: %(default)s")
-    cut = sys.argv.index("--") if "--" in sys.argv else len(sys.argv)
-    options = parser.parse_args(sys.argv[1:cut])
+    parser.add_argument("old", metavar="OLD", help="baseline git revision or checkout directory")
+    parser.add_argument(
+        "new", metavar="NEW", nargs="?", default=str(ROOT), help="revision or directory (default: this checkout)"
+    )
+    parser.add_argument("--rounds", type=int, default=DEFAULT_ROUNDS, help="number of rounds (default: %(default)s)")
+    cut = argv.index("--") if "--" in argv else len(argv)
+    options = parser.parse_args(argv[:cut])
     if options.rounds < 1:
-        parser.error("--rounds: at least one")
+        parser.error("--rounds must be at least 1")
     try:
         with ExitStack() as stack:
             trees = [stack.enter_context(checkout(what)) for what in (options.old, options.new)]
@@ -160,7 +163,3 @@ def main() -> int:
         print(f"compare: {error}", file=sys.stderr)
         return 1
     return 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())

@@ -1,7 +1,8 @@
-"""Time the playbooks against those of the previous release, by turns: ``python -m benchmarks.deploy``. Needs root.
+"""``python -m benchmarks deploy``: compare playbook run times with the previous release.
 
-Run ``make molecule`` and ``packaging/build-previous.sh`` first. Each release gets four hosts with Debian 12, its
-own packages, and pipelining. A round deploys three nodes, deploys again without a change, and adds the fourth.
+Requires root; run ``make molecule`` and ``packaging/build-previous.sh`` first. The two releases alternate, each using
+its own packages on four Debian 12 hosts with pipelining enabled. A round deploys three nodes, repeats the deployment
+without changes, and then adds a fourth node.
 """
 
 from __future__ import annotations
@@ -18,13 +19,13 @@ from pathlib import Path
 from tests.packaging import labctl
 
 ROOT = Path(__file__).resolve().parents[1]
-NUMBER = 19  # of the hosts' network; the Molecule scenarios begin at 20
+NUMBER = 19  # subnet number for the hosts; the Molecule scenarios use 20 and up
 HOSTS = {f"time-{number}": f"198.18.{NUMBER}.{10 + number}" for number in (1, 2, 3, 4)}
 SSH = "-o ControlMaster=auto -o ControlPersist=60s -o UserKnownHostsFile=/dev/null -o StrictHostKeyChecking=no"
 
 
 def play(lab: Path, collections: Path, debs: Path, nodes: int, *arguments: str) -> tuple[float, int]:
-    """Return the seconds and the number of tasks of a playbook on a cluster of so many nodes."""
+    """Run a playbook against ``nodes`` hosts and return the elapsed seconds and the task count."""
     first, *others = [(name, {"ansible_host": address}) for name, address in HOSTS.items()][:nodes]
     variables = {"ansible_ssh_private_key_file": str(lab / "id"), "replicad_deb_dir": str(debs)}
     variables |= {"ansible_user": "root", "ansible_python_interpreter": "/usr/bin/python3"}
@@ -33,11 +34,11 @@ def play(lab: Path, collections: Path, debs: Path, nodes: int, *arguments: str) 
     env = {"ANSIBLE_COLLECTIONS_PATH": str(collections), "ANSIBLE_PIPELINING": "true", "ANSIBLE_SSH_ARGS": SSH}
     env["ANSIBLE_SSH_CONTROL_PATH_DIR"] = str(lab)
     command = [str(ROOT / ".venv-ansible/bin/ansible-playbook"), "-i", str(lab / "hosts.json"), *arguments]
-    began = time.monotonic()
+    started_at = time.monotonic()
     done = subprocess.run(command, env=os.environ | env, input="", capture_output=True, text=True, check=False)
     if done.returncode:
         raise SystemExit(done.stdout[-4000:] + done.stderr)
-    return time.monotonic() - began, done.stdout.count("\nTASK [")
+    return time.monotonic() - started_at, done.stdout.count("\nTASK [")
 
 
 def one_round(lab: Path, collections: Path, debs: Path) -> dict[str, tuple[float, int]]:
@@ -57,10 +58,10 @@ def one_round(lab: Path, collections: Path, debs: Path) -> dict[str, tuple[float
         labctl.destroy(lab)
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--rounds", type=int, default=3, help="default: %(default)s")
-    rounds = parser.parse_args().rounds
+def main(argv: list[str]) -> None:
+    parser = argparse.ArgumentParser(prog="python -m benchmarks deploy", description=__doc__.split("\n\n")[1])
+    parser.add_argument("--rounds", type=int, default=3, help="number of rounds (default: %(default)s)")
+    rounds = parser.parse_args(argv).rounds
     commit = subprocess.check_output([ROOT / "packaging/previous-release.sh"], text=True).strip()
     with tempfile.TemporaryDirectory() as name:
         work, ratios = Path(name), dict[str, list[float]]()
@@ -72,11 +73,7 @@ def main() -> None:
                 line = f"{step}: {seconds:.1f} s and {tasks} tasks"
                 if step in before:
                     ratios.setdefault(step, []).append(seconds / before[step][0])
-                    line += f"; before {before[step][0]:.1f} s and {before[step][1]} tasks"
+                    line += f"; previous release: {before[step][0]:.1f} s and {before[step][1]} tasks"
                 print(line, flush=True)
     for step, values in ratios.items():
-        print(f"{step}: {statistics.median(values):.2f} of the time before")
-
-
-if __name__ == "__main__":
-    main()
+        print(f"{step}: {statistics.median(values):.2f} x the previous release's time")

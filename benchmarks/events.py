@@ -1,4 +1,4 @@
-"""W9: events that look like those of an audit log, posted in bulk."""
+"""Workload W9: bulk posts of realistic audit events."""
 
 from __future__ import annotations
 
@@ -13,21 +13,21 @@ from benchmarks.workloads import CONCERN, PER_FRAME_S, WARM_UP_PART, Measured
 from replicad.client import AsyncClient, NewMessage, Posted
 from replicad.errors import OperatorError
 
-EVENT_BYTES = 300  # about
-BATCH_EVENTS = 1000  # in one HTTP request, or one transaction of another system
-CONNECTIONS = 4  # of the sender to the gateway
+EVENT_BYTES = 300  # approximate
+BATCH_EVENTS = 1000  # events per HTTP request, or per transaction in other systems
+CONNECTIONS = 4  # concurrent connections to the gateway
 
 _BATCH = "/v1/batch?id=/id&header=verb:/verb&header=user:/user"
 _VERBS = ("get", "list", "create", "update", "delete")
 
 
 def new_events(count: int) -> list[NewMessage]:
-    """Return events with random UUIDs as ids, and the headers verb and user. A few users cause most of them."""
+    """Generate events with random UUIDs and ``verb`` and ``user`` headers. A few users account for most events."""
     return [_new_event() for _ in range(count)]
 
 
 def _new_event() -> NewMessage:
-    """Avoid the modules json and uuid: a steady load makes its events on the processors that it measures."""
+    """Build an event without the json and uuid modules, because steady-load runs share CPUs with the nodes."""
     digits = random.randbytes(15).hex()
     variant = "89ab"[_below(4)]
     event_id = f"{digits[:8]}-{digits[8:12]}-4{digits[12:15]}-{variant}{digits[15:18]}-{digits[18:]}"
@@ -43,7 +43,7 @@ def _new_event() -> NewMessage:
 
 
 def _below(limit: int) -> int:
-    """As ``random.randrange``, but faster."""
+    """A faster equivalent of ``random.randrange``."""
     return int(random.random() * limit)
 
 
@@ -60,10 +60,10 @@ async def through_the_library(client: AsyncClient, count: int, *, warm_up: bool 
     """Post new events with ``post_many``."""
     if warm_up:
         await through_the_library(client, count // WARM_UP_PART, warm_up=False)
-    events, posted, began = new_events(count), 0, perf_counter()
+    events, posted, started_at = new_events(count), 0, perf_counter()
     async for results in client.post_many(events, write_concern=CONCERN, timeout_s=PER_FRAME_S):
         posted += sum(isinstance(each, Posted) for each in results)
-    return Measured(posted, perf_counter() - began)
+    return Measured(posted, perf_counter() - started_at)
 
 
 def through_the_gateway(address: str, token: str, count: int, *, warm_up: bool = True) -> Measured:
@@ -72,15 +72,15 @@ def through_the_gateway(address: str, token: str, count: int, *, warm_up: bool =
     def post(body: bytes) -> int:
         connection = HTTPConnection(address, timeout=PER_FRAME_S)
         connection.request("POST", _BATCH, body, {"Authorization": f"Bearer {token}"})
-        answer = json.load(connection.getresponse())
+        response = json.load(connection.getresponse())
         connection.close()
-        if "records" not in answer:
-            raise OperatorError(f"the gateway has refused a batch: {answer['detail']}")
-        return int(answer["records"] - answer["duplicates"])
+        if "records" not in response:
+            raise OperatorError(f"the gateway rejected a batch: {response['detail']}")
+        return int(response["records"] - response["duplicates"])
 
     if warm_up:
         through_the_gateway(address, token, count // WARM_UP_PART, warm_up=False)
     bodies = [b"\n".join(map(payload_of, batch)) for batch in in_batches(new_events(count))]
-    began = perf_counter()
+    started_at = perf_counter()
     with ThreadPoolExecutor(CONNECTIONS) as threads:
-        return Measured(sum(threads.map(post, bodies)), perf_counter() - began)
+        return Measured(sum(threads.map(post, bodies)), perf_counter() - started_at)

@@ -1,6 +1,7 @@
-"""Measure how long posts pause when the master fails or moves: ``python -m benchmarks.failover``.
+"""``python -m benchmarks failover``: measure how long posts stall during a change of master.
 
-Starts three nodes with TLS on this machine. A client of the library posts all the time, and any error ends the run.
+Start a local three-node cluster with TLS, and post continuously while the master fails or is switched over. Any failed
+post aborts the run.
 """
 
 from __future__ import annotations
@@ -9,7 +10,6 @@ import argparse
 import asyncio
 import signal
 import statistics
-import sys
 from collections import Counter
 from collections.abc import Awaitable, Callable
 from pathlib import Path
@@ -23,9 +23,9 @@ from replicad.client import AsyncClient
 from replicad.dev import DevCluster
 from replicad.errors import ServiceError
 
-PACE_S = 0.005  # between two posts: small compared with the measured time
-LOAD_S = 2.0  # of W1 and of W2 in a round of the load
-LOAD_BYTES = 20_000_000  # of payloads of W3 in a round: 200,000 small messages
+PACE_S = 0.005  # delay between posts; small relative to the pauses being measured
+LOAD_S = 2.0  # duration of W1 and W2 in each --load round
+LOAD_BYTES = 20_000_000  # W3 payload bytes per round, equivalent to 200,000 small messages
 
 Event = Callable[[DevCluster, AsyncClient, str], Awaitable[object]]
 
@@ -35,7 +35,7 @@ def _restart_all(cluster: DevCluster) -> None:
     cluster.start(wait=False)
 
 
-#: The failures and changes of the master. After SIGSTOP, a process is as silent as a machine without power.
+#: The ways to disrupt the master. SIGSTOP simulates a power failure, because the process simply stops responding.
 EVENTS: dict[str, Event] = {
     "kill": lambda cluster, client, master: asyncio.to_thread(cluster.kill, master),
     "silence": lambda cluster, client, master: asyncio.to_thread(cluster.send_signal, master, signal.SIGSTOP),
@@ -46,17 +46,17 @@ EVENTS: dict[str, Event] = {
 
 
 async def pause_s(cluster: DevCluster, client: AsyncClient, event: Event) -> float:
-    """Return the seconds that the slowest post takes while the event happens. Then repair the cluster."""
+    """Trigger ``event``, restore the cluster, and return the latency of the slowest post in seconds."""
     await client.post("all nodes are in sync", write_concern="all")
     master = (await client.status()).master
     happening = asyncio.ensure_future(event(cluster, client, master))
     longest_s, over = 0.0, False
     try:
         while not over:
-            over = happening.done()  # the last post begins after the event
-            began = perf_counter()
+            over = happening.done()  # ensures that the last post starts after the event
+            started_at = perf_counter()
             await client.post("posts continue", write_concern="majority")
-            longest_s = max(longest_s, perf_counter() - began)
+            longest_s = max(longest_s, perf_counter() - started_at)
             await asyncio.sleep(PACE_S)
     finally:
         await happening
@@ -77,7 +77,7 @@ async def print_pauses(rig: Rig, names: list[str], *, runs: int) -> None:
 
 
 async def changes_under_load(rig: Rig, *, until: float, disk_bytes: int) -> int:
-    """Repeat W1 to W4 until that time, or until the nodes use ``disk_bytes``. Return the number of new epochs."""
+    """Repeat W1 to W4 until the deadline or disk limit is reached, and return the number of new epochs."""
     assert rig.cluster is not None
     directory = rig.cluster.layout.directory
     async with rig.client() as client:
@@ -100,26 +100,34 @@ async def changes_under_load(rig: Rig, *, until: float, disk_bytes: int) -> int:
 
 
 async def _count_verdicts(client: AsyncClient, addresses: list[str], verdicts: Counter[str]) -> None:
-    """Count the verdicts by their reason, about one a second, until cancelled."""
+    """Poll the cluster's verdict about once per second and tally the reasons, until canceled."""
     while True:
         try:
             verdicts[verdict_of(rows_of(await survey(client.status, addresses))).reason or "ok"] += 1
         except ServiceError:
-            verdicts["no answer"] += 1
+            verdicts["no response"] += 1
         await asyncio.sleep(1)
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(description=(__doc__ or "").partition(":")[0])
+def main(argv: list[str]) -> int:
+    parser = argparse.ArgumentParser(prog="python -m benchmarks failover", description=__doc__.split("\n\n")[1])
     add = parser.add_argument
-    add("--event", action="append", choices=EVENTS, help="measure only this event; may be repeated")
-    add("--runs", type=int, default=20, help="runs of each event (default: %(default)s)")
-    add("--heartbeat", metavar="DURATION", help="timeouts.heartbeat")
-    add("--failover", metavar="DURATION", help="timeouts.failover")
-    add("--load", type=float, metavar="SECONDS", help="cause no event; count the changes of master under full load")
-    add("--disk", type=int, default=2048, metavar="MIB", help="--load replaces a larger cluster (default: %(default)s)")
-    add("--dir", type=Path, default=DEFAULT_DIR, help="where the nodes store data (default: %(default)s)")
-    options = parser.parse_args()
+    add("--event", action="append", choices=EVENTS, help="measure only this event; can be repeated")
+    add("--runs", type=int, default=20, help="runs per event (default: %(default)s)")
+    add("--heartbeat", metavar="DURATION", help="value for timeouts.heartbeat")
+    add("--failover", metavar="DURATION", help="value for timeouts.failover")
+    add(
+        "--load", type=float, metavar="SECONDS", help="count master changes under full load instead of causing failures"
+    )
+    add(
+        "--disk",
+        type=int,
+        default=2048,
+        metavar="MIB",
+        help="disk usage at which --load starts a new cluster (default: %(default)s)",
+    )
+    add("--dir", type=Path, default=DEFAULT_DIR, help="data directory (default: %(default)s)")
+    options = parser.parse_args(argv)
     settings = {"timeouts": {key: value for key in ("heartbeat", "failover") if (value := getattr(options, key))}}
     if options.load is None:
         with own_rig(options.dir, tls=True, settings=settings) as rig:
@@ -128,13 +136,9 @@ def main() -> int:
     changes, loaded_s = 0, 0.0
     while loaded_s < options.load:
         with own_rig(options.dir, tls=True, settings=settings) as rig:
-            began = perf_counter()
-            until = began + options.load - loaded_s
+            started_at = perf_counter()
+            until = started_at + options.load - loaded_s
             changes += asyncio.run(changes_under_load(rig, until=until, disk_bytes=options.disk * MIB))
-            loaded_s += perf_counter() - began
+            loaded_s += perf_counter() - started_at
     print(f"total: {changes} changes of master in {loaded_s:.0f} s")
     return 1 if changes else 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())

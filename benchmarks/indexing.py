@@ -1,10 +1,11 @@
-"""``python -m benchmarks.indexing [--events N | --rate N | --highest]``: W9 with the cost of the search index.
+"""``python -m benchmarks indexing``: measure W9 throughput including search indexing.
 
-Posts the events of W9 to three nodes, and measures the time until each node has indexed them, and their bytes on disk.
-With --rate, it posts a steady load instead, and prints the lag of each node's index over time.
-With --highest, it finds the highest steady rate that the index of each node follows.
+Post W9 events to a three-node cluster, and measure their size on disk and the time until every node has indexed them.
+With --rate, post at a steady rate instead and print each node's index lag over time. With --highest, find the highest
+rate that every node's index can sustain.
 
-The *lag* is the number of committed records that a node's index lacks. A search finds them too, but must read them all.
+Index lag is the number of committed records that a node has not yet indexed. Searches still find these records, but
+have to scan them.
 """
 
 from __future__ import annotations
@@ -23,26 +24,26 @@ from benchmarks.workloads import CONCERN
 from replicad.client import AsyncClient, NewMessage, Posted
 from replicad.net import event_loop
 
-UNINDEXED = 100  # the last block of the index stays open
-POLL_S = 0.1  # between two looks at the index
-SAMPLES = 20  # of the lag, during a steady load
+UNINDEXED = 100  # tolerated lag, because the last index block stays open
+POLL_S = 0.1  # interval between index status checks
+SAMPLES = 20  # lag samples per steady-load run
 
-# For the highest rate. The lag must stay above that from which a node gives its index more of the processor.
+# Settings for --highest. The lag must stay above the threshold at which a node allocates more CPU time to indexing.
 MAX_LAG = 300_000
-FILL_S = 3.0  # at each moment, the rate of posts would reach MAX_LAG in this time if the index stood still
-STEP_S = 0.5  # between two changes of the rate
-WARM_UP_PART = 1 / 3  # of the time; it must cover the 30 s after which a node gives its index more
+FILL_S = 3.0  # posts are paced so that the lag would reach MAX_LAG in this time if indexing stalled
+STEP_S = 0.5  # interval between rate adjustments
+WARM_UP_PART = 1 / 3  # fraction of the run; must cover the 30 s before a node raises indexing's CPU share
 
 
 class DiskUsage(NamedTuple):
-    """The space on one node, without the write-ahead log, which does not grow with the data."""
+    """Disk usage on one node, excluding the write-ahead log, which does not grow with the data."""
 
-    log_bytes: int  # with what finds a record by its offset and by its id
-    index_bytes: int  # of the search index
+    log_bytes: int  # includes the offset and ID indexes
+    index_bytes: int  # search index size
 
 
 class Burst(NamedTuple):
-    """The result of a bulk post. Both times count from its first event."""
+    """The result of a bulk post. Both durations are measured from the first event."""
 
     acknowledged_s: float
     indexed_s: float
@@ -51,23 +52,23 @@ class Burst(NamedTuple):
 
 class _Progress(NamedTuple):
     passed_s: float
-    indexed: int  # records, on the slowest node
+    indexed: int  # records indexed by the slowest node
 
 
 def disk_usage(data_dir: Path) -> DiskUsage:
-    """Return the space that a node uses. It must be stopped, so that these files have all its data."""
+    """Return a node's disk usage. Stop the node first so that all of its data has reached these files."""
     index_bytes = sum(file.stat().st_size for file in (data_dir / "search").iterdir())
     return DiskUsage((data_dir / "log.db").stat().st_size, index_bytes)
 
 
 async def burst(parent: Path, events: int) -> Burst:
-    """Post events to a new cluster below ``parent`` as fast as it takes them, and wait for the index of each node."""
+    """Post events at full speed to a new cluster under ``parent``, and wait for every node to index them."""
     with own_rig(parent) as rig:
         async with rig.client() as client:
             posted = await through_the_library(client, events, warm_up=False)
             acknowledged_at = perf_counter()
             assert posted.messages == events, posted
-            while max(await _lags(rig, client)) > UNINDEXED:  # noqa: ASYNC110 - no call waits for the index
+            while max(await _lags(rig, client)) > UNINDEXED:  # noqa: ASYNC110 - no RPC waits for indexing
                 await asyncio.sleep(POLL_S)
             waited_s = perf_counter() - acknowledged_at
         assert rig.cluster is not None
@@ -76,7 +77,7 @@ async def burst(parent: Path, events: int) -> Burst:
 
 
 async def steady_load(parent: Path, *, rate: int, seconds: float) -> None:
-    """Post ``rate`` events a second to a new cluster below ``parent``. Print the rate that it takes, and the lags."""
+    """Post ``rate`` events per second to a new cluster under ``parent``, printing the achieved rate and index lag."""
     with own_rig(parent) as rig:
         async with rig.client() as client, rig.client() as observer, asyncio.TaskGroup() as tasks:
             tasks.create_task(_print_lags(rig, observer, seconds))
@@ -85,20 +86,20 @@ async def steady_load(parent: Path, *, rate: int, seconds: float) -> None:
 
 
 async def highest_rate(parent: Path, *, seconds: float) -> float:
-    """Return the events a second that the slowest node indexes while they arrive at that same rate.
+    """Return the highest rate, in events per second, at which the slowest node's index keeps up.
 
-    The posts slow down as the lag nears MAX_LAG. So their rate settles where the lag neither grows nor falls.
+    Posts are throttled as the lag approaches MAX_LAG, so the rate converges on the point where the lag is stable.
     """
     progress: list[_Progress] = []
 
     async def events(rig: Rig, observer: AsyncClient) -> AsyncIterator[NewMessage]:
         sent = 0
         indexed = 0
-        began = perf_counter()
-        while perf_counter() - began < seconds:
+        started_at = perf_counter()
+        while perf_counter() - started_at < seconds:
             slowest = min([(await observer.status(address)).indexed or 0 for address in rig.addresses])
-            indexed = max(indexed, slowest)  # a node does not count a file of its index while it closes it
-            progress.append(_Progress(perf_counter() - began, indexed))
+            indexed = max(indexed, slowest)  # the reported count dips while an index file is being closed
+            progress.append(_Progress(perf_counter() - started_at, indexed))
             rate = max(1, int((MAX_LAG - (sent - indexed)) / FILL_S))
             async for event in _paced_events(rate, STEP_S):
                 sent += 1
@@ -114,7 +115,7 @@ async def highest_rate(parent: Path, *, seconds: float) -> float:
 
 
 async def _paced_events(rate: int, seconds: float) -> AsyncIterator[NewMessage]:
-    """Yield events in batches, on a fixed schedule. After a delay, the late batches follow at once."""
+    """Yield batches of events on a fixed schedule. Overdue batches are yielded immediately."""
     batch_events = min(BATCH_EVENTS, rate)
     due_at = perf_counter()
     ends_at = due_at + seconds
@@ -127,13 +128,13 @@ async def _paced_events(rate: int, seconds: float) -> AsyncIterator[NewMessage]:
 
 async def _print_lags(rig: Rig, client: AsyncClient, seconds: float) -> None:
     print("SECONDS     RECORDS     MSG/S  LAG BY NODE", flush=True)
-    began = perf_counter()
+    started_at = perf_counter()
     previous_s = 0.0
     previous_size = 0
     for sample in range(1, SAMPLES + 1):
-        await asyncio.sleep(began + seconds * sample / SAMPLES - perf_counter())
+        await asyncio.sleep(started_at + seconds * sample / SAMPLES - perf_counter())
         size = (await client.status()).commit_size
-        passed_s = perf_counter() - began
+        passed_s = perf_counter() - started_at
         rate = (size - previous_size) / (passed_s - previous_s)
         print(f"{passed_s:7.0f} {size:11} {rate:9.0f} ", *await _lags(rig, client), flush=True)
         previous_s = passed_s
@@ -141,36 +142,32 @@ async def _print_lags(rig: Rig, client: AsyncClient, seconds: float) -> None:
 
 
 async def _lags(rig: Rig, client: AsyncClient) -> list[int]:
-    """Return the lag of each node. It includes the committed records that the node has not received yet."""
+    """Return each node's index lag, including committed records that it has not yet received."""
     statuses = [await client.status(address) for address in rig.addresses]
     commit_size = max(status.commit_size for status in statuses)
     return [commit_size - (status.indexed or 0) for status in statuses]
 
 
 def _print_burst(result: Burst, events: int) -> None:
-    print(f"acknowledged: {events / result.acknowledged_s:.0f} events a second")
-    print(f"indexed: {events / result.indexed_s:.0f} events a second")
-    print(f"log.db: {result.usage.log_bytes / events:.1f} bytes an event")
-    print(f"search index: {result.usage.index_bytes / events:.1f} bytes an event")
+    print(f"acknowledged: {events / result.acknowledged_s:.0f} events per second")
+    print(f"indexed: {events / result.indexed_s:.0f} events per second")
+    print(f"log.db: {result.usage.log_bytes / events:.1f} bytes per event")
+    print(f"search index: {result.usage.index_bytes / events:.1f} bytes per event")
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(prog="python -m benchmarks.indexing", description=__doc__.split("\n\n")[1])
+def main(argv: list[str]) -> None:
+    parser = argparse.ArgumentParser(prog="python -m benchmarks indexing", description=__doc__.split("\n\n")[1])
     load = parser.add_mutually_exclusive_group()
-    load.add_argument("--events", type=int, default=200_000, help="default: %(default)s")
-    load.add_argument("--rate", type=int, help="events a second of a steady load")
-    load.add_argument("--highest", action="store_true", help="find the highest steady rate; needs 150 seconds or more")
-    parser.add_argument("--seconds", type=float, default=300.0, help="of the steady load; default: %(default)s")
-    parser.add_argument("--dir", type=Path, default=DEFAULT_DIR, help="for the data; default: %(default)s")
-    options = parser.parse_args()
+    load.add_argument("--events", type=int, default=200_000, help="events in the burst (default: %(default)s)")
+    load.add_argument("--rate", type=int, help="post at this steady rate, in events per second")
+    load.add_argument("--highest", action="store_true", help="find the highest sustainable rate; allow at least 150 s")
+    parser.add_argument("--seconds", type=float, default=300.0, help="steady load duration (default: %(default)s)")
+    parser.add_argument("--dir", type=Path, default=DEFAULT_DIR, help="data directory (default: %(default)s)")
+    options = parser.parse_args(argv)
     if options.rate:
         event_loop.run(steady_load(options.dir, rate=options.rate, seconds=options.seconds))
     elif options.highest:
         rate = event_loop.run(highest_rate(options.dir, seconds=options.seconds))
-        print(f"the index follows: {rate:.0f} events a second")
+        print(f"sustainable rate: {rate:.0f} events per second")
     else:
         _print_burst(event_loop.run(burst(options.dir, options.events)), options.events)
-
-
-if __name__ == "__main__":
-    main()

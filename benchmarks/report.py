@@ -12,7 +12,7 @@ from benchmarks.workloads import Measured
 from replicad.cli.options import Session
 from replicad.cli.output import Output
 
-#: The short title of each workload, for the table. A slash is followed by the name of a variant.
+#: Short workload titles for the table. Variants are named WORKLOAD/VARIANT.
 TITLES = {
     "W1": "one at a time",
     "W2": f"{workloads.CALLERS} callers",
@@ -27,13 +27,13 @@ TITLES = {
     "W9/batch": "bulk",
 }
 _HEAD = ("WORKLOAD", "SIZE", "MSG/S", "P50 MS", "P99 MS", "MB/S", "SECONDS", "RSS MIB BY NODE")
-_WIDTHS = (-16, 6, 11, 8, 8, 8, 8, -1)  # column widths; negative: left-aligned
+_WIDTHS = (-16, 6, 11, 8, 8, 8, 8, -1)  # column widths; negative means left-aligned
 MB = 1_000_000
 KIB = 1 << 10
 
 
 class Report:
-    """The report of one run."""
+    """Prints the results of one benchmark run."""
 
     def __init__(self, session: Session) -> None:
         self._output = Output(session)
@@ -42,7 +42,7 @@ class Report:
         self._left_out: set[str] = set()
 
     def begin(self, filesystem: str) -> None:
-        """Report the file system of the cluster's data, "" if unknown."""
+        """Start the report. ``filesystem`` is the data directory's file system type, or empty if unknown."""
         self._filesystem = filesystem
         if self._begun:
             return
@@ -60,7 +60,7 @@ class Report:
         if self._output.json or not sys.stderr.isatty():
             yield
             return
-        from replicad.cli.progress import spinner  # noqa: PLC0415 - rich costs a script 50 ms
+        from replicad.cli.progress import spinner  # noqa: PLC0415 - importing rich takes 50 ms
 
         with spinner(f"{doing} ..."):
             yield
@@ -69,7 +69,7 @@ class Report:
         """Report a skipped workload, once for all sizes."""
         if name not in self._left_out:
             self._left_out.add(name)
-            self._output.note(f"{name} is skipped: {reason}")
+            self._output.note(f"skipping {name}: {reason}")
 
     def result(self, name: str, size_bytes: int, measured: Measured, rss_mib: Mapping[str, float]) -> None:
         """Report the result of a workload."""
@@ -118,5 +118,5 @@ def _rounded(ms: float | None) -> float | None:
 
 
 def size_text(size_bytes: int) -> str:
-    """Return the size in the format of the options."""
+    """Format a size in the syntax that --size accepts."""
     return f"{size_bytes // KIB}KiB" if size_bytes % KIB == 0 else f"{size_bytes}B"

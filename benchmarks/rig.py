@@ -1,4 +1,4 @@
-"""The measured cluster: a temporary one on this machine, or an existing one."""
+"""The cluster under test: either a temporary local cluster or an existing one."""
 
 from __future__ import annotations
 
@@ -27,28 +27,28 @@ from replicad.dev.gateway import running_gateway
 from replicad.errors import OperatorError, ServiceError, Unavailable
 
 NODES = 3
-LISTEN_TIMEOUT_S = 60.0  # after the start of a node
-LISTEN_POLL_S = 0.005  # small compared with the measured time
+LISTEN_TIMEOUT_S = 60.0  # time allowed for a started node to open its port
+LISTEN_POLL_S = 0.005  # small relative to the time being measured
 MIB = 1 << 20
 _IN_MEMORY = ("tmpfs", "ramfs")
 
 
 @dataclass(frozen=True, slots=True)
 class Rig:
-    """The measured cluster. ``cluster`` is None for an existing one, whose nodes must not be stopped."""
+    """The cluster under test. ``cluster`` is None for an existing cluster, whose nodes must not be stopped."""
 
     addresses: tuple[str, ...]
-    token: str | None  # None: from the environment
+    token: str | None  # None to read it from the environment
     cluster: DevCluster | None
-    filesystem: str  # of the data; "" for an existing cluster
+    filesystem: str  # the data directory's file system type; empty for an existing cluster
     tls: tuple[str | None, str | None, str | None] = (
         None,
         None,
         None,
-    )  # CA, certificate, key; None: from the environment
+    )  # CA, certificate and key; None to use the environment
 
     def client(self, *addresses: str) -> AsyncClient:
-        """Return a client of these nodes, by default all."""
+        """Return a client for ``addresses``, or for all nodes by default."""
         ca, certificate, key = self.tls
         return AsyncClient(
             addresses or self.addresses,
@@ -76,15 +76,15 @@ class Rig:
 
     @contextmanager
     def gateway(self) -> Iterator[tuple[str, str]]:
-        """Run a gateway for the temporary cluster. Yield its address, for plain HTTP, and the token."""
+        """Run a gateway for the temporary cluster, and yield its plain HTTP address and the token."""
         assert self.cluster is not None
         layout = self.cluster.layout
-        say = partial(print, file=sys.stderr)  # standard output has the results
+        say = partial(print, file=sys.stderr)  # standard output is reserved for results
         with running_gateway(layout, say=say, port=free_ports(1)[0], ends_with_parent=False) as url:
             yield url.removeprefix("http://"), layout.token
 
     async def rss_mib(self) -> dict[str, float]:
-        """Return the resident memory of each node that answers."""
+        """Return the resident memory of each reachable node."""
         found: dict[str, float] = {}
         async with self.client() as client:
             nodes = (await client.status()).nodes
@@ -96,7 +96,7 @@ class Rig:
         return found
 
     async def catch_up(self, payload: bytes, *, messages: int) -> Measured:
-        """W5: measure the time from the start of a worker until it has ``messages`` missed messages on disk."""
+        """W5: measure how long a restarted worker takes to store the ``messages`` that it missed."""
         if self.cluster is None:
             raise OperatorError("W5 stops a node, so it needs a temporary cluster; omit --address")
         worker = self.cluster.nodes[-1]
@@ -104,20 +104,20 @@ class Rig:
         async with self.client() as client:
             await workloads.bulk(client, payload, messages=messages, warm_up=False)
             size = (await client.status(self.addresses[0])).size
-        began = perf_counter()
+        started_at = perf_counter()
         self.cluster.start(worker.name, wait=False)
         await _listening(worker.address)
         async with self.client(worker.address) as client:
             await workloads.wait_for_size(client, size)
-        return Measured(messages, perf_counter() - began)
+        return Measured(messages, perf_counter() - started_at)
 
 
 @contextmanager
 def own_rig(parent: Path, *, tls: bool = False, settings: Mapping[str, object] | None = None) -> Iterator[Rig]:
-    """Run a new cluster in a temporary directory below ``parent``, which is removed even after a signal.
+    """Run a new cluster in a temporary directory under ``parent``, cleaning up even if interrupted by a signal.
 
-    Starting and stopping nodes blocks the event loop, so that nothing else is measured and no node starts during a
-    stop.
+    Starting and stopping nodes deliberately blocks the event loop, so that no measurement runs in the meantime and no
+    node starts during shutdown.
     """
     try:
         directory = Path(tempfile.mkdtemp(prefix="replicad-bench-", dir=parent))
@@ -149,7 +149,7 @@ def filesystem_of(path: Path) -> str:
     best, found = 0, ""
     for line in lines:
         before, _, after = line.partition(" - ")
-        mount_point = before.split(" ")[4].encode().decode("unicode_escape")  # a space is \040
+        mount_point = before.split(" ")[4].encode().decode("unicode_escape")  # spaces are escaped as \040
         if path.resolve().is_relative_to(mount_point) and len(mount_point) >= best:
             best, found = len(mount_point), after.split(" ")[0]
     return found
@@ -169,7 +169,7 @@ async def _listening(address: str) -> None:
             if probe.connect_ex((host, int(port))) == 0:
                 return
         await asyncio.sleep(LISTEN_POLL_S)
-    raise Unavailable(f"{address} does not listen {LISTEN_TIMEOUT_S:g} s after its start")
+    raise Unavailable(f"{address} did not start listening within {LISTEN_TIMEOUT_S:g} s")
 
 
 @contextmanager

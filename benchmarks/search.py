@@ -1,9 +1,13 @@
-"""W10, ``python -m benchmarks.search [--records N]``: searches and a count, beside PostgreSQL and DuckDB.
+"""``python -m benchmarks search``: workload W10.
 
-One node answers a search, so each system has one here. The records are the events of W9, with ids that increase, which
-makes loading faster. One in RARE has a rare header, and another one a rare word as the value of a field.
+Compare search and count latency with PostgreSQL and DuckDB. Each system runs as a single node, because a search is
+served by one node.
 
-With ``--streams N``, only replicad runs. The records take turns among N streams: the worst order for the index.
+The records are W9 events, but use increasing IDs to speed up loading. Out of every RARE records, one contains a rare
+header and another contains a rare word as a field value.
+
+With ``--streams N``, only replicad is measured. Records are assigned to N streams round-robin, which is the worst case
+for the index.
 """
 
 from __future__ import annotations
@@ -11,7 +15,6 @@ from __future__ import annotations
 import argparse
 import json
 import re
-import sys
 import tempfile
 import time
 from collections.abc import Callable, Mapping, Sequence
@@ -24,7 +27,7 @@ from typing import Any, NamedTuple
 
 import yaml
 
-import replicad.net.os_fork  # noqa: F401 - before anything imports gRPC, whose fork handlers would crash psql
+import replicad.net.os_fork  # noqa: F401 - must be imported before gRPC, whose fork handlers would crash psql
 from benchmarks.events import new_events, payload_of
 from benchmarks.indexing import UNINDEXED, DiskUsage, disk_usage
 from benchmarks.others import duck_db
@@ -44,24 +47,24 @@ NO_LIMIT = "no limit"
 SYSTEMS = (Replicad.name, SCAN, PostgreSql.name, *duck_db.SCHEMAS)
 
 
-class Question(NamedTuple):
-    options: dict[str, Any]  # of Client.list, or of Client.count
+class Query(NamedTuple):
+    options: dict[str, Any]  # arguments for Client.list or Client.count
     postgresql: str
-    duckdb: str = ""  # it has no index of words, and gets only the questions on fields
+    duckdb: str = ""  # set only for field queries, because there is no word index in DuckDB here
 
     @property
     def is_count(self) -> bool:
         return "by" in self.options
 
 
-class Answer(NamedTuple):
+class QueryResult(NamedTuple):
     matches: int  # the number of records, or the sum of the top counts
     ms: float
 
 
 class Timing(NamedTuple):
     matches: int
-    times_ms: dict[str, float]  # by the systems that were asked
+    times_ms: dict[str, float]  # keyed by system
 
 
 def _first_matches(table: str, condition: str, order: str = "number") -> str:
@@ -72,21 +75,21 @@ def _top_ten(value: str, condition: str) -> str:
     return f"SELECT {value}, count(*) FROM events WHERE {condition} GROUP BY 1 ORDER BY 2 DESC LIMIT 10"  # noqa: S608
 
 
-QUESTIONS = {
-    "a rare header": Question(
+QUERIES = {
+    "a rare header": Query(
         {"headers": {"user": "auditor"}}, _first_matches("log", """headers @> '{"user": "auditor"}'""")
     ),
-    "a rare word": Question({"text": "revoked"}, _first_matches("log", f"{WORDS} @@ to_tsquery('simple', 'revoked')")),
-    "a common word, newest first": Question(
+    "a rare word": Query({"text": "revoked"}, _first_matches("log", f"{WORDS} @@ to_tsquery('simple', 'revoked')")),
+    "a common word, newest first": Query(
         {"text": "update", "newest_first": True},
         _first_matches("log", f"{WORDS} @@ to_tsquery('simple', 'update')", "number DESC"),
     ),
-    "a rare value of a field": Question(
+    "a rare field value": Query(
         {"query": "decision:revoked"},
         _first_matches("events", """event @> '{"decision": "revoked"}'"""),
         _first_matches("events", "decision = 'revoked'"),
     ),
-    "the top ten values under two conditions": Question(
+    "the top ten values with two filters": Query(
         {"query": "verb:delete status:>=400", "by": ["user"], "top": 10},
         _top_ten("event ->> 'user'", """event @> '{"verb": "delete"}' AND (event -> 'status')::int >= 400"""),
         _top_ten("actor", "verb = 'delete' AND status >= 400"),
@@ -95,7 +98,7 @@ QUESTIONS = {
 
 
 def write_events(file: Path, count: int) -> None:
-    """Write a line for each event: its headers as JSON, a tab, and its payload. That is also the format of COPY."""
+    """Write the events in COPY format, one per line: JSON headers, a tab and the payload."""
     with file.open("wb") as out:
         for first in range(0, count, RARE):
             for index, event in enumerate(new_events(min(RARE, count - first))):
@@ -108,7 +111,7 @@ def load_replicad(client: Client, file: Path, *, streams: int = 0) -> None:
     def id_of(number: int, line: bytes) -> str | None:
         if not streams:
             return None
-        is_rare = b"auditor" in line or b"revoked" in line  # each token must find these
+        is_rare = b"auditor" in line or b"revoked" in line  # these must be visible to every token
         return f"tenant.{0 if is_rare else number % streams}:{new_id()}"
 
     def message_of(number: int, line: bytes) -> NewMessage:
@@ -126,17 +129,17 @@ def wait_for_the_index(client: Client) -> None:
         time.sleep(0.5)
 
 
-def ask_replicad(client: Client, question: Question, *, scan: bool = False) -> Answer:
-    began = time.perf_counter()
-    if question.is_count:
-        matches = sum(row.count for row in client.count(scan=scan, **question.options).rows)
+def query_replicad(client: Client, query: Query, *, scan: bool = False) -> QueryResult:
+    started_at = time.perf_counter()
+    if query.is_count:
+        matches = sum(row.count for row in client.count(scan=scan, **query.options).rows)
     else:
-        matches = len(list(client.list(limit=MATCHES, scan=scan, **question.options)))
-    return Answer(matches, (time.perf_counter() - began) * 1000)
+        matches = len(list(client.list(limit=MATCHES, scan=scan, **query.options)))
+    return QueryResult(matches, (time.perf_counter() - started_at) * 1000)
 
 
 def load_postgresql(server: Server, file: Path) -> None:
-    server.ask(
+    server.execute(
         "SET maintenance_work_mem = '1GB'",
         "CREATE TABLE log (number bigserial, headers jsonb, payload text)",
         f"COPY log (headers, payload) FROM '{file}'",
@@ -148,8 +151,8 @@ def load_postgresql(server: Server, file: Path) -> None:
 
 
 def load_postgresql_fields(server: Server, file: Path) -> None:
-    """Create a second table, for the questions on fields. As in replicad, its index has all fields of the events."""
-    server.ask(
+    """Create a second table for the field queries. As in replicad, every field is indexed."""
+    server.execute(
         "SET maintenance_work_mem = '1GB'",
         "CREATE TABLE events (number bigserial, headers jsonb, event jsonb)",
         f"COPY events (headers, event) FROM '{file}'",
@@ -158,47 +161,45 @@ def load_postgresql_fields(server: Server, file: Path) -> None:
     )
 
 
-def ask_postgresql(server: Server, question: Question) -> Answer:
-    """Return psql's own time, in a session that has read the catalog already."""
-    # The planner can prefer the primary key to GIN for a rare value. It is right only for the common one.
-    plan = f"SET enable_indexscan = {'on' if question.options.get('newest_first') else 'off'}"
-    warm_up = (r"\o /dev/null", f"EXPLAIN {question.postgresql}", r"\o")
-    *lines, timing = server.ask(plan, "SET jit = off", *warm_up, r"\timing on", question.postgresql).splitlines()
+def query_postgresql(server: Server, query: Query) -> QueryResult:
+    """Run the query and return the time reported by psql, after warming the session's catalog cache."""
+    # The planner may choose the primary key over GIN even for a rare value, but that only pays off for the common one.
+    plan = f"SET enable_indexscan = {'on' if query.options.get('newest_first') else 'off'}"
+    warm_up = (r"\o /dev/null", f"EXPLAIN {query.postgresql}", r"\o")
+    *lines, timing = server.execute(plan, "SET jit = off", *warm_up, r"\timing on", query.postgresql).splitlines()
     rows = [line.split("|") for line in lines]
-    return Answer(_matches_in(rows, question), float(re.findall(r"[\d.]+", timing)[0]))
+    return QueryResult(_matches_in(rows, query), float(re.findall(r"[\d.]+", timing)[0]))
 
 
-def ask_duckdb(database: Path, system: str, question: Question) -> Answer:
-    rows, ms = duck_db.ask(database, system, question.duckdb)
-    return Answer(_matches_in(rows, question), ms)
+def query_duckdb(database: Path, system: str, query: Query) -> QueryResult:
+    rows, ms = duck_db.execute(database, system, query.duckdb)
+    return QueryResult(_matches_in(rows, query), ms)
 
 
-def _matches_in(rows: Sequence[Sequence[Any]], question: Question) -> int:
-    return sum(int(count) for _, count in rows) if question.is_count else len(rows)
+def _matches_in(rows: Sequence[Sequence[Any]], query: Query) -> int:
+    return sum(int(count) for _, count in rows) if query.is_count else len(rows)
 
 
-def time_question(
-    question: Question, client: Client, server: Server | None, database: Path, *, rounds: int = ROUNDS
-) -> Timing:
-    """Return the medians of rounds in which the systems alternate. All must have the same number of matches."""
-    systems: dict[str, Callable[[], Answer]] = {Replicad.name: partial(ask_replicad, client, question)}
+def time_query(query: Query, client: Client, server: Server | None, database: Path, *, rounds: int = ROUNDS) -> Timing:
+    """Run a query on each system alternately and return the median latencies. The match counts must agree."""
+    systems: dict[str, Callable[[], QueryResult]] = {Replicad.name: partial(query_replicad, client, query)}
     if server:
-        systems[PostgreSql.name] = partial(ask_postgresql, server, question)
-    if question.duckdb:
-        systems |= {system: partial(ask_duckdb, database, system, question) for system in duck_db.SCHEMAS}
-    answers: dict[str, list[Answer]] = {system: [] for system in systems}
+        systems[PostgreSql.name] = partial(query_postgresql, server, query)
+    if query.duckdb:
+        systems |= {system: partial(query_duckdb, database, system, query) for system in duck_db.SCHEMAS}
+    results: dict[str, list[QueryResult]] = {system: [] for system in systems}
     for _ in range(rounds):
-        for system, ask in systems.items():
-            answers[system].append(ask())
-    if question.is_count:
-        answers[SCAN] = [ask_replicad(client, question, scan=True)]  # once, because it can take minutes
-    matches = {answer.matches for of_system in answers.values() for answer in of_system}
-    assert len(matches) == 1, answers
-    return Timing(matches.pop(), {system: median(answer.ms for answer in answers[system]) for system in answers})
+        for system, execute in systems.items():
+            results[system].append(execute())
+    if query.is_count:
+        results[SCAN] = [query_replicad(client, query, scan=True)]  # once, because it can take minutes
+    matches = {result.matches for samples in results.values() for result in samples}
+    assert len(matches) == 1, results
+    return Timing(matches.pop(), {system: median(result.ms for result in results[system]) for system in results})
 
 
 def measure(parent: Path, records: int) -> tuple[dict[str, Timing], DiskUsage]:
-    """Load the systems below ``parent``. Return the timing of each question, and the space that replicad uses."""
+    """Load each system under ``parent``, and return the query timings and replicad's disk usage."""
     with ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=parent, prefix="replicad-search-")))
         file = directory / "events"
@@ -208,7 +209,7 @@ def measure(parent: Path, records: int) -> tuple[dict[str, Timing], DiskUsage]:
         cluster = stack.enter_context(DevCluster(create(directory / "replicad", ports=free_ports(1))))
         cluster.start()
         client = stack.enter_context(Client(cluster.master.address, token=cluster.layout.token, ca="", timeout_s=60))
-        with ThreadPoolExecutor(1) as thread:  # loading is not measured, so the systems do it at the same time
+        with ThreadPoolExecutor(1) as thread:  # loading is not timed, so it can run in parallel
             loading = thread.submit(load_replicad, client, file)
             if server:
                 load_postgresql(server, file)
@@ -216,13 +217,13 @@ def measure(parent: Path, records: int) -> tuple[dict[str, Timing], DiskUsage]:
             duck_db.load(database, file)
             loading.result()
         wait_for_the_index(client)
-        timings = {name: time_question(question, client, server, database) for name, question in QUESTIONS.items()}
+        timings = {name: time_query(query, client, server, database) for name, query in QUERIES.items()}
         cluster.stop()
         return timings, disk_usage(cluster.master.data_dir)
 
 
 def _write_tokens(file: Path, patterns: Sequence[str]) -> dict[str, str]:
-    """Write a tokens file with a reader for each pattern, and return their tokens."""
+    """Write a tokens file with one reader per stream pattern, and return the tokens by pattern."""
     tokens = {pattern: new_token() for pattern in patterns}
     principals = [
         {"name": "reader", "roles": ["reader"], "hash": hash_of(token), "streams": [pattern]}
@@ -234,7 +235,7 @@ def _write_tokens(file: Path, patterns: Sequence[str]) -> dict[str, str]:
 
 
 def measure_streams(parent: Path, records: int, streams: int) -> tuple[str, DiskUsage]:
-    """Return a table of the times for tokens with and without a limit, and the space that replicad uses."""
+    """Return a latency table for unrestricted and stream-limited tokens, and replicad's disk usage."""
     with ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=parent, prefix="replicad-search-")))
         file = directory / "events"
@@ -250,32 +251,32 @@ def measure_streams(parent: Path, records: int, streams: int) -> tuple[str, Disk
         }
         load_replicad(clients[NO_LIMIT], file, streams=streams)
         wait_for_the_index(clients[NO_LIMIT])
-        rows = [("QUESTION, MS (MATCHES)", *clients)]
-        for name, question in QUESTIONS.items():
-            rows.append((name, *(_median_text(client, question) for client in clients.values())))
+        rows = [("QUERY, MS (MATCHES)", *clients)]
+        for name, query in QUERIES.items():
+            rows.append((name, *(_median_text(client, query) for client in clients.values())))
         cluster.stop()
         return columns_text(rows), disk_usage(cluster.master.data_dir)
 
 
-def _median_text(client: Client, question: Question) -> str:
-    answers = [ask_replicad(client, question) for _ in range(ROUNDS)]
-    return f"{median(answer.ms for answer in answers):.1f} ({answers[0].matches})"
+def _median_text(client: Client, query: Query) -> str:
+    results = [query_replicad(client, query) for _ in range(ROUNDS)]
+    return f"{median(result.ms for result in results):.1f} ({results[0].matches})"
 
 
 def table(timings: Mapping[str, Timing]) -> str:
-    rows = [("QUESTION, MS", "MATCHES", *map(str.upper, SYSTEMS))]
+    rows = [("QUERY, MS", "MATCHES", *map(str.upper, SYSTEMS))]
     for name, (matches, times_ms) in timings.items():
         cells = [f"{times_ms[system]:.1f}" if system in times_ms else "-" for system in SYSTEMS]
         rows.append((name, str(matches), *cells))
     return columns_text(rows)
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(prog="python -m benchmarks.search", description=__doc__.split("\n\n")[1])
-    parser.add_argument("--records", type=int, default=1_000_000, help="default: 1000000; each needs 3 KB of disk")
-    parser.add_argument("--dir", type=Path, default=Path("/var/tmp"), help="for the data; default: /var/tmp")  # noqa: S108
-    parser.add_argument("--streams", type=int, metavar="N", help="use N streams, and compare tokens instead of systems")
-    options = parser.parse_args()
+def main(argv: list[str]) -> int:
+    parser = argparse.ArgumentParser(prog="python -m benchmarks search", description=__doc__.split("\n\n")[1])
+    parser.add_argument("--records", type=int, default=1_000_000, help="log size, at 3 KB each (default: %(default)s)")
+    parser.add_argument("--dir", type=Path, default=Path("/var/tmp"), help="data directory (default: %(default)s)")  # noqa: S108
+    parser.add_argument("--streams", type=int, metavar="N", help="use N streams and compare tokens instead of systems")
+    options = parser.parse_args(argv)
     if options.streams:
         text, usage = measure_streams(options.dir, options.records, options.streams)
     else:
@@ -283,10 +284,6 @@ def main() -> int:
         text = table(timings)
     log_bytes, index_bytes = usage
     print(text, end="")
-    print(f"log.db has {log_bytes >> 20} MiB, the index {index_bytes >> 20} MiB: {index_bytes / log_bytes:.3f} of it")
-    print(f"the whole index has {index_bytes / options.records:.1f} bytes an event")
+    print(f"log.db: {log_bytes >> 20} MiB; index: {index_bytes >> 20} MiB; ratio: {index_bytes / log_bytes:.3f}")
+    print(f"index: {index_bytes / options.records:.1f} bytes per event")
     return 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())

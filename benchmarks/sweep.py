@@ -1,7 +1,7 @@
-"""Measure W1 to W3 while the nodes delete dropped records: ``python -m benchmarks.sweep``. Needs faketime.
+"""``python -m benchmarks sweep``: measure W1 to W3 while retention deletes records.
 
-Three nodes keep one day. Each round posts a day's records and measures, moves the clocks until they are dropped, and
-measures again.
+Run three nodes with a one-day retention period. Each round posts a day's records, measures throughput, advances the
+clocks until the records expire, and measures again while they are deleted. Requires faketime.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ async def fill(clocks: Clocks, records: int) -> None:
 
 
 async def rates(clocks: Clocks) -> list[float]:
-    """Return the messages per second of W1, W2 and W3."""
+    """Return the throughput of W1, W2 and W3 in messages per second."""
     async with client_of(clocks) as client:
         post = workloads.library_post(client, PAYLOAD)
         return [
@@ -44,29 +44,29 @@ async def rates(clocks: Clocks) -> list[float]:
 
 
 async def ratios(clocks: Clocks, records: int) -> list[float]:
-    """Return the rates during a sweep, as shares of those just before it."""
+    """Return each workload's throughput during a sweep, relative to its throughput just before."""
     await fill(clocks, records)
     before = await rates(clocks)
     begin = clocks.advance(0.1)
     clocks.advance(1.1)
-    clocks.wait_for_begin(begin)
+    clocks.wait_for_start_offset(begin)
 
     def swept() -> list[bool]:
         return [f"below offset {begin} is free" in "".join(log_lines(node)) for node in clocks.cluster.nodes]
 
     during = await rates(clocks)
     if any(swept()):
-        raise SystemExit("the sweep ended before the measurement; use more --records")
+        raise SystemExit("the sweep finished before the measurement did; increase --records")
     eventually_true(lambda: all(swept()), what="the sweep")
     return [each / base for each, base in zip(during, before, strict=True)]
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=(__doc__ or "").partition(":")[0])
-    parser.add_argument("--records", type=int, default=500_000, help="dropped in each round (default: %(default)s)")
-    parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--dir", type=Path, default=DEFAULT_DIR, help="for the nodes' data (default: %(default)s)")
-    options = parser.parse_args()
+def main(argv: list[str]) -> None:
+    parser = argparse.ArgumentParser(prog="python -m benchmarks sweep", description=__doc__.split("\n\n")[1])
+    parser.add_argument("--records", type=int, default=500_000, help="records per round (default: %(default)s)")
+    parser.add_argument("--rounds", type=int, default=5, help="number of rounds (default: %(default)s)")
+    parser.add_argument("--dir", type=Path, default=DEFAULT_DIR, help="data directory (default: %(default)s)")
+    options = parser.parse_args(argv)
     with (
         tempfile.TemporaryDirectory(dir=options.dir) as directory,
         running_with_clocks(Path(directory), {"retention": {"keep": "1d"}}) as clocks,
@@ -74,8 +74,4 @@ def main() -> None:
     ):
         rounds = [runner.run(ratios(clocks, options.records)) for _ in range(options.rounds)]
     for name, each in zip(("W1", "W2", "W3"), zip(*rounds, strict=True), strict=True):
-        print(f"{name}: {statistics.median(each):.2f} of the rate ({min(each):.2f} to {max(each):.2f})")
-
-
-if __name__ == "__main__":
-    main()
+        print(f"{name}: {statistics.median(each):.2f} x baseline ({min(each):.2f} to {max(each):.2f})")

@@ -1,6 +1,6 @@
-"""The workloads. Each uses a client and returns its results.
+"""The basic post and read workloads.
 
-A warm-up is not counted, so that connections, interpreters and the disk's write cache are in their normal state.
+Each starts with an untimed warm-up that brings connections, interpreters and the disk's write cache to a steady state.
 """
 
 from __future__ import annotations
@@ -19,19 +19,19 @@ from replicad.client import AsyncClient, Posted
 from replicad.client.ids import PROCESS_IDS
 from replicad.v1.log_pb2 import PostRequest, PostResponse
 
-CALLERS = 64  # of W2 and W6
+CALLERS = 64  # concurrency in W2 and W6
 CONCERN = "majority"
-WARM_UP_POSTS = 100  # of W1 and W7: a tenth of a second
-WARM_UP_S = 0.5  # of W2 and W6
-WARM_UP_PART = 20  # of W3 and W4: this part of the messages
-PER_FRAME_S = 30.0  # long, because slow clusters are measured too
+WARM_UP_POSTS = 100  # for W1 and W7; about a tenth of a second
+WARM_UP_S = 0.5  # for W2 and W6
+WARM_UP_PART = 20  # W3 and W4 warm up with 1/20 of the messages
+PER_FRAME_S = 30.0  # generous, so that slow clusters can be measured
 
 Post = Callable[[], Awaitable[object]]  # posts one message
 
 
 @dataclass(frozen=True, slots=True)
 class Measured:
-    """The result of a workload. ``latencies_s`` is sorted, and empty if posts are not awaited one by one."""
+    """The result of a workload. ``latencies_s`` is sorted, and is empty unless posts are awaited individually."""
 
     messages: int
     seconds: float
@@ -55,7 +55,7 @@ def library_post(client: AsyncClient, payload: bytes) -> Post:
 
 
 def unary_post(channel: aio.Channel, token: str, payload: bytes) -> Post:
-    """Return a function that posts as a stock gRPC client does: one call of replicad.v1.Log/Post for each message."""
+    """Return a function that posts like a stock gRPC client, with one replicad.v1.Log/Post RPC per message."""
     method = channel.unary_unary("/replicad.v1.Log/Post", PostRequest.SerializeToString, PostResponse.FromString)
     metadata = (("authorization", f"Bearer {token}"),) if token else ()
     return lambda: method(PostRequest(id=PROCESS_IDS.one(), payload=payload, write_concern=CONCERN), metadata=metadata)
@@ -66,58 +66,58 @@ async def one_at_a_time(post: Post, *, seconds: float) -> Measured:
     for _ in range(WARM_UP_POSTS):
         await post()
     latencies: list[float] = []
-    began = now = perf_counter()
-    while now - began < seconds:
+    started_at = now = perf_counter()
+    while now - started_at < seconds:
         await post()
         then = perf_counter()
         latencies.append(then - now)
         now = then
-    return Measured(len(latencies), now - began, sorted(latencies))
+    return Measured(len(latencies), now - started_at, sorted(latencies))
 
 
 async def many_callers(post: Post, *, seconds: float) -> Measured:
-    """W2 and W6: CALLERS concurrent callers in one process, each posting one message after the other."""
+    """W2 and W6: CALLERS concurrent callers in one process, each posting sequentially."""
     latencies: list[float] = []
-    began = perf_counter() + WARM_UP_S
-    ended = began + seconds
+    started_at = perf_counter() + WARM_UP_S
+    ended = started_at + seconds
 
     async def caller() -> None:
         then = 0.0
-        while then < ended:  # the last post counts too, so that even a slow cluster has a result
+        while then < ended:  # include the final post, so that even a slow cluster produces a result
             now = perf_counter()
             await post()
             then = perf_counter()
-            if then >= began:
+            if then >= started_at:
                 latencies.append(then - now)
 
     async with asyncio.TaskGroup() as callers:
         for _ in range(CALLERS):
             callers.create_task(caller())
-    return Measured(len(latencies), perf_counter() - began, sorted(latencies))
+    return Measured(len(latencies), perf_counter() - started_at, sorted(latencies))
 
 
 async def bulk(client: AsyncClient, payload: bytes, *, messages: int, warm_up: bool = True) -> Measured:
-    """W3: post all messages in batches of the client's choice."""
+    """W3: post messages in bulk, letting the client choose the batch size."""
     if warm_up:
         await bulk(client, payload, messages=messages // WARM_UP_PART, warm_up=False)
     posted = 0
-    began = perf_counter()
+    started_at = perf_counter()
     async for results in client.post_many(repeat(payload, messages), write_concern=CONCERN, timeout_s=PER_FRAME_S):
         posted += sum(map(isinstance, results, repeat(Posted)))
-    return Measured(posted, perf_counter() - began)
+    return Measured(posted, perf_counter() - started_at)
 
 
 async def read_all(client: AsyncClient) -> Measured:
     """W4: read the whole log from one node."""
     size = (await client.status()).commit_size
     await _read(client, limit=max(1, size // WARM_UP_PART))
-    began = perf_counter()
+    started_at = perf_counter()
     read = await _read(client, limit=None)
-    return Measured(read, perf_counter() - began)
+    return Measured(read, perf_counter() - started_at)
 
 
 async def wait_for_size(client: AsyncClient, size: int) -> None:
-    """Wait until the client's node has ``size`` records on disk. The node must listen."""
+    """Wait until the client's node has ``size`` records on disk. The node must already be listening."""
     async for _ in client.list(size - 1, limit=1, level="local", min_offset=size - 1, include_system=True):
         pass
 

@@ -1,4 +1,4 @@
-"""Post over HTTP with wrk, a load generator in C (Debian: wrk)."""
+"""Post over HTTP with the wrk load generator (Debian package: wrk)."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from benchmarks.workloads import Measured
 from replicad.errors import OperatorError
 
-UNIQUE = "@UNIQUE@"  # in a header or the body: 24 digits that no other request has, which are also valid base64
+UNIQUE = "@UNIQUE@"  # header or body placeholder for 24 digits that are unique per request and valid base64
 
 _SCRIPT = """
 local request_text, count = nil, 0
@@ -36,9 +36,10 @@ def is_installed() -> bool:
 
 
 def post(url: str, headers: Mapping[str, str], body: str, *, connections: int, seconds: float) -> Measured:
-    """Post on each connection one request after the other, after a warm-up. Raises OperatorError if one fails.
+    """Warm up, then post sequentially on each connection. Raises OperatorError if any request fails.
 
-    wrk runs for whole seconds. The latencies of the result are the percentiles 1 to 100.
+    The duration is rounded to whole seconds for wrk. The result holds latency percentiles 1 to 100 rather than
+    individual samples.
     """
     _run(url, headers, body, connections, 1)
     return _run(url, headers, body, connections, max(1, round(seconds)))
@@ -53,13 +54,13 @@ def _run(url: str, headers: Mapping[str, str], body: str, connections: int, seco
         command = ["wrk", "-t1", f"-c{connections}", f"-d{seconds}s", "--timeout=30s", f"--script={file.name}", url]
         done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode:
-        raise OperatorError(f"wrk has failed: {done.stderr.strip()}")
+        raise OperatorError(f"wrk failed: {done.stderr.strip()}")
     requests, took_s, failed, percentiles_s = json.loads(done.stdout.splitlines()[-1])
     if failed or not requests:
-        raise OperatorError(f"{failed} of {requests} requests to {url} have failed; see the server's log")
+        raise OperatorError(f"{failed} of {requests} requests to {url} failed; see the server's log")
     return Measured(requests, took_s, percentiles_s)
 
 
 def _lua(text: str) -> str:
-    """Return ASCII text as a string of Lua. UNIQUE gets its final length, so that Content-Length is right."""
+    """Quote ASCII text as a Lua string, padding UNIQUE to its final length so that Content-Length is correct."""
     return json.dumps(text.replace(UNIQUE, 3 * UNIQUE))

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Create an apt repository with the packages of a directory:
+# Create an apt repository from a directory of packages:
 #
 #   packaging/build-apt-repository.sh OUT DEBS [--key FINGERPRINT]
 #
-# OUT is replaced as a whole. Any web server can serve it. With --key, gpg signs the repository, and OUT/replicad.asc is the
-# public key. Without a signature, apt accepts the repository only with `Trusted: yes`.
+# OUT is replaced entirely and can be served by any web server. With --key, the repository is signed with gpg and the
+# public key is written to OUT/replicad.asc. apt accepts an unsigned repository only with `Trusted: yes`.
 set -euo pipefail
 
 usage() {

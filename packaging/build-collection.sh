@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Build the Ansible collection of the last commit: packaging/build-collection.sh OUTPUT-DIRECTORY
+# Build the Ansible collection from HEAD: packaging/build-collection.sh OUTPUT-DIRECTORY
 #
-# Two builds of a commit are equal byte by byte. SOURCE_DATE_EPOCH is the time of all files (default: the commit's). Needs
-# ansible-galaxy and distlib on PATH, as in .venv-release.
+# The build is reproducible. SOURCE_DATE_EPOCH sets all file timestamps and defaults to the commit time. Requires
+# ansible-galaxy on PATH and distlib; .venv-release provides both.
 set -euo pipefail
-export LC_ALL=C.UTF-8 # for the order of files
+export LC_ALL=C.UTF-8 # makes the file order deterministic
 mkdir -p "$1"
 out=$(realpath "$1")
 cd "$(dirname "$0")/.."
@@ -13,12 +13,12 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
 date=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
-# ansible/ has links to the other files, which ansible-galaxy replaces with copies.
+# ansible/ contains symlinks to the other files, which ansible-galaxy replaces with copies.
 git archive HEAD ansible CHANGELOG.md LICENSE packaging/monitoring | tar --extract --directory "$work"
 ansible-galaxy collection build "$work/ansible" --output-path "$work" >/dev/null
 archive=$(basename "$work"/*.tar.gz)
 
-# Pack it again: ansible-galaxy gives MANIFEST.json, FILES.json and the gzip header the time of the build.
+# Repack the archive, because ansible-galaxy puts the build time on MANIFEST.json, FILES.json and the gzip header.
 mkdir "$work/collection"
 cd "$work/collection"
 tar --extract --file "$work/$archive"

@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
-# Build the Debian packages of the working tree in build/deb: build-deb.sh [amd64] [arm64]
+# Build Debian packages from the working tree into build/deb: build-deb.sh [amd64] [arm64]
 #
-# The default is this machine's architecture. The build needs Debian or Ubuntu and access to PyPI and conda-forge, but not
-# root. Packages are rebuilt only if their sources have changed.
+# The default is this machine's architecture. The build requires Debian or Ubuntu and access to PyPI and conda-forge,
+# but not root. Packages are rebuilt only if their sources have changed.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 umask 022
 out=$PWD/build/deb
 export XDG_CACHE_HOME=${XDG_CACHE_HOME:-$PWD/build/cache}
-# As in .dockerignore.
+# Keep in sync with .dockerignore.
 sources=(CHANGELOG.md LICENSE README.md SECURITY.md docs packaging proto pyproject.toml replicad requirements scripts)
 
 fail() {

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Build the Debian packages of the previous release in build/deb-previous, with its own scripts, for the upgrade tests.
+# Build the previous release's Debian packages into build/deb-previous for the upgrade tests, using that release's
+# scripts.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 mkdir -p build

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Build all files of a release from the last commit in dist/:
+# Build all release artifacts from HEAD into dist/:
 #
 #   apt/                                                          apt repository with the Debian packages
 #   replicad-VERSION-py3-none-any.whl, replicad-VERSION.tar.gz    Python packages
@@ -9,8 +9,8 @@
 #   FILE.cdx.json                                                 software bill of materials of FILE (CycloneDX)
 #   SHA256SUMS                                                    checksums of all files
 #
-# Needs root, and the tools of requirements/release.txt on PATH. KEY is the OpenPGP key that signs the repository and the
-# checksums. Without it, they are unsigned. Two builds of one commit are equal, except for the signatures.
+# Requires root, and the tools from requirements/release.txt on PATH. Set KEY to an OpenPGP key to sign the repository
+# and the checksums. The build is reproducible, except for the signatures.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 version=$(sed -n 's/^__version__ = "\(.*\)"$/\1/p' replicad/__init__.py)
@@ -24,7 +24,7 @@ mkdir "$work/source" "$dist"
 git archive HEAD | tar --extract --directory "$work/source"
 
 (cd "$work/source" && hatchling build --directory "$dist")
-# build-deb.sh builds its own source tree, which must not have uncommitted changes. It reuses packages that are up to date.
+# Run build-deb.sh from the exported tree to exclude uncommitted changes. It reuses packages that are up to date.
 mkdir -p build/deb
 ln -s "$PWD/build" "$work/source/build"
 "$work/source/packaging/build-deb.sh" amd64 arm64
@@ -35,20 +35,20 @@ done
 packaging/build-collection.sh "$dist"
 packaging/container/build.sh build/deb "$dist/$image" "$dist/replicad-archive-$version-image.tar.gz"
 
-# The components of the wheel are its dependencies with those of the gateway, in the versions that the tests use.
+# The wheel's SBOM lists its dependencies, including the gateway extra, at the versions that the tests use.
 python3 -m venv --without-pip "$work/venv"
 python3 -m pip --python "$work/venv/bin/python" install --quiet --constraint requirements/dev.txt "$dist/${wheel}[gateway]"
 sed -i "s/^dynamic = .*/version = \"$version\"/" "$work/source/pyproject.toml"
 cyclonedx-py environment --output-reproducible --pyproject "$work/source/pyproject.toml" \
     --output-file "$dist/$wheel.cdx.json" "$work/venv/bin/python"
 
-# From the installed wheel: -I keeps Python from importing the working directory.
+# Use the installed wheel: -I keeps Python from importing from the working directory.
 "$work/venv/bin/python" -I -m replicad.gateway.verifier >"$dist/verify.html"
 
-# The components of the image are its Debian packages. replicad-runtime, which is one of them, has its own SBOM above.
+# The image's SBOM lists its Debian packages. The contents of replicad-runtime are covered by its own SBOM, above.
 mkdir "$work/image"
 tar --extract --file "$dist/$image" --directory "$work/image"
-layer=$(jq --raw-output '.[0].Layers[0]' "$work/image/manifest.json") # it contains all files
+layer=$(jq --raw-output '.[0].Layers[0]' "$work/image/manifest.json") # this layer contains all files
 debsbom generate --sbom-type cdx --root "$work/image/$layer" --distro-name replicad --distro-version "$version" \
     --timestamp "$(date --utc --iso-8601=seconds --date="@$SOURCE_DATE_EPOCH")" \
     --cdx-serialnumber "$(python3 -c 'import sys, uuid; print(uuid.uuid5(uuid.NAMESPACE_OID, sys.argv[1]))' "$(git rev-parse HEAD)")" \

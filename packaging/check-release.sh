@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
-# Check that the last commit is a release: tagged, without local changes, and with the same version everywhere.
+# Check that HEAD is a release: it is tagged, the working tree is clean, and all version numbers agree.
 #
-# Prints the tag without its "v": 1.2.0 for the first package revision, and 1.2.0-2 for a later one. Reports all errors at once.
+# Prints the tag without the "v", such as 1.2.0 for the first package revision or 1.2.0-2 for the second. All errors are
+# reported together.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 errors=()

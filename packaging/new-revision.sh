@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Add an entry to Debian's changelog that raises the package revision, as from 0.6.0-1 to 0.6.0-2: new-revision.sh TEXT
+# Add a Debian changelog entry that bumps the package revision, for example from 0.6.0-1 to 0.6.0-2: new-revision.sh
+# TEXT
 set -euo pipefail
 text=${1:?usage: new-revision.sh TEXT}
 cd "$(dirname "$0")/debian"

@@ -14,9 +14,9 @@ newest_in() {
 
 # -S finds the commits that added or removed the entry; the oldest one added it.
 previous() {
-    local brought before
-    brought=$(git log --format=%H --pickaxe-regex -S"^replicad \(${newest}[-)]" -- "$log" | tail -n 1)
-    before=$(git rev-parse --quiet --verify "$brought^1^{commit}") || return 1
+    local added before
+    added=$(git log --format=%H --pickaxe-regex -S"^replicad \(${newest}[-)]" -- "$log" | tail -n 1)
+    before=$(git rev-parse --quiet --verify "$added^1^{commit}") || return 1
     [ "$(newest_in "$before")" != "$newest" ] && echo "$before"
 }
 
@@ -37,5 +37,5 @@ if [ -n "$remote" ]; then
         exit
     fi
 fi
-echo "this clone is shallow and lacks the release before $newest; run: git fetch --unshallow" >&2
+echo "this clone is shallow and does not include the release before $newest; run: git fetch --unshallow" >&2
 exit 1

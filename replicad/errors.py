@@ -178,7 +178,7 @@ class VerificationError(ReplicadError):
     """A receipt or checkpoint failed verification.
 
     Attributes:
-        check: A stable identifier for the failed check, as listed in docs/use/receipts.md.
+        check: A stable identifier for the failed check, as listed in docs/reference/receipts.md.
         checkpoint: The rejected checkpoint if it was just received from the cluster, otherwise an empty string. Keep it
             as evidence.
     """

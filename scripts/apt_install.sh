@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
 # Install missing Debian packages: apt_install.sh PACKAGE...
 #
-# Without root, print the command to run and exit with 1.
+# When not run as root, print the required command and exit with status 1.
 set -euo pipefail
 exec 9<"$0"
-flock 9 # apt does not wait for its locks
+flock 9 # serialize runs, because apt does not wait for its own locks
 
 missing=()
 for package in "$@"; do
@@ -14,15 +14,15 @@ done
 [ ${#missing[@]} -gt 0 ] || exit 0
 
 if [ "$(id -u)" -ne 0 ] || ! command -v apt-get >/dev/null; then
-    echo "packages are missing; run: sudo apt install ${missing[*]}" >&2
+    echo "missing packages; run: sudo apt install ${missing[*]}" >&2
     exit 1
 fi
-echo "installing by apt-get: ${missing[*]}" >&2
+echo "installing with apt-get: ${missing[*]}" >&2
 export DEBIAN_FRONTEND=noninteractive
 log=$(mktemp)
 trap 'rm -f "$log"' EXIT
 install() { apt-get install --yes --quiet --no-install-recommends "${missing[@]}"; }
-# The package lists may be missing or outdated: update them and try again.
+# On failure, update the package lists and retry, because they may be missing or outdated.
 if ! install >"$log" 2>&1 && ! { apt-get update --quiet && install; } >>"$log" 2>&1; then
     cat "$log" >&2
     exit 1

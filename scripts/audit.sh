@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Check the pinned requirements for conflicts and known vulnerabilities: audit.sh VENV
 #
-# pip-audit needs the internet. Without it, the exit code is 75 (EX_TEMPFAIL).
+# pip-audit requires internet access. When offline, the script exits with status 75 (EX_TEMPFAIL).
 set -euo pipefail
 cd "$(dirname "$0")/.."
 venv=$1
@@ -13,15 +13,15 @@ trap 'rm -rf "$work"' EXIT
 
 "$venv/bin/python" -m venv "$work/venv" # separate, so that pip-audit's own requirements are not checked
 if ! "$work/venv/bin/python" -m pip install --quiet pip-audit 2>"$work/errors"; then
-    echo "audit: SKIPPED the check for vulnerabilities: cannot install pip-audit; check the network" >&2
+    echo "audit: SKIPPED the vulnerability check: cannot install pip-audit; check the network" >&2
     exit 75
 fi
-sort --unique requirements/{dev,docs}.txt >"$work/pins.txt" # pip-audit refuses a package that is listed twice
+sort --unique requirements/{dev,docs}.txt >"$work/pins.txt" # pip-audit rejects duplicate entries
 status=0
 timeout 120 "$work/venv/bin/pip-audit" --requirement "$work/pins.txt" --no-deps --disable-pip --format json \
     --output "$work/report.json" 2>"$work/errors" || status=$?
 if [ ! -s "$work/report.json" ]; then
-    echo "audit: SKIPPED the check for vulnerabilities: no answer from the database; check the network" >&2
+    echo "audit: SKIPPED the vulnerability check: no response from the database; check the network" >&2
     tail -n 1 "$work/errors" >&2
     exit 75
 fi

@@ -1,6 +1,7 @@
-"""Generate the man pages of the four programs and of replicad.yaml.
+"""Generate the man pages for the four programs and replicad.yaml.
 
-Options, configuration keys, events and exit codes come from the code. Needs only the runtime dependencies.
+Options, configuration keys, events and exit codes are extracted from the code. Only the runtime dependencies are
+required.
 """
 
 from __future__ import annotations
@@ -61,7 +62,7 @@ def pages() -> dict[str, str]:
     }
 
 
-def begin(name: str, section: int, summary: str) -> Page:
+def new_page(name: str, section: int, summary: str) -> Page:
     epoch = os.environ.get("SOURCE_DATE_EPOCH")  # for reproducible builds
     date = time.strftime("%Y-%m-%d", time.gmtime(int(epoch))) if epoch else ""
     page = Page(name, section, date=date, source=f"replicad {__version__}")
@@ -74,22 +75,23 @@ def begin(name: str, section: int, summary: str) -> Page:
 
 
 def daemon_page() -> str:
-    page = begin("replicad", 8, "a replicated, signed audit log: the node's daemon")
+    page = new_page("replicad", 8, "daemon for a replicated, tamper-evident audit log")
     page.section("SYNOPSIS")
     page.synopsis("replicad", "[--config FILE] [--check-config]")
     page.synopsis("replicad dev", "[OPTION]...")
     page.section("DESCRIPTION")
     page.prose(
-        "`replicad` keeps a log that is replicated from one master to its workers. A node is one daemon with one config"
-        " file, replicad.yaml(5). The master puts messages in order, signs and stores them, and sends them to the"
-        " workers; a post is answered when as many nodes as it asks for have it on disk. Clients use replicad-cli(1)."
+        "`replicad` maintains a log that is replicated from a master to its workers. Each node runs one daemon,"
+        " configured in replicad.yaml(5). The master orders, signs and stores messages and sends them to the workers."
+        " A post is acknowledged once it is on disk on the requested number of nodes. Use replicad-cli(1) as a client."
     )
     page.prose(
-        "A new cluster needs `replicad-cli init` once, on the node with `role: master`. With three or more voters, the"
-        " nodes elect a new master if the old one fails. Never start a node from a snapshot or an older copy of its"
-        " data directory: acknowledged records can be lost. An empty data directory is safe."
+        "To initialize a new cluster, run `replicad-cli init` once on the node with `role: master`. Clusters with three"
+        " or more voters elect a new master if the current one fails. Never start a node from a snapshot or an older"
+        " copy of its data directory, because acknowledged records can be lost. Starting with an empty data directory"
+        " is safe."
     )
-    page.prose("`replicad dev` runs a whole cluster on this machine, for trying it out; see `replicad dev --help`.")
+    page.prose("`replicad dev` runs a complete test cluster on this machine; see `replicad dev --help`.")
     page.section("OPTIONS")
     click_options(page, reference.program_context(command.command))
     page.subsection("replicad dev")
@@ -98,26 +100,26 @@ def daemon_page() -> str:
     page.tagged(
         bold("SIGTERM, SIGINT"),
         text(
-            "Refuse new posts, finish pending ones, and exit with 0 within 10 s. With automatic failover, a master"
-            " first hands over to another node."
+            "Reject new posts, finish pending ones, and exit with status 0 within 10 s. If automatic failover is"
+            " enabled, a master first hands over to another node."
         ),
     )
     page.tagged(
         bold("SIGHUP"),
         text(
-            "Reload the configuration. replicad.yaml(5) shows which keys can be reloaded. For other changed keys, the"
-            " node logs a warning and needs a restart. A configuration with errors is not applied."
+            "Reload the configuration. replicad.yaml(5) shows which keys can be reloaded. Changes to other keys log a"
+            " warning and require a restart. An invalid configuration is not applied."
         ),
     )
     page.section("UNDER SYSTEMD")
     page.prose(
-        "`systemctl start` returns when the node follows a master or is the master, and at the latest 3 s after it"
-        " listens. `systemctl status` shows what the node waits for. `replicad-cli status` exits with 0 when the"
-        " cluster accepts posts."
+        "`systemctl start` blocks until the node has found a master or become the master, but for no more than 3 s"
+        " after it starts listening. `systemctl status` shows what the node is waiting for. `replicad-cli status`"
+        " exits with status 0 once the cluster accepts posts."
     )
     page.prose(
         "The watchdog restarts a node whose event loop or disk hangs. After a failed start, `systemctl status` shows"
-        " the reason. Log messages have additional fields in the journal:"
+        " the reason. Journal entries include structured fields that you can filter on:"
     )
     page.literal("journalctl -u replicad PEER=node-2\njournalctl -u replicad EVENT=refused -o verbose")
     page.section("ENVIRONMENT")
@@ -125,10 +127,10 @@ def daemon_page() -> str:
         page.tagged(bold(name), text(meaning))
     page.section("FILES")
     page.tagged(italic(DEFAULT_CONFIG), text("The default configuration file; see replicad.yaml(5)."))
-    page.tagged(italic("/var/lib/replicad"), text("The data directory of the packaged configuration."))
-    retried = {ExitCode.TRY_AGAIN: "the address or the data directory is in use; systemd tries again"}
+    page.tagged(italic("/var/lib/replicad"), text("The data directory in the packaged configuration."))
+    retried = {ExitCode.TRY_AGAIN: "the address or data directory is in use; systemd will retry"}
     exit_status(page, dict(sorted(({code: EXIT_CODES[code] for code in DAEMON_EXIT_CODES} | retried).items())))
-    page.prose("A node also exits with 3 if it was removed from the cluster, or if another instance of it runs.")
+    page.prose("Status 3 can also mean that the node was removed from the cluster or is already running elsewhere.")
     page.section("EVENTS")
     page.prose(reference.EVENTS_INTRODUCTION)
     for event, kind in EVENTS.items():
@@ -141,7 +143,7 @@ def daemon_page() -> str:
 
 
 def config_page() -> str:
-    page = begin("replicad.yaml", 5, "configuration file of a replicad node")
+    page = new_page("replicad.yaml", 5, "replicad node configuration file")
     page.section("SYNOPSIS")
     page.paragraph(italic(DEFAULT_CONFIG))
     page.section("DESCRIPTION")
@@ -159,7 +161,7 @@ def config_page() -> str:
         page.tagged(bold(name), text(meaning))
     page.section("EXAMPLES")
     page.prose(
-        "A cluster of one node; run `replicad-cli init` before its first start. More examples are in"
+        "This configures a single-node cluster. Run `replicad-cli init` before starting it. More examples are in"
         " /usr/share/doc/replicad/examples."
     )
     page.literal(
@@ -181,9 +183,9 @@ def sections() -> Iterator[tuple[str, list[tuple[str | int, ...]]]]:
         name = reference.key_name(path)
         match key.kind:
             case Section(of=of):
-                yield f"Keys of {name}", [(*path, inner.name) for inner in keys_of(of)]
+                yield f"Keys in {name}", [(*path, inner.name) for inner in keys_of(of)]
             case Sections(of=of):
-                yield f"Keys of each of {name}", [(*path, 0, inner.name) for inner in keys_of(of)]
+                yield f"Keys in each {name} entry", [(*path, 0, inner.name) for inner in keys_of(of)]
 
 
 def describe_key(page: Page, path: tuple[str | int, ...]) -> None:
@@ -196,7 +198,7 @@ def describe_key(page: Page, path: tuple[str | int, ...]) -> None:
 
 
 def cli_page() -> str:
-    page = begin("replicad-cli", 1, "post and read messages, and manage a replicad cluster")
+    page = new_page("replicad-cli", 1, "post and read messages, and manage a replicad cluster")
     root = reference.program_context(cli)
     page.section("SYNOPSIS")
     page.synopsis(PROGRAM, reference.usage(root))
@@ -245,22 +247,22 @@ def help_text(page: Page, command: click.Command) -> None:
 
 
 def gateway_page() -> str:
-    page = begin("replicad-gateway", 8, "post and read the messages of a replicad cluster over HTTP")
+    page = new_page("replicad-gateway", 8, "HTTP gateway for a replicad cluster")
     page.section("SYNOPSIS")
     page.synopsis("replicad-gateway", "[OPTION]...")
     page.section("DESCRIPTION")
     page.prose(f"{gateway.command.help} {gateway.command.epilog}")
     page.prose(
-        "SIGTERM and SIGINT stop the gateway after the open requests. `systemctl start` returns when it listens, also"
-        " if no node answers. replicad(8) lists its log events."
+        "On SIGTERM or SIGINT, the gateway finishes pending requests and exits. `systemctl start` returns once the"
+        " gateway is listening, even if no node is reachable. Log events are listed in replicad(8)."
     )
     page.section("OPTIONS")
     click_options(page, reference.program_context(gateway.command))
     page.section("FILES")
-    page.tagged(italic("/etc/default/replicad-gateway"), text("The environment variables of the service."))
+    page.tagged(italic("/etc/default/replicad-gateway"), text("Environment variables for the service."))
     page.tagged(italic("/usr/share/doc/replicad-gateway/docs/operate/gateway.md"), text("How to set up the service."))
     codes = {int(code): EXIT_CODES[code] for code in (ExitCode.OK, ExitCode.USAGE, ExitCode.CONFIG)}
-    exit_status(page, codes | {ExitCode.TRY_AGAIN: "the address is in use; systemd tries again"})
+    exit_status(page, codes | {ExitCode.TRY_AGAIN: "the address is in use; systemd will retry"})
     see_also(page, "replicad(8)", "replicad-cli(1)", "curl(1)")
     return page.content()
 
@@ -269,7 +271,7 @@ def gateway_page() -> str:
 
 
 def archive_page() -> str:
-    page = begin(archive.PROGRAM, 8, "archive a replicad log as verifiable Parquet files")
+    page = new_page(archive.PROGRAM, 8, "archive a replicad log as verifiable Parquet files")
     root = reference.program_context(archive.program)
     page.section("SYNOPSIS")
     page.synopsis(archive.PROGRAM, reference.usage(root))

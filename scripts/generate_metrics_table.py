@@ -1,4 +1,4 @@
-"""Write the table of metrics in docs/operate/metrics.md from the lists of the node and of the gateway."""
+"""Regenerate the table in docs/operate/metrics.md from the node and gateway metric definitions."""
 
 import re
 from pathlib import Path
@@ -8,11 +8,11 @@ from replicad.gateway import metrics as gateway
 from replicad.process.metric import PREFIX
 
 PAGE = Path(__file__).resolve().parents[1] / "docs/operate/metrics.md"
-HEAD = "| metric | type | meaning |\n|---|---|---|\n"
+HEAD = "| Metric | Type | Meaning |\n|---|---|---|\n"
 
 
 def with_current_table(page: str) -> str:
-    """Return the text of the page with the table of all metrics."""
+    """Return ``page`` with its metrics table brought up to date."""
     rows = (
         f"| `{PREFIX}{each.name}{f'{{{each.label}}}' if each.label else ''}` | {each.kind} | {each.help} |\n"
         for each in (*all_metrics(), *gateway.METRICS)

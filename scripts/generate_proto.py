@@ -17,14 +17,14 @@ PROTO = ROOT / "proto"
 
 
 def generate(out: Path) -> None:
-    """Write the generated modules below ``out``. Raises CalledProcessError if protoc reports an error."""
+    """Write the generated modules under ``out``. Raises CalledProcessError if protoc fails."""
     protos = sorted(str(path) for path in PROTO.rglob("*.proto"))
     protoc = [sys.executable, "-m", "grpc_tools.protoc"]
     subprocess.run([*protoc, f"-I{PROTO}", f"--python_out={out}", f"--pyi_out={out}", *protos], check=True)
 
 
 def generated(top: Path) -> dict[str, str]:
-    """Return the generated modules below ``top`` by relative path."""
+    """Return the contents of the generated modules under ``top``, keyed by relative path."""
     return {str(path.relative_to(top)): path.read_text() for path in top.glob("replicad/**/v1/*_pb2.py*")}
 
 
@@ -38,7 +38,7 @@ def differences(committed: dict[str, str], fresh: dict[str, str]) -> list[str]:
 
 
 def write(committed: dict[str, str], fresh: dict[str, str]) -> None:
-    """Replace the committed modules with the new ones, each file atomically."""
+    """Replace the committed modules with the fresh ones. Each file is replaced atomically."""
     for name in committed.keys() - fresh.keys():
         (ROOT / name).unlink()
     for name, text in fresh.items():
@@ -50,7 +50,7 @@ def write(committed: dict[str, str], fresh: dict[str, str]) -> None:
 
 def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description="Generate Python modules from proto/.")
-    parser.add_argument("--check", action="store_true", help="change nothing; fail unless the code is up to date")
+    parser.add_argument("--check", action="store_true", help="only check that the generated code is up to date")
     return parser.parse_args()
 
 

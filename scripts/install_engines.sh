@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Install the third-party programs of tests/third_party/archive: Debian's packages, and the others in build/engines. Needs root.
-# With the argument "minio", install only that.
+# Install the programs that tests/third_party/archive needs, from Debian or into build/engines. Requires root.
+# Pass "minio" to install only MinIO.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 to=$PWD/build/engines

@@ -1,14 +1,15 @@
 #!/usr/bin/env bash
-# Install the third-party programs of tests/third_party/sources: Debian's packages, and the others in build/shippers. Needs root.
+# Install the programs that tests/third_party/sources needs, from Debian or into build/shippers. Requires root.
 #
-# apt replaces another syslog daemon with syslog-ng. kube-apiserver needs micromamba; without it, its test is skipped.
+# apt replaces any existing syslog daemon with syslog-ng. If micromamba is missing, kube-apiserver is not installed and
+# its test is skipped.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 to=$PWD/build/shippers
 
 scripts/apt_install.sh systemd systemd-journal-remote syslog-ng-core syslog-ng-mod-http openssl curl jq
 mkdir -p "$to"
-# rsyslog conflicts with syslog-ng, so apt installs only its libraries.
+# rsyslog conflicts with syslog-ng, so install only its libraries and unpack rsyslog itself.
 scripts/apt_install.sh libestr0 libfastjson4 liblognorm5
 if [ ! -x "$to/rsyslog/usr/sbin/rsyslogd" ]; then
     (cd "$to" && apt-get download -qq rsyslog && dpkg-deb --extract rsyslog_*.deb rsyslog && rm rsyslog_*.deb)

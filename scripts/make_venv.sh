@@ -1,9 +1,8 @@
 #!/usr/bin/env bash
-# Create a virtual environment, and run `pip install` in it: make_venv.sh DIR PIP-ARGUMENTS...
+# Create a virtual environment and run `pip install` in it: make_venv.sh DIR PIP-ARGUMENTS...
 #
-# PYTHON is the interpreter (default python3).
-# Debian's python3 needs python3-venv for this. If it is missing, the script installs it as root, or uses an installed pip, or
-# unpacks pip from Debian's package.
+# PYTHON selects the interpreter (default: python3). Debian's python3 requires python3-venv, which the script installs
+# if it runs as root. Otherwise it falls back to an existing pip, and then to unpacking pip from Debian's package.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 venv=$1
@@ -22,7 +21,7 @@ command -v "$python" >/dev/null || fail "$python not found; install Python 3.11 
 has_venv() { "$python" -c 'import ensurepip, venv' 2>/dev/null; }
 has_pip() { "$python" -m pip --version >/dev/null 2>&1; }
 
-# Create an environment with pip from Debian's package python3-pip-whl, unpacked in a temporary directory. Needs no root.
+# Bootstrap the environment without root by unpacking Debian's python3-pip-whl into a temporary directory.
 venv_with_debians_pip() {
     local work status=0
     work=$(mktemp -d)
@@ -52,12 +51,12 @@ elif ! venv_with_debians_pip; then
 fi
 
 # --no-compile saves time: most of Ansible's 16,000 files are never used.
-# Of pip's output, show a line for each package. Its errors go to standard error.
+# Reduce pip's output to one line per package. Errors still go to standard error.
 "$venv/bin/python" -m pip install --no-compile --disable-pip-version-check "$@" |
     while read -r action package rest; do
         case "$action $package $rest" in
         Collecting*) echo "  fetching ${package%%[<>=!~]*}" ;;
-        *" grpcio-"*.tar.gz*) echo "  grpcio has no wheel for this Python, and takes long to compile; try make PYTHON=..." ;;
+        *" grpcio-"*.tar.gz*) echo "  no grpcio wheel for this Python, and compiling it is slow; try make PYTHON=..." ;;
         "Installing collected"*) echo "  installing the packages ..." ;;
         esac
     done

@@ -1,4 +1,4 @@
-"""What the code declares about its commands and configuration keys, as plain text for the man pages and the site."""
+"""Extract plain-text descriptions of commands and configuration keys for the man pages and documentation site."""
 
 from __future__ import annotations
 
@@ -12,24 +12,24 @@ from replicad.config.sections import KeyInfo, Path, Section, path_text
 from replicad.config.units import DURATION_UNITS, SIZE_UNITS
 
 CONFIG_ENVIRONMENT = {
-    "PORT": "The port to listen on; overrides the port in listen of the configuration.",
-    "MACHINE_ID": "The name of this node; overrides node in the configuration.",
-    "AUTH_TOKEN": "A single token for all clients and nodes, the same on all nodes.",
-    "CREDENTIALS_DIRECTORY": "Set by systemd. The directory may contain the signing key, node.key, and the"
-    " TLS key, tls.key.",
+    "PORT": "The port to listen on. Overrides the port in the listen key.",
+    "MACHINE_ID": "The name of this node. Overrides the node key.",
+    "AUTH_TOKEN": "A token shared by all clients and nodes. It must be the same on every node.",
+    "CREDENTIALS_DIRECTORY": "Set by systemd. The directory can contain the signing key (node.key) and the"
+    " TLS key (tls.key).",
 }
 CONFIG_INTRODUCTION = (
     "The file contains a YAML mapping. Keys without a default are required. `replicad --config FILE --check-config`"
-    " reports all errors with their lines and remedies.",
-    f"Durations are written like 500ms, 5s, 2m or 1h ({', '.join(DURATION_UNITS)}), or as a number of seconds;"
-    f" sizes like 512KiB or 1MiB ({', '.join(SIZE_UNITS)}), or as a number of bytes.",
-    "`systemctl reload replicad` (SIGHUP) applies changes of keys with `Reload: yes`. Changes of other keys need a"
+    " reports every error with its line number and a suggested fix.",
+    f"A duration is a number of seconds, or a number with a unit ({', '.join(DURATION_UNITS)}), such as 500ms or 2m."
+    f" A size is a number of bytes, or a number with a unit ({', '.join(SIZE_UNITS)}), such as 512KiB.",
+    "`systemctl reload replicad` (SIGHUP) applies changes to keys marked `Reload: yes`. All other changes require a"
     " restart.",
 )
 EVENTS_INTRODUCTION = (
-    "The log has one line for each event. Events marked with * can repeat often. The log has the first 10 with the"
-    " same peer and reason, then one every 10 minutes; its field left_out is the number of events left out before"
-    " it. The number below an event is its MESSAGE_ID in the journal."
+    "Each event is logged on one line. Events marked with * are rate-limited: after the first 10 with the same peer"
+    " and reason, only one is logged every 10 minutes, and its left_out field shows how many were suppressed. The"
+    " identifier below each event is its MESSAGE_ID in the journal."
 )
 
 
@@ -41,12 +41,12 @@ class Note(NamedTuple):
 
 
 def program_context(program: click.Command) -> click.Context:
-    """Return the context in which a program prints its help."""
+    """Return a click context for rendering the program's help."""
     return click.Context(program, info_name=program.name, help_option_names=["-h", "--help"])
 
 
 def subcommands(context: click.Context) -> Iterator[click.Context]:
-    """Yield the context of each command below this one, a group before its own commands."""
+    """Recursively yield the context of every subcommand, with each group preceding its commands."""
     group = context.command
     if not isinstance(group, click.Group):
         return
@@ -59,17 +59,17 @@ def subcommands(context: click.Context) -> Iterator[click.Context]:
 
 
 def usage(context: click.Context) -> str:
-    """Return what follows the command's name on the command line."""
+    """Return the usage line without the command name."""
     return " ".join(context.command.collect_usage_pieces(context))
 
 
 def description(command: click.Command) -> list[str]:
-    """Return the paragraphs before the options. They also describe the arguments."""
+    """Return the help paragraphs that precede the options, including the argument descriptions."""
     return [_one_line(paragraph) for paragraph in (command.help or "").split("\n\n")]
 
 
 def options(context: click.Context) -> dict[str, str]:
-    """Return the effect of each option, with its default in parentheses."""
+    """Return each option's help text, with its default in parentheses."""
     effects = {}
     for parameter in context.command.get_params(context):
         if isinstance(parameter, click.Option) and (record := parameter.get_help_record(context)):
@@ -79,10 +79,10 @@ def options(context: click.Context) -> dict[str, str]:
 
 
 def notes(command: click.Command) -> Iterator[Note]:
-    """Yield the paragraphs after the options.
+    """Yield the paragraphs of a command's epilog.
 
-    A paragraph begins at the margin, and its other lines are indented. They continue its text, unless they follow a
-    colon or form columns.
+    Each paragraph starts with an unindented line. The indented lines that follow are treated as a literal block if they
+    are introduced by a colon or aligned in columns, and as continued prose otherwise.
     """
     epilog = (command.epilog or "").replace("\b\n", "").strip()
     if not epilog:
@@ -98,12 +98,12 @@ def notes(command: click.Command) -> Iterator[Note]:
 
 
 def key_name(path: Path) -> str:
-    """Return the full name of a configuration key: nodes[].address."""
+    """Return the full name of a configuration key, such as ``nodes[].address``."""
     return path_text(path).replace("[0]", "[]")
 
 
 def key_facts(key: KeyInfo) -> dict[str, str]:
-    """Return which values a key takes, its default, and whether a reload applies it."""
+    """Return a key's accepted values, its default, and whether it can be reloaded."""
     facts = {"Value": key.kind.form()}
     if not isinstance(key.kind, Section):
         facts["Default"] = "none, required" if key.required else key.kind.show(key.default)

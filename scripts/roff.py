@@ -8,7 +8,7 @@ _ESCAPES = {"\\": "\\e", "-": "\\-", "'": "\\(aq", "`": "\\(ga", "^": "\\(ha", "
 
 
 def text(plain: str) -> str:
-    """Return plain text escaped for roff. A dot at the start of a line would be a macro."""
+    """Escape plain text for roff, including leading dots, which would be interpreted as macros."""
     escaped = "".join(_ESCAPES.get(character, character) for character in plain)
     return re.sub(r"^\.", r"\\&.", escaped, flags=re.MULTILINE)
 
@@ -22,12 +22,12 @@ def italic(plain: str) -> str:
 
 
 class Page:
-    """A man page under construction."""
+    """A man page builder."""
 
     def __init__(self, name: str, section: int, *, date: str, source: str) -> None:
         self._lines = [
             f'.TH "{text(name.upper())}" "{section}" "{date}" "{text(source)}" "replicad"',
-            ".nh",  # no hyphenation of keys and options
+            ".nh",  # disable hyphenation, which would split key and option names
             ".ad l",
         ]
 

@@ -1,11 +1,11 @@
-"""Print a month of audit events of a made-up company as JSON lines. Among them is one break-in.
+"""Print a month of audit events from a fictional company as JSON lines, including one break-in.
 
-The staff log in on working days, at the office or at home, and do the work of their teams. Two programs work day and
-night. Some events only look suspicious: mistyped passwords, a program with an outdated password, scanners that try
-common names, and the changes that administrators make. The break-in has no action or field that these lack, so only
-the sequence of its events reveals it. :func:`_break_in` tells that story.
+Employees log in on workdays, from the office or from home, and perform actions typical of their team. Two services run
+around the clock. Some events are red herrings: mistyped passwords, a service with an outdated password, scanners that
+try common user names, and legitimate administrative changes. The break-in uses the same actions and fields as these, so
+only the sequence of events reveals it; see :func:`_break_in`.
 
-All times are in UTC. The addresses and domains are those for documentation (RFC 5737, RFC 2606).
+All times are in UTC. IP addresses and domains come from the ranges reserved for documentation (RFC 5737, RFC 2606).
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ _NUMBERS = {
     "supplier": range(10, 60),
 }
 _BROWSERS = ("Chrome on Windows", "Firefox on Linux", "Safari on macOS", "Edge on Windows")
-#: Legitimate changes, in their order: user, action, target and detail.
+#: Legitimate changes in chronological order, as (user, action, target, detail).
 _CHANGES = (
     ("tomas", "user.create", "user/vera", "vera@example.com"),
     ("tomas", "role.grant", "user/vera", "sales"),
@@ -73,7 +73,7 @@ _CHANGES = (
 
 
 class _Actor(NamedTuple):
-    """An account, and from where it is used."""
+    """An account, and the IP address and client that it connects from."""
 
     user: str
     ip: str
@@ -101,7 +101,7 @@ class _Actor(NamedTuple):
 
 
 class _Shift(NamedTuple):
-    """One person's working day, from the login to the logout."""
+    """One employee's workday, from login to logout."""
 
     actor: _Actor
     team: str
@@ -110,19 +110,19 @@ class _Shift(NamedTuple):
 
 
 def sample_events(today: date) -> list[Event]:
-    """Return the events of the 30 days before `today`, oldest first. The same day gives the same events."""
-    chance = random.Random(0)  # noqa: S311 - sample data
+    """Return events for the 30 days before `today`, oldest first. The result is deterministic for a given date."""
+    rng = random.Random(0)  # noqa: S311 - sample data
     midnight = datetime.combine(today, time(), UTC)
     days = [midnight - timedelta(days=ago) for ago in range(DAYS, 0, -1)]
-    shifts = [shift for day in days for shift in _shifts(day, chance)]
+    shifts = [shift for day in days for shift in _shifts(day, rng)]
     events = [
-        *_logins(shifts, chance),
-        *_changes(shifts, chance),
-        *_programs(days, chance),
-        *_scanners(days, chance),
+        *_logins(shifts, rng),
+        *_changes(shifts, rng),
+        *_programs(days, rng),
+        *_scanners(days, rng),
         *_break_in(days[-BREAK_IN_DAYS_AGO]),
     ]
-    events += _everyday_work(shifts, EVENTS - len(events), chance)
+    events += _everyday_work(shifts, EVENTS - len(events), rng)
     events.sort(key=lambda event: event["time"])
     return [event | {"id": f"evt-{number:05}"} for number, event in enumerate(events, start=1)]
 
@@ -133,10 +133,10 @@ def sample_lines(today: date) -> str:
 
 
 def _break_in(day: datetime) -> Iterator[Event]:
-    """Yield the events of an intruder who guesses an administrator's password at night, and creates an account.
+    """Yield the break-in, in which an intruder guesses an administrator's password at night and creates an account.
 
-    That account returns in the afternoon, from another address. It copies the list of customers, and diverts the
-    payments for a supplier.
+    That afternoon, the new account logs in from another address, exports the customer list and redirects a supplier's
+    payments.
     """
     guesser = _Actor(VICTIM, FIRST_IP, "Chrome on Windows")
     at = day + timedelta(hours=1, minutes=52)
@@ -155,102 +155,102 @@ def _break_in(day: datetime) -> Iterator[Event]:
     yield account.event(at + timedelta(seconds=779), "supplier.update", "supplier/31", "bank account ending in 9047")
 
 
-def _shifts(day: datetime, chance: random.Random) -> Iterator[_Shift]:
-    """Yield the shifts of a day. On a weekend, one person of the support works for a few hours at home."""
+def _shifts(day: datetime, rng: random.Random) -> Iterator[_Shift]:
+    """Yield one day's shifts. On weekends, a single support agent works from home for a few hours."""
     is_weekend = day.isoweekday() in (6, 7)
-    on_call = chance.choice(_TEAMS["support"])
+    on_call = rng.choice(_TEAMS["support"])
     staff = [(user, team) for team, users in _TEAMS.items() for user in users]
     for number, (user, team) in enumerate(staff):
-        is_absent = user != on_call if is_weekend else chance.random() < 0.1
+        is_absent = user != on_call if is_weekend else rng.random() < 0.1
         if is_absent:
             continue
-        is_at_home = is_weekend or chance.random() < 0.3
+        is_at_home = is_weekend or rng.random() < 0.3
         ip = f"198.51.100.{12 + 13 * number}" if is_at_home else f"192.0.2.{101 + number}"
         actor = _Actor(user, ip, _BROWSERS[number % len(_BROWSERS)])
-        start = day + timedelta(hours=chance.triangular(7, 10))
-        hours = chance.uniform(3, 6) if is_weekend else chance.uniform(7, 9.5)
+        start = day + timedelta(hours=rng.triangular(7, 10))
+        hours = rng.uniform(3, 6) if is_weekend else rng.uniform(7, 9.5)
         yield _Shift(actor, team, start, timedelta(hours=hours))
 
 
-def _logins(shifts: list[_Shift], chance: random.Random) -> Iterator[Event]:
-    """Yield the login and the logout of each shift. Some people mistype their password first."""
+def _logins(shifts: list[_Shift], rng: random.Random) -> Iterator[Event]:
+    """Yield a login and logout for each shift, sometimes preceded by mistyped passwords."""
     for shift in shifts:
         at = shift.start
-        while chance.random() < 0.2:
-            at -= timedelta(seconds=chance.uniform(6, 25))
+        while rng.random() < 0.2:
+            at -= timedelta(seconds=rng.uniform(6, 25))
             yield shift.actor.failed_login(at)
         yield shift.actor.login(shift.start)
         yield shift.actor.event(shift.start + shift.length, "logout", "erp.example.com")
 
 
-def _everyday_work(shifts: list[_Shift], count: int, chance: random.Random) -> Iterator[Event]:
+def _everyday_work(shifts: list[_Shift], count: int, rng: random.Random) -> Iterator[Event]:
     """Yield `count` events within the shifts. A few actions are denied."""
     lengths_s = [shift.length.total_seconds() for shift in shifts]
-    for shift in chance.choices(shifts, weights=lengths_s, k=count):
+    for shift in rng.choices(shifts, weights=lengths_s, k=count):
         work = _WORK[shift.team]
-        [action] = chance.choices(list(work), weights=list(work.values()))
+        [action] = rng.choices(list(work), weights=list(work.values()))
         kind, _ = action.split(".")
-        target = f"{kind}/{chance.choice(_NUMBERS[kind])}"
-        at = _moment_in(shift, chance)
-        if chance.random() < 0.005:
+        target = f"{kind}/{rng.choice(_NUMBERS[kind])}"
+        at = _moment_in(shift, rng)
+        if rng.random() < 0.005:
             yield shift.actor.event(at, action, target, "no permission", outcome="denied")
         else:
             yield shift.actor.event(at, action, target)
 
 
-def _changes(shifts: list[_Shift], chance: random.Random) -> Iterator[Event]:
+def _changes(shifts: list[_Shift], rng: random.Random) -> Iterator[Event]:
     """Yield the legitimate changes, spread over the month."""
     for number, (user, action, target, detail) in enumerate(_CHANGES):
         shifts_of_user = [shift for shift in shifts if shift.actor.user == user]
         shift = shifts_of_user[len(shifts_of_user) * number // len(_CHANGES)]
-        yield shift.actor.event(_moment_in(shift, chance), action, target, detail)
+        yield shift.actor.event(_moment_in(shift, rng), action, target, detail)
 
 
-def _moment_in(shift: _Shift, chance: random.Random) -> datetime:
-    """Return a time before or after the break in the middle of a shift."""
-    begin, end = chance.choice(((0.01, 0.46), (0.54, 0.99)))
-    return shift.start + shift.length * chance.uniform(begin, end)
+def _moment_in(shift: _Shift, rng: random.Random) -> datetime:
+    """Return a random time during a shift, avoiding the break in the middle."""
+    begin, end = rng.choice(((0.01, 0.46), (0.54, 0.99)))
+    return shift.start + shift.length * rng.uniform(begin, end)
 
 
-def _programs(days: list[datetime], chance: random.Random) -> Iterator[Event]:
-    """Yield the orders of the web shop, and the nightly backup. One night, the backup has an outdated password."""
+def _programs(days: list[datetime], rng: random.Random) -> Iterator[Event]:
+    """Yield web shop orders and nightly backups. On one night, the backup job uses an outdated password."""
     shop = _Actor("svc-shop", "192.0.2.10", "shop/4.2")
     backup = _Actor("svc-backup", "192.0.2.11", "backup/1.9")
     for day in days:
-        for _ in range(chance.randrange(50, 90)):
-            at = day + timedelta(hours=chance.triangular(0, 24, 19))
-            yield shop.event(at, "order.create", f"order/{chance.choice(_NUMBERS['order'])}")
+        for _ in range(rng.randrange(50, 90)):
+            at = day + timedelta(hours=rng.triangular(0, 24, 19))
+            yield shop.event(at, "order.create", f"order/{rng.choice(_NUMBERS['order'])}")
         at = day + timedelta(hours=3)
         if day == days[11]:
             for _ in range(75):
                 yield backup.failed_login(at)
                 at += timedelta(minutes=5)
         yield backup.login(at)
-        yield backup.event(at + timedelta(seconds=chance.uniform(200, 300)), "backup.create", f"backup/{day.date()}")
+        yield backup.event(at + timedelta(seconds=rng.uniform(200, 300)), "backup.create", f"backup/{day.date()}")
 
 
-def _scanners(days: list[datetime], chance: random.Random) -> Iterator[Event]:
-    """Yield the logins of strangers who try common names. None succeeds."""
-    for day in chance.sample(days, 12):
-        ip = f"203.0.113.{chance.randrange(100, 250)}"
-        client = chance.choice(_BROWSERS)
-        at = day + timedelta(hours=chance.uniform(0, 23))
-        for _ in range(chance.randrange(4, 30)):
-            at += timedelta(seconds=chance.uniform(1, 20))
-            user = chance.choice(("admin", "root", "test", "guest", "info"))
+def _scanners(days: list[datetime], rng: random.Random) -> Iterator[Event]:
+    """Yield failed logins from scanners that try common user names."""
+    for day in rng.sample(days, 12):
+        ip = f"203.0.113.{rng.randrange(100, 250)}"
+        client = rng.choice(_BROWSERS)
+        at = day + timedelta(hours=rng.uniform(0, 23))
+        for _ in range(rng.randrange(4, 30)):
+            at += timedelta(seconds=rng.uniform(1, 20))
+            user = rng.choice(("admin", "root", "test", "guest", "info"))
             yield _Actor(user, ip, client).failed_login(at, "unknown user")
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description="Print a month of made-up audit events as JSON lines.")
+    parser = argparse.ArgumentParser(description="Print a month of fictional audit events as JSON lines.")
     parser.add_argument(
         "day",
         nargs="?",
         type=date.fromisoformat,
         default=datetime.now(UTC).date(),
-        help="the events end before this day, such as 2025-03-31 (default: today, in UTC)",
+        help="generate events for the 30 days before this date, such as 2025-03-31 (default: today, in UTC)",
     )
-    signal.signal(signal.SIGPIPE, signal.SIG_DFL)  # no traceback in a pipe to `head`
+    signal.signal(signal.SIGPIPE, signal.SIG_DFL)  # avoid a traceback when piped to `head`
     sys.stdout.write(sample_lines(parser.parse_args().day))
 
 

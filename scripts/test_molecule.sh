@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Run Molecule scenarios, by default all: test_molecule.sh [SCENARIO...]
+# Run the specified Molecule scenarios, or all of them: test_molecule.sh [SCENARIO...]
 #
-# Needs the environment of `make molecule` on PATH. Logs are in build/molecule-logs; failed tasks are printed at the end. JOBS is
-# the number of parallel scenarios (default: the number of cores).
+# The virtual environment from `make molecule` must be on PATH. Logs are written to build/molecule-logs, and failed
+# tasks are printed at the end. JOBS sets how many scenarios run in parallel (default: the number of cores).
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -26,12 +26,12 @@ done
 [ $# -gt 0 ] || exit 0
 
 scenario() {
-    local began=$SECONDS log=$logs/$1.log
+    local started_at=$SECONDS log=$logs/$1.log
     rm -f "$log.failed"
     if molecule test -s "$1" >"$log" 2>&1; then
-        echo "molecule $1: passed after $((SECONDS - began)) s"
+        echo "molecule $1: passed after $((SECONDS - started_at)) s"
     else
-        echo "molecule $1: FAILED after $((SECONDS - began)) s" | tee "$log.failed"
+        echo "molecule $1: FAILED after $((SECONDS - started_at)) s" | tee "$log.failed"
         return 1
     fi
 }
@@ -48,7 +48,7 @@ failures() {
     } | tail -n 100 | cut -c 1-4000
 }
 
-began=$SECONDS
+started_at=$SECONDS
 status=0
 printf '%s\0' "$@" | xargs --null --max-procs="${JOBS:-$(nproc)}" -I '{}' bash -c 'scenario "$1"' bash '{}' || status=1
 for name; do
@@ -57,5 +57,5 @@ for name; do
         failures "$logs/$name.log"
     fi
 done
-echo "molecule: $# scenarios, $([ $status -eq 0 ] && echo all passed || echo not all passed), in $((SECONDS - began)) s"
+echo "molecule: $# scenarios, $([ $status -eq 0 ] && echo all passed || echo not all passed), in $((SECONDS - started_at)) s"
 exit $status

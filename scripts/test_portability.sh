@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Run `make run`, `make test` and the simulations as somebody who has downloaded the source: test_portability.sh PYTHON-VERSION
+# Run `make run`, `make test` and the simulations as if from a source download: test_portability.sh PYTHON-VERSION
 #
-# The copy has no .git and a space in its path, and the user is not root. micromamba installs the Python.
-# ARGS goes to the pytest of `make test`, and leaves the simulations out.
+# They run as a non-root user, in a copy without .git whose path contains a space. Python is installed with micromamba.
+# If ARGS is set, it is passed to pytest through `make test` and the simulations are skipped.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 version=$1
@@ -14,7 +14,7 @@ mkdir -p "$download"
 git ls-files -z --cached --others --exclude-standard |
     tar --create --null --ignore-failed-read --files-from - | tar --extract --directory "$download"
 
-# Copies, because chown must not reach micromamba's cache through hard links.
+# Use --always-copy so that chown cannot affect micromamba's cache through hard links.
 micromamba create --quiet --yes --always-copy --prefix "$home/python" --channel conda-forge "python=$version"
 
 as_user=()

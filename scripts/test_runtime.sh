@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Run pytest on the interpreter and the libraries of the packages in build/deb: test_runtime.sh VENV [PYTEST-ARGUMENTS...]
+# Run pytest with the interpreter and libraries bundled in build/deb: test_runtime.sh VENV [PYTEST-ARGUMENTS...]
 #
-# The packages are unpacked, not installed, so this needs no root. VENV provides pip.
+# The packages are unpacked rather than installed, so root is not required. VENV provides pip.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 venv=$1

@@ -1,4 +1,4 @@
-"""Settings for all tests: their order, time limit and distribution over processes, and the Hypothesis profiles."""
+"""Configure test order, timeouts, parallel scheduling and Hypothesis profiles for all suites."""
 
 import gc
 import os
@@ -13,45 +13,46 @@ import replicad.client  # noqa: F401 - must precede grpc, whose fork handlers ca
 
 HERE = Path(__file__).parent
 
-# Background jobs and `nohup` ignore these signals, and programs inherit that: those that tests start would not react to
-# them. A handler that does nothing has the same effect on this process, and is not inherited.
+# Background jobs and `nohup` ignore these signals, and the processes that tests start would inherit that setting. A
+# no-op handler has the same effect on this process but is not inherited.
 for number in (signal.SIGINT, signal.SIGHUP):
     if signal.getsignal(number) == signal.SIG_IGN:
         signal.signal(number, lambda *_: None)
 
-with suppress(ImportError):  # package builds run the tests that need no Hypothesis, without it
+with suppress(ImportError):  # package builds run a subset of the tests without Hypothesis
     from hypothesis import HealthCheck, settings
 
-    # Deterministic, so that a run fails only if a commit broke something. Nothing here depends on the machine's speed.
-    steady = settings(
+    # Results depend on neither chance nor machine speed, so a failure always points to a code change.
+    deterministic = settings(
         derandomize=True,
         deadline=None,
         suppress_health_check=[HealthCheck.too_slow, HealthCheck.function_scoped_fixture],
     )
-    settings.register_profile("quick", steady, max_examples=30, stateful_step_count=20)
-    settings.register_profile("thorough", steady, max_examples=400, stateful_step_count=30)
-    settings.load_profile("quick")  # the option --hypothesis-profile=thorough takes the other one
+    settings.register_profile("quick", deterministic, max_examples=30, stateful_step_count=20)
+    settings.register_profile("thorough", deterministic, max_examples=400, stateful_step_count=30)
+    settings.load_profile("quick")  # override with --hypothesis-profile=thorough
 
-#: Long tests first, so that all processors end together. Directories that are named nowhere come behind these.
-EARLY = ("smoke", "simulation", "property", "unit")
-CLUSTERS = ("smoke", "integration", "faults", "third_party")
-PACKAGING, RELEASES = "packaging", ("bookworm", "trixie")
+#: Long tests run first so that all CPUs finish at about the same time. Unlisted suites run after these.
+RUN_FIRST = ("smoke", "simulation", "property", "unit")
+CLUSTER_SUITES = ("smoke", "integration", "faults", "third_party")
+PACKAGING = "packaging"
+RELEASES = ("bookworm", "trixie")
 
-#: Ends a quick test that hangs. A test that needs more than 4 s on an idle machine has a `timeout` mark.
+#: Aborts a hung test in the quick suite. Tests that take over 4 s on an idle machine carry a `timeout` mark.
 QUICK_TIMEOUT_S = 60
-#: These tests wait for nothing, and compute for up to 15 s: a slow or busy machine needs more than a minute for that.
-COMPUTING = ("simulation", "property")
-COMPUTING_TIMEOUT_S = 240
+#: These tests use up to 15 s of CPU time, which can take more than a minute on a slow or busy machine.
+CPU_BOUND_SUITES = ("simulation", "property")
+CPU_BOUND_TIMEOUT_S = 240
 
 
 @pytest.fixture
 def full_wal() -> None:
-    """Let stores enlarge their WAL as those of a node do. Use it to test the WAL, damaged pages or a full disk."""
+    """Let stores preallocate the WAL as they do in production, for tests of the WAL, corrupt pages or a full disk."""
 
 
 @pytest.fixture(autouse=True)
 def _small_wal(request: pytest.FixtureRequest) -> Iterator[None]:
-    """Spare unit and property tests the 16 MiB that a store writes when it opens, unless they use `full_wal`."""
+    """Skip the 16 MiB WAL preallocation in unit and property tests, unless they request `full_wal`."""
     directory = request.path.relative_to(HERE).parts[0]
     with pytest.MonkeyPatch.context() as patch:
         if directory in ("unit", "property") and "full_wal" not in request.fixturenames:
@@ -62,14 +63,14 @@ def _small_wal(request: pytest.FixtureRequest) -> Iterator[None]:
 def _rank(item: pytest.Item) -> int:
     directory = item.path.relative_to(HERE).parts[0]
     if directory == PACKAGING:
-        return 0  # alone, and in the alphabet's order: see tests/packaging/conftest.py
-    if directory in EARLY:
-        return EARLY.index(directory)
-    return len(EARLY) + 1 if directory in CLUSTERS else len(EARLY)
+        return 0  # these run separately, in alphabetical order; see tests/packaging/conftest.py
+    if directory in RUN_FIRST:
+        return RUN_FIRST.index(directory)
+    return len(RUN_FIRST) + 1 if directory in CLUSTER_SUITES else len(RUN_FIRST)
 
 
 def _is_quick(item: pytest.Item) -> bool:
-    """Return whether the test runs as it does in `make test` or `make test-simulation`."""
+    """Return whether the test is part of `make test` or `make test-simulation` and runs with their settings."""
     if item.get_closest_marker("slow") or item.config.getoption("hypothesis_profile", None) == "thorough":
         return False
     paths = [*item.config.getini("testpaths"), "tests/simulation"]
@@ -78,7 +79,7 @@ def _is_quick(item: pytest.Item) -> bool:
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_collection() -> Iterator[None]:
-    """Keep the garbage collector away from the collected modules and tests: they are many, and all of them stay."""
+    """Exempt collected modules and tests from garbage collection, since they are numerous and are never freed."""
     gc.disable()
     yield
     gc.freeze()
@@ -86,40 +87,43 @@ def pytest_collection() -> Iterator[None]:
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    items.sort(key=_rank)  # a stable sort: within a directory the order stays
+    items.sort(key=_rank)  # the sort is stable, so the order within a directory is preserved
     if config.getoption("timeout") is None:
         for item in items:
             if _is_quick(item) and not item.get_closest_marker("timeout"):
-                computes = item.path.relative_to(HERE).parts[0] in COMPUTING
-                item.add_marker(pytest.mark.timeout(COMPUTING_TIMEOUT_S if computes else QUICK_TIMEOUT_S))
+                is_cpu_bound = item.path.relative_to(HERE).parts[0] in CPU_BOUND_SUITES
+                item.add_marker(pytest.mark.timeout(CPU_BOUND_TIMEOUT_S if is_cpu_bound else QUICK_TIMEOUT_S))
 
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
-    """One process for each usable processor. The quick suite gets one more: it waits for a fifth of its time."""
-    processors = len(os.sched_getaffinity(0))
+    """Use one process per available CPU, plus one for the quick suite, which is idle a fifth of the time."""
+    cpus = len(os.sched_getaffinity(0))
     is_quick_suite = not config.getoption("file_or_dir")
-    return processors + 1 if is_quick_suite else processors
+    return cpus + 1 if is_quick_suite else cpus
 
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_xdist_make_scheduler(config: pytest.Config, log: object) -> object:
-    """With ``-n``: the cluster and packaging tests of a module are one piece of work, all packaging tests of a release
-    are one, and every other test is one."""
-    from xdist.scheduler import LoadScopeScheduling  # noqa: PLC0415 - there only where this hook is called
+    """Group tests into the work units that ``pytest -n`` distributes.
 
-    class Pieces(LoadScopeScheduling):  # type: ignore[misc] # xdist has no types
+    Packaging tests are grouped by Debian release, or by module if they do not depend on a release. Cluster tests are
+    grouped by module. All other tests are scheduled individually.
+    """
+    from xdist.scheduler import LoadScopeScheduling  # noqa: PLC0415 - xdist is optional
+
+    class Scheduler(LoadScopeScheduling):  # type: ignore[misc] # xdist has no types
         def _split_scope(self, nodeid: str) -> str:
-            if nodeid.startswith(f"{HERE.name}/{PACKAGING}/"):  # a lab for each release, two at a time
+            if nodeid.startswith(f"{HERE.name}/{PACKAGING}/"):  # one lab per release, two at a time
                 return next((name for name in RELEASES if name in nodeid), nodeid.partition("::")[0])
-            of_cluster = nodeid.startswith(tuple(f"{HERE.name}/{name}/" for name in CLUSTERS))
-            return nodeid.partition("::")[0] if of_cluster else nodeid
+            uses_cluster = nodeid.startswith(tuple(f"{HERE.name}/{name}/" for name in CLUSTER_SUITES))
+            return nodeid.partition("::")[0] if uses_cluster else nodeid
 
         def _reschedule(self, node: object) -> None:
-            # Forget finished pieces: xdist looks through all pieces after each test, which takes quadratic time.
-            pieces = self.assigned_work[node]
-            self.assigned_work[node] = {name: tests for name, tests in pieces.items() if not all(tests.values())}
+            # Discard finished units. xdist scans all units after every test, which would take quadratic time.
+            work_units = self.assigned_work[node]
+            self.assigned_work[node] = {name: tests for name, tests in work_units.items() if not all(tests.values())}
             super()._reschedule(node)
 
-    config.option.loadscopereorder = False  # it would take the piece of many tests first
-    return Pieces(config, log)
+    config.option.loadscopereorder = False  # otherwise xdist would run the unit with the most tests first
+    return Scheduler(config, log)

@@ -1,4 +1,4 @@
-# The quick checks. They do not need the history of the repository. .ci/run runs more.
+# Quick checks that do not need the repository's history. .ci/run runs the larger suite.
 name: Check
 
 on:
@@ -22,7 +22,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # The newest skips the comparison of the generated protobuf code, because our protoc has no wheel for it.
+        # The newest version skips the generated protobuf check, because our protoc has no wheel for it.
         python: ["3.11", "3.15"]
     steps:
       - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2

@@ -1,4 +1,4 @@
-# Build the files of a tagged release, and attach them to a draft. A maintainer publishes it.
+# Build the artifacts for a tag and attach them to a draft release, which a maintainer then publishes.
 name: Release
 
 on:
@@ -16,13 +16,13 @@ jobs:
     name: make release
     runs-on: ubuntu-24.04
     timeout-minutes: 60
-    # The build needs root on Debian, whose apt has the keys of Debian's archive.
+    # The build requires root on Debian, where apt trusts the Debian archive keys.
     container:
       image: debian:12
       # mmdebstrap and buildah mount file systems. buildah's overlays are in /tmp, which must not be an overlay itself.
       options: --privileged --volume /tmp
     steps:
-      # Without git, the checkout would have no .git, and the build reads the commit. It installs its other tools itself.
+      # The build reads the commit, and checkout creates .git only if git is present. Other tools install on demand.
       - name: Install git, make and Python
         run: |
           apt-get update
@@ -32,7 +32,7 @@ jobs:
           persist-credentials: false
       - name: Let root use the checkout, which belongs to the runner's user
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - name: Check that this tag has the version of the commit
+      - name: Check that the tag matches the version
         run: test "$GITHUB_REF_NAME" = "v$(packaging/check-release.sh)"
       - run: make release
       - uses: actions/upload-artifact@b7c566a772e6b6bfb58ed0dc250532a479d7789f # v6.0.0
@@ -41,7 +41,7 @@ jobs:
           path: dist
           if-no-files-found: error
 
-  # Only this job may write, and it runs no code of the project or of its dependencies.
+  # This is the only job with write access, and it does not run code from the project or its dependencies.
   attach:
     name: Attach the files to a draft release
     needs: [check, build]
@@ -54,7 +54,7 @@ jobs:
         with:
           name: dist
       - run: sha256sum --check SHA256SUMS
-      - name: Pack the apt repository, because a release has no directories
+      - name: Pack the apt repository, because release assets cannot be directories
         run: tar --create --gzip --remove-files --file apt.tar.gz apt
       - name: Create the draft
         env:

@@ -1,13 +1,14 @@
 ---
-# Add a node: ansible-playbook replicad.cluster.add_worker -e worker=node-4, a host in the inventory. The node gets a
-# vote only after it has caught up, so the majority does not grow while it copies the log. If a run fails, run it again.
+# Add an inventory host to the cluster: ansible-playbook replicad.cluster.add_worker -e worker=node-4
+# The node becomes a voter only after catching up, so the required majority does not grow while it copies the log. If a
+# run fails, run it again.
 - name: Run the preflight check
   ansible.builtin.import_playbook: parts/preflight.yml
   vars:
     replicad_playbook: add_worker
     replicad_playbook_groups: [replicad_gateways, replicad_archivers, replicad_scrapers]
 
-- name: Check all nodes before any change
+- name: Check all nodes before making changes
   hosts: replicad
   any_errors_fatal: true
   gather_facts: false
@@ -44,20 +45,20 @@
   gather_facts: false
   become: true
   tasks:
-    - name: Record the source addresses of calls to the new node
+    - name: Record the source addresses used to reach the new node
       ansible.builtin.import_role:
         name: replicad.cluster.replicad
         tasks_from: source_addresses
 
-# Before the node starts: one that has a log stops if the others do not know it.
-- name: Add the new node to the other nodes' configurations, without a vote
+# This must happen before the node starts, because a node with an existing log exits if its peers do not recognize it.
+- name: Add the new node to the other nodes' configurations as a non-voter
   hosts: "{{ groups | replicad.cluster.rolling_order(worker | default('none')) }}"
   any_errors_fatal: true
   serial: 1
   gather_facts: false
   become: true
   tasks:
-    - name: Change this node
+    - name: Reconfigure this node
       ansible.builtin.import_role:
         name: replicad.cluster.replicad
         tasks_from: roll
@@ -72,38 +73,38 @@
   roles:
     - role: replicad.cluster.replicad_worker
   tasks:
-    - name: Check that the new node reaches the master
+    - name: Check that the new node can reach the master
       ansible.builtin.assert:
         that: ansible_check_mode or replicad_started.master != ''
         quiet: true
         fail_msg: >-
-          {{ replicad_node }} reaches no master at
+          {{ replicad_node }} cannot reach a master at
           {{ replicad_peers | rejectattr('name', 'eq', replicad_node) | map(attribute='address') | join(', ') }}, so it
-          gets no vote yet. The cluster continues without it. Repair the connection and run the same playbook again
+          is not a voter yet. The cluster continues without it. Fix the connection and run the same playbook again
 
-    - name: Record the vote
+    - name: Record the node as a voter
       replicad.cluster.fleet_node:
         directory: "{{ replicad_fleet_dir }}"
         node: "{{ replicad_node }}"
         event: voting
 
-- name: Apply the vote to one node at a time
+- name: Apply the new voter list one node at a time
   hosts: "{{ groups | replicad.cluster.rolling_order }}"
   any_errors_fatal: true
   serial: 1
   gather_facts: false
   become: true
   tasks:
-    - name: Change this node
+    - name: Reconfigure this node
       ansible.builtin.import_role:
         name: replicad.cluster.replicad
         tasks_from: roll
 
-- name: Check that the cluster replicates
+- name: Check replication
   ansible.builtin.import_playbook: parts/check_replication.yml
 
 - name: Add the node to the gateways' settings
   ansible.builtin.import_playbook: parts/clients.yml
 
-- name: Add the node to the targets of Prometheus
+- name: Add the node to the Prometheus targets
   ansible.builtin.import_playbook: parts/prometheus.yml

@@ -1,6 +1,6 @@
 ---
-# Back up the log to a file on the controller while the cluster accepts posts: from the worker with the most records, or
-# with -e node=node-2 from that node.
+# Back up the log to a file on the controller while the cluster stays online. By default, the backup is taken from the
+# worker with the most records. To choose a node, pass -e node=node-2.
 - name: Run the preflight check
   ansible.builtin.import_playbook: parts/preflight.yml
   vars:

@@ -1,6 +1,6 @@
 ---
-# Stop all nodes, the master first, and remove the packages. Logs, keys and configuration files stay on the hosts unless
-# replicad_decommission_purge is set. If a run fails, run it again.
+# Stop all nodes, starting with the master, and remove the packages. Logs, keys and configuration files remain on the
+# hosts unless replicad_decommission_purge is set. If a run fails, run it again.
 - name: Run the preflight check
   ansible.builtin.import_playbook: parts/preflight.yml
   vars:

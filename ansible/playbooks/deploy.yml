@@ -1,12 +1,12 @@
 ---
-# Deploy a cluster, or apply changed variables to one. If a run fails, run it again.
+# Deploy a new cluster, or apply changed variables to an existing one. If a run fails, run it again.
 - name: Run the preflight check
   ansible.builtin.import_playbook: parts/preflight.yml
   vars:
     replicad_playbook: deploy
     replicad_playbook_groups: [replicad_gateways, replicad_archivers, replicad_scrapers]
 
-- name: Install the packages and create the signing keys, which every node's configuration lists
+- name: Install the packages and create the signing keys
   hosts: replicad
   any_errors_fatal: true
   gather_facts: true
@@ -53,14 +53,14 @@
   roles:
     - role: replicad.cluster.replicad_master
 
-- name: Check that the cluster replicates
+- name: Check replication
   ansible.builtin.import_playbook: parts/check_replication.yml
 
 - name: Deploy the gateways and the archivers
   ansible.builtin.import_playbook: parts/clients.yml
 
-- name: Write the files for Prometheus
+- name: Write the Prometheus files
   ansible.builtin.import_playbook: parts/prometheus.yml
 
-- name: Show how a client connects
+- name: Show the client connection settings
   ansible.builtin.import_playbook: parts/connect.yml

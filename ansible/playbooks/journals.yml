@@ -1,6 +1,6 @@
 ---
-# Send the journals of the hosts in the replicad_journals group to a gateway. Deploy the cluster first. Also revokes the tokens of
-# hosts that have left the group. It fails if it has missed a node.
+# Configure the hosts in the replicad_journals group to send their journals to a gateway, and revoke the tokens of hosts
+# that have left the group. Requires a deployed cluster. Fails if any node could not be updated.
 - name: Run the preflight check
   ansible.builtin.import_playbook: parts/preflight.yml
   vars:

@@ -1,13 +1,14 @@
 ---
-# Remove a node: ansible-playbook replicad.cluster.remove_worker -e worker=node-2. It may be the master, and its host may
-# be down. Its log stays there. If a run fails, run it again. Afterwards remove the host from the inventory.
+# Remove a node: ansible-playbook replicad.cluster.remove_worker -e worker=node-2
+# This works even if the node is the master or its host is down. The node's log is left on the host. If a run fails, run
+# it again. Afterward, remove the host from the inventory.
 - name: Run the preflight check
   ansible.builtin.import_playbook: parts/preflight.yml
   vars:
     replicad_playbook: remove_worker
     replicad_playbook_groups: [replicad_gateways, replicad_archivers, replicad_scrapers]
 
-- name: Check the remaining nodes before any change
+- name: Check the remaining nodes before making changes
   hosts: "replicad:!{{ worker | default('none') }}"
   any_errors_fatal: true
   gather_facts: false
@@ -20,7 +21,7 @@
       vars:
         replicad_change: remove
 
-    - name: Choose the node that is the master during the change
+    - name: Choose the node that acts as master during the change
       ansible.builtin.group_by:
         key: replicad_leading
       changed_when: false
@@ -44,12 +45,12 @@
   gather_facts: false
   become: true
   tasks:
-    - name: Change this node
+    - name: Reconfigure this node
       ansible.builtin.import_role:
         name: replicad.cluster.replicad
         tasks_from: roll
 
-- name: Check that the cluster replicates
+- name: Check replication
   ansible.builtin.import_playbook: parts/check_replication.yml
   vars:
     replicad_node_pattern: "replicad:!{{ worker }}"
@@ -59,20 +60,20 @@
   vars:
     replicad_gateway_pattern: "replicad_gateways:!{{ worker }}" # its host may be down
 
-- name: Remove the node from the targets of Prometheus
+- name: Remove the node from the Prometheus targets
   ansible.builtin.import_playbook: parts/prometheus.yml
   vars:
     replicad_prometheus_pattern: "replicad_scrapers:!{{ worker }}"
 
-- name: Show what is left to do
+- name: Show the remaining steps
   hosts: "replicad:!{{ worker | default('none') }}"
   any_errors_fatal: true
   gather_facts: false
   tasks:
-    - name: Show what is left to do
+    - name: Show the remaining steps
       ansible.builtin.debug:
         msg: >-
-          {{ worker }} is removed from the cluster. Its log and keys are still on its host. Take it out of the
+          {{ worker }} has been removed from the cluster. Its log and keys are still on its host. Take it out of the
           inventory now. To remove its packages, first run replicad.cluster.decommission --limit {{ worker }}. To add it
           again, run replicad.cluster.add_worker. Keep {{ replicad_fleet_dir | default(inventory_dir ~ '/fleet') }}/nodes:
           its public keys are needed to verify the log.

@@ -1,7 +1,8 @@
 ---
-# Restore the log from a backup after all nodes were lost: ansible-playbook replicad.cluster.restore -e backup=FILE, a
-# file on the controller. The hosts must have no log. The playbook deploys the cluster like replicad.cluster.deploy, and
-# every node starts with the restored log. If a run fails, run it again with the same file.
+# Restore the log from a backup after losing all nodes: ansible-playbook replicad.cluster.restore -e backup=FILE
+# FILE is a path on the controller, and the hosts must not already contain a log. The playbook deploys the cluster like
+# replicad.cluster.deploy, except that every node starts with the restored log. If a run fails, run it again with the
+# same file.
 - name: Confirm the restore, before the preflight check records any new hosts
   hosts: replicad
   any_errors_fatal: true
@@ -24,7 +25,7 @@
     replicad_playbook: restore
     replicad_playbook_groups: [replicad_gateways, replicad_archivers, replicad_scrapers]
 
-- name: Check all hosts before any change
+- name: Check all hosts before making changes
   hosts: replicad
   any_errors_fatal: true
   gather_facts: true
@@ -79,7 +80,7 @@
   roles:
     - role: replicad.cluster.replicad_master
 
-- name: Check that the cluster replicates
+- name: Check replication
   ansible.builtin.import_playbook: parts/check_replication.yml
   vars:
     replicad_test_message: "restored by Ansible: {{ backup | basename }}"
@@ -90,7 +91,7 @@
   gather_facts: false
   become: true
   tasks:
-    - name: Remove the record of the restore
+    - name: Remove the restore marker
       ansible.builtin.file:
         path: /etc/replicad/restore.sha256 # replicad_restore_marker
         state: absent
@@ -98,8 +99,8 @@
 - name: Deploy the gateways and the archivers
   ansible.builtin.import_playbook: parts/clients.yml
 
-- name: Write the files for Prometheus
+- name: Write the Prometheus files
   ansible.builtin.import_playbook: parts/prometheus.yml
 
-- name: Show how a client connects
+- name: Show the client connection settings
   ansible.builtin.import_playbook: parts/connect.yml

@@ -1,6 +1,6 @@
 ---
-# Renew the TLS keys and certificates of all nodes without a restart. To replace the CA, run this three times with -e
-# replicad_pki_ca_stage=trust, then issue, then drop. If a run fails, run it again.
+# Renew the TLS keys and certificates of all nodes without a restart. To replace the CA, run this playbook three times,
+# setting replicad_pki_ca_stage to trust, then issue, then drop. If a run fails, run it again.
 - name: Run the preflight check
   ansible.builtin.import_playbook: parts/preflight.yml
   vars:
@@ -9,19 +9,19 @@
       {{ ['replicad_gateways', 'replicad_archivers', 'replicad_scrapers']
          + (['replicad_journals'] if replicad_pki_ca_stage is defined else []) }}
 
-- name: Check all nodes before any change
+- name: Check all nodes before making changes
   hosts: replicad
   any_errors_fatal: true
   gather_facts: true
   gather_subset: [network]
   become: true
   tasks:
-    - name: Read the state of the host, and load the role variables
+    - name: Inspect the host and load the role variables
       ansible.builtin.import_role:
         name: replicad.cluster.replicad
         tasks_from: inspect
 
-    - name: Check that the cluster's CA issues the certificate
+    - name: Check that the node uses the cluster CA
       ansible.builtin.assert:
         that: replicad_tls_certificate | length == 0
         quiet: true
@@ -60,7 +60,7 @@
         tasks_from: tls_issue
       when: replicad_pki_ca_stage | default('issue') == 'issue'
 
-    - name: Install the CA's certificate
+    - name: Install the CA certificate
       replicad.cluster.configure:
         ca: "{{ replicad_ca }}"
 
@@ -69,7 +69,7 @@
         name: replicad.cluster.replicad
         tasks_from: start
 
-- name: Check that the cluster replicates
+- name: Check replication
   ansible.builtin.import_playbook: parts/check_replication.yml
 
 - name: Renew the gateways' certificates
@@ -77,11 +77,11 @@
   vars:
     replicad_gateway_renews: "{{ replicad_pki_ca_stage | default('issue') == 'issue' }}"
 
-- name: Give the hosts that send their journals the current CA
+- name: Update the CA certificate on the journal hosts
   ansible.builtin.import_playbook: parts/journals.yml
   when: replicad_pki_ca_stage is defined
 
-- name: Give Prometheus the current CA
+- name: Update the CA certificate for Prometheus
   ansible.builtin.import_playbook: parts/prometheus.yml
 
 - name: Show the next step

@@ -1,19 +1,19 @@
 ---
-# Replace the signing keys of all nodes, or with -e node=node-2 of one node, while the cluster accepts posts. If a run
-# fails, run it again; it finishes the interrupted rotation first.
+# Rotate the signing keys of all nodes while the cluster stays online. To rotate a single node's key, pass -e
+# node=node-2. If a run fails, run it again to finish the interrupted rotation.
 - name: Run the preflight check
   ansible.builtin.import_playbook: parts/preflight.yml
   vars:
     replicad_playbook: rotate_keys
 
-- name: Check all nodes before any change
+- name: Check all nodes before making changes
   hosts: replicad
   any_errors_fatal: true
   gather_facts: true
   gather_subset: [network]
   become: true
   tasks:
-    - name: Check the name of the node
+    - name: Check the node name
       ansible.builtin.assert:
         that: node is not defined or node in replicad_peers | map(attribute='name')
         quiet: true
@@ -87,7 +87,7 @@
         replicad_rotate_step: status
       when: replicad_node_info.rotating | default(false)
 
-    - name: Store whether the node still signs with its old key
+    - name: Determine whether the node still signs with its old key
       ansible.builtin.set_fact:
         replicad_restart_needed: >-
           {{ replicad_node_info.rotating | default(false)
@@ -95,7 +95,7 @@
       vars:
         replicad_key_state: "{{ replicad_rotate.objects | first }}"
 
-    - name: Prepare the restart
+    - name: Prepare for the restart
       ansible.builtin.import_role:
         name: replicad.cluster.replicad
         tasks_from: drain
@@ -108,7 +108,7 @@
         replicad_rotate_step: activate
       when: replicad_restart_needed
 
-    # systemd passes the key as a credential, which it copies only at a start.
+    # The key is passed as a systemd credential, which is copied only when the unit starts.
     - name: Restart the node
       ansible.builtin.import_role:
         name: replicad.cluster.replicad
@@ -117,7 +117,7 @@
         replicad_restarts: "{{ replicad_restart_needed }}"
         replicad_is_rolling: true
 
-- name: Retire the old keys, and add their last offsets to all configurations
+- name: Retire the old keys and add their end offsets to all configurations
   hosts: replicad
   any_errors_fatal: true
   gather_facts: false
@@ -138,5 +138,5 @@
       vars:
         replicad_reloads: true
 
-- name: Check that the cluster replicates
+- name: Check replication
   ansible.builtin.import_playbook: parts/check_replication.yml

@@ -1,12 +1,12 @@
 ---
-# Show the status of all hosts and nodes. Changes nothing, and fails if there is a problem.
+# Show the status of all hosts and nodes without changing anything. Fails if there is a problem.
 - name: Run the preflight check
   ansible.builtin.import_playbook: parts/preflight.yml
   vars:
     replicad_playbook: status
 
-# Prefer a host with an active unit: it has replicad-cli.
-- name: Read the status of the cluster from a reachable host
+# Prefer a host with an active unit, because it is known to have replicad-cli.
+- name: Read the cluster status from a reachable host
   hosts: >-
     {{ hostvars | dict2items | selectattr('key', 'in', groups['replicad_reachable'] | default([]))
        | sort(attribute='value.replicad_host.unit,key') | map(attribute='key') | first | default('localhost') }}
@@ -18,11 +18,11 @@
       ansible.builtin.assert:
         that: "'replicad_reachable' in group_names"
         fail_msg: >-
-          SSH reaches none of the hosts {{ groups['replicad'] | join(', ') }}. Check that they run and that the
-          inventory has their addresses
+          None of the hosts ({{ groups['replicad'] | join(', ') }}) is reachable over SSH. Check that they are running and
+          that their addresses in the inventory are correct
         quiet: true
 
-    - name: Read the status of the cluster
+    - name: Read the cluster status
       ansible.builtin.import_role:
         name: replicad.cluster.replicad
         tasks_from: status
@@ -40,7 +40,7 @@
       ansible.builtin.debug:
         msg: "{{ replicad_report.lines }}"
 
-    - name: Check that there is no problem
+    - name: Check for problems
       ansible.builtin.assert:
         that: replicad_report.problems == []
         fail_msg: "{{ replicad_report.problems | join('\n') }}"

@@ -1,16 +1,16 @@
 ---
-# Give all nodes the principals of the inventory, without a restart. It fails if it has missed a node.
+# Install the inventory's tokens on all nodes without a restart. Fails if any node could not be updated.
 - name: Run the preflight check
   ansible.builtin.import_playbook: parts/preflight.yml
   vars:
     replicad_playbook: tokens
 
-- name: Give the nodes the tokens
+- name: Install the tokens on the nodes
   hosts: replicad
   gather_facts: false
   become: true
   tasks:
-    # A node that fails must not keep a revoked token on the others.
+    # A failure on one node must not prevent a token from being revoked on the others.
     - name: Write and reload the tokens file # noqa: ignore-errors
       ansible.builtin.import_role:
         name: replicad.cluster.replicad
@@ -18,11 +18,11 @@
       ignore_errors: true
       ignore_unreachable: true
 
-- name: Report missed nodes
-  hosts: replicad:all # contacts no host, but also fails if --limit selects no node
+- name: Report nodes that were not updated
+  hosts: replicad:all # no host is contacted; `all` makes the check fail even if --limit excludes every node
   gather_facts: false
   tasks:
-    - name: Check that no node was missed
+    - name: Check that all nodes were updated
       ansible.builtin.import_role:
         name: replicad.cluster.replicad
         tasks_from: check_tokens

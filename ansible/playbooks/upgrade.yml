@@ -1,6 +1,6 @@
 ---
-# Upgrade one node at a time while the cluster accepts posts. The packages come from replicad_deb_dir or
-# apt, as in replicad.cluster.deploy. If a run fails, run it again.
+# Upgrade one node at a time while the cluster stays online. As with replicad.cluster.deploy, the packages come from
+# replicad_deb_dir or apt. If a run fails, run it again.
 - name: Run the preflight check
   ansible.builtin.import_playbook: parts/preflight.yml
   vars:
@@ -8,7 +8,7 @@
     replicad_package_state: latest
     replicad_playbook_groups: [replicad_gateways, replicad_archivers]
 
-- name: Check all nodes before any change
+- name: Check all nodes before making changes
   hosts: replicad
   any_errors_fatal: true
   gather_facts: true
@@ -25,14 +25,14 @@
       changed_when: false
       when: replicad_deb_dir | length == 0 and not ansible_check_mode
 
-    - name: Compare the installed, the wanted and the running version
+    - name: Compare the installed, target and running versions
       replicad.cluster.installed:
         packages: "{{ replicad_plan.packages }}"
         wanted: "{{ replicad_plan.version }}"
         downgrade: "{{ replicad_downgrade }}"
       register: replicad_upgrade_before
 
-    - name: Store whether the node must be restarted
+    - name: Determine whether the node must be restarted
       ansible.builtin.set_fact:
         replicad_restart_needed: "{{ not replicad_upgrade_before.up_to_date }}"
 
@@ -50,11 +50,11 @@
   vars:
     replicad_package_state: latest
     replicad_is_rolling: true
-    replicad_remedy: To return to the old version, see "Go back" in docs/operate/upgrade.md.
+    replicad_remedy: To return to the old version, see "Downgrade" in docs/operate/upgrade.md.
   tasks:
-    - name: Install the packages, and explain a failure
+    - name: Install the packages and diagnose any failure
       block:
-        - name: Prepare the restart
+        - name: Prepare for the restart
           ansible.builtin.import_role:
             name: replicad.cluster.replicad
             tasks_from: drain
@@ -69,7 +69,7 @@
             name: replicad.cluster.replicad
             tasks_from: fail
 
-    - name: Start the node, or restart one that still runs the old version
+    - name: Start the node, or restart it if it still runs the old version
       ansible.builtin.import_role:
         name: replicad.cluster.replicad
         tasks_from: start
@@ -87,7 +87,7 @@
   gather_facts: false
   become: true
   tasks:
-    - name: Read the status of the cluster
+    - name: Read the cluster status
       ansible.builtin.import_role:
         name: replicad.cluster.replicad
         tasks_from: status

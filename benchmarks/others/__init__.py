@@ -1,1 +1,1 @@
-"""Compare replicad with other systems on one machine: ``python -m benchmarks.others`` (benchmarks/README.md)."""
+"""Single-machine comparisons with other systems. See benchmarks/README.md for the method."""

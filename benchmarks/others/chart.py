@@ -1,7 +1,7 @@
-"""Draw the summary as SVG: a bar to the right where replicad is better, and to the left where it is worse.
+"""Render the summary as an SVG bar chart. Bars point right where replicad is better and left where it is worse.
 
-The rows have different units, so a bar shows a ratio. The scale is logarithmic, which makes a loss as long as a win by
-the same factor. All lengths are in pixels.
+Bars show ratios because the rows use different units. The scale is logarithmic, so a win and a loss by the same factor
+are drawn equally long. All lengths are in pixels.
 """
 
 from __future__ import annotations
@@ -12,17 +12,17 @@ from math import log2
 
 from benchmarks.others.summary import Row
 
-TITLE = "replicad against the best of the other systems"
+TITLE = "replicad compared with the best alternative"
 WIDTH = 880
 MARGIN = 16
 ROWS_TOP = 76
 ROW_HEIGHT = 26
 BAR_HEIGHT = 16
-AXIS_X = 590  # where replicad and its rival are level
+AXIS_X = 590  # position of a 1:1 ratio
 LONGEST_BAR = 270
-GAP = 8  # between the axis and a text
+GAP = 8  # space between the axis and a label
 
-#: The chart has its own background, so it is also readable on a page whose theme differs from the browser's.
+#: The chart draws its own background so that it stays readable when the page and browser themes differ.
 _STYLE = """
 text { font: 13px Helvetica, Arial, sans-serif; fill: #1f2328 }
 .title { font-size: 16px; font-weight: bold }
@@ -36,7 +36,7 @@ text { font: 13px Helvetica, Arial, sans-serif; fill: #1f2328 }
 
 
 def svg(rows: Sequence[Row]) -> str:
-    """Return the chart of these rows."""
+    """Return the SVG document for ``rows``."""
     rows_height = len(rows) * ROW_HEIGHT
     height = ROWS_TOP + rows_height + MARGIN
     most_doublings = max(1, *(abs(log2(row.advantage)) for row in rows))
@@ -61,10 +61,10 @@ def svg(rows: Sequence[Row]) -> str:
 
 
 def _row_elements(row: Row, *, top: int, length: float) -> Iterator[str]:
-    """Yield the title, the bar, and the verdict on the free side of the axis."""
+    """Yield a row's title, bar and verdict. The verdict goes on the opposite side of the axis from the bar."""
     bar_top = top + (ROW_HEIGHT - BAR_HEIGHT) // 2
     baseline = bar_top + BAR_HEIGHT - 3
-    preposition = "with" if row.is_level else "than"
+    preposition = "with" if row.is_on_par else "than"
     verdict = f"{row.verdict} {preposition} {row.rival}"
     yield _text(row.title, x=MARGIN, y=baseline)
     if row.advantage > 1:

@@ -1,7 +1,7 @@
-"""DuckDB for W10, in this process. It has the events twice, each time under the name ``events``.
+"""In-process DuckDB for W10. Two schemas expose the same data as ``events``.
 
-In the schema ``archive``, they are JSON text in a Parquet file, as in replicad's archive. Each question parses them.
-In the schema ``planned``, they are in a table with a typed column for each field that the questions name.
+The ``archive`` schema reads JSON text from a Parquet file, as in replicad's archive, and parses it on every query. The
+``planned`` schema uses a table with a typed column for each queried field.
 """
 
 from __future__ import annotations
@@ -31,23 +31,23 @@ CREATE TABLE planned.events AS FROM archive.events;
 
 
 def load(database: Path, file: Path) -> None:
-    """Create a database, and a Parquet file beside it. Each line of the file has headers, a tab, and a payload."""
+    """Load ``file`` into a new database and an adjacent Parquet file. Each line is headers, a tab and a payload."""
     with _connect(database) as connection:
         connection.execute(_LOAD.format(file=file, parquet=database.with_suffix(".parquet")))
 
 
-def ask(database: Path, system: str, sql: str) -> tuple[list[tuple[Any, ...]], float]:
-    """Return the rows of a query in one of the SCHEMAS, and its milliseconds with warm caches."""
+def execute(database: Path, system: str, sql: str) -> tuple[list[tuple[Any, ...]], float]:
+    """Run a query in one of the SCHEMAS and return its rows and warm-cache latency in milliseconds."""
     with _connect(database) as connection:
         connection.execute(f"USE {SCHEMAS[system]}")
         connection.execute(sql).fetchall()
-        began = time.perf_counter()
+        started_at = time.perf_counter()
         rows = connection.execute(sql).fetchall()
-        return rows, (time.perf_counter() - began) * 1000
+        return rows, (time.perf_counter() - started_at) * 1000
 
 
 def _connect(database: Path) -> DuckDBPyConnection:
-    import duckdb  # noqa: PLC0415 - Debian has no package of it, and the other benchmarks run without it
+    import duckdb  # noqa: PLC0415 - not packaged by Debian, and not needed by the other benchmarks
 
     connection = duckdb.connect(database)
     connection.execute("SET enable_progress_bar = false")

@@ -1,4 +1,4 @@
-"""etcd: a put is answered when a majority has it in its log, synced. Its clients are those of replicad."""
+"""etcd, measured with the same clients as replicad. A put is acknowledged once a majority has synced it."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ class Etcd:
                 leader[:] = [client for client in clients if _leads(client)]
                 return len(leader) == 1
 
-            wait_until(has_leader, "a leader of etcd")
+            wait_until(has_leader, "etcd to elect a leader")
             yield {
                 **{(name, "gRPC for Python, unary"): partial(_over_grpc, leader[0], n) for name, n in CALLERS.items()},
                 **{
@@ -82,10 +82,10 @@ def _over_http(leader: str, connections: int, size: Size) -> Result:
 
 
 def _leads(client: str) -> bool:
-    ask = urllib.request.Request(f"http://{client}/v3/maintenance/status", b"{}")
+    request = urllib.request.Request(f"http://{client}/v3/maintenance/status", b"{}")
     try:
-        with urllib.request.urlopen(ask, timeout=1) as answer:  # noqa: S310 - http, and loopback
-            status = json.load(answer)
+        with urllib.request.urlopen(request, timeout=1) as response:  # noqa: S310 - HTTP on loopback
+            status = json.load(response)
     except OSError:
         return False
     return bool(status.get("leader", "0") == status["header"]["member_id"])

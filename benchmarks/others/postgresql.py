@@ -1,4 +1,4 @@
-"""PostgreSQL: one INSERT per transaction, synced here and on one of two synchronous standbys (ANY 1)."""
+"""PostgreSQL: one INSERT per transaction, synced on the primary and one of two synchronous standbys (ANY 1)."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ from replicad.dev import free_ports
 
 WORDS = "to_tsvector('simple', payload)"
 
-_PROGRAMS = Path("/usr/lib/postgresql")  # Debian's, by version; not in PATH
+_PROGRAMS = Path("/usr/lib/postgresql")  # Debian installs each version here, outside PATH
 _USER = "postgres"  # PostgreSQL refuses to run as root
 _TABLE = "CREATE TABLE log (number bigserial PRIMARY KEY, at timestamptz DEFAULT now(), payload bytea)"
 _EVENTS = "CREATE TABLE events (number bigserial PRIMARY KEY, id text UNIQUE, verb text, actor text, payload text)"
 _INSERT_EVENTS = "INSERT INTO events (id, verb, actor, payload) VALUES %s ON CONFLICT (id) DO NOTHING;\n"
 _INSERT = "INSERT INTO log (payload) VALUES (decode(repeat('78', 100), 'hex'));\n"
 _SEARCH_INDEXES = (f"CREATE INDEX by_words ON events USING gin ({WORDS})", "CREATE INDEX by_user ON events (actor)")
-#: With the defaults, a bulk load would wait for evicted pages, checkpoints, and many small merges into the GIN index.
+#: With default settings, page evictions, checkpoints and frequent small GIN merges would slow down bulk loads.
 _TUNING = "-c shared_buffers=512MB -c max_wal_size=8GB -c work_mem=64MB -c gin_pending_list_limit=16MB"
 
 
@@ -38,7 +38,7 @@ class PostgreSql:
     @contextlib.contextmanager
     def running(self, directory: Path) -> Iterator[Measures]:
         with primary(directory, standbys=2) as server:
-            server.ask(_TABLE)
+            server.execute(_TABLE)
             script = directory / "insert.sql"
             script.write_text(_INSERT)
             pgbench = [*server.command("pgbench"), "-n", "-M", "prepared", "-j", "1", "-f", str(script)]
@@ -58,14 +58,14 @@ class Server(NamedTuple):
 
     programs: Path
     port: int
-    work: Path  # a directory that its user may write
+    work: Path  # a directory writable by the server's user
 
     def command(self, program: str) -> list[str]:
-        """Return the command line with which a client program connects to it."""
+        """Return the command line that connects a client program to this server."""
         return [str(self.programs / program), "-h", "127.0.0.1", "-p", str(self.port), "-U", _USER]
 
-    def ask(self, *commands: str) -> str:
-        """Return the output of psql for these commands, in one session. Raises BenchmarkError."""
+    def execute(self, *commands: str) -> str:
+        """Run the commands in one psql session and return the output. Raises BenchmarkError."""
         return run(
             [*self.command("psql"), "-Atq", "--set=ON_ERROR_STOP=1", *(f"-c{each}" for each in commands)], user=_USER
         )
@@ -73,7 +73,7 @@ class Server(NamedTuple):
 
 @contextlib.contextmanager
 def primary(directory: Path, *, standbys: int) -> Iterator[Server]:
-    """Run a server, whose commits wait for one of its standbys if it has any. Raises BenchmarkError."""
+    """Run a primary. If it has standbys, each commit waits for one of them. Raises BenchmarkError."""
     programs, ports, work = _programs(), free_ports(1 + standbys), directory / "work"
     if programs is None:
         raise BenchmarkError("PostgreSQL is not installed")
@@ -97,21 +97,21 @@ def primary(directory: Path, *, standbys: int) -> Iterator[Server]:
             pg("pg_basebackup", number, "-R", "-c", "fast", "-d", source)
             start(number)
         if standbys:
-            server.ask("ALTER SYSTEM SET synchronous_standby_names = 'ANY 1 (*)'", "SELECT pg_reload_conf()")
+            server.execute("ALTER SYSTEM SET synchronous_standby_names = 'ANY 1 (*)'", "SELECT pg_reload_conf()")
             quorum = "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'"
-            wait_until(lambda: int(server.ask(quorum)) == standbys, "replication of PostgreSQL")
+            wait_until(lambda: int(server.execute(quorum)) == standbys, "PostgreSQL replication to start")
         yield server
 
 
 def _programs() -> Path | None:
-    """Return the directory with the programs of the newest version."""
+    """Return the bin directory of the newest installed version."""
     versions = [each for each in _PROGRAMS.glob("*/bin") if (each / "pgbench").exists() and (each / "initdb").exists()]
     return max(versions, key=lambda each: int(each.parent.name), default=None)
 
 
 def _measure(pgbench: Sequence[str], work: Path, size: Size) -> Result:
     whole_s = max(1, round(size.seconds))  # pgbench accepts only whole seconds
-    run([*pgbench, "-T", "1", "postgres"], user=_USER)  # a warm-up
+    run([*pgbench, "-T", "1", "postgres"], user=_USER)  # warm-up
     run([*pgbench, "-T", str(whole_s), "-l", "--log-prefix", str(work / "latencies"), "postgres"], user=_USER)
     latencies_s: list[float] = []
     for log in work.glob("latencies.*"):
@@ -132,41 +132,41 @@ def _until_indexed(server: Server, size: Size) -> Result:
     acknowledged_at = time.perf_counter()
     _wait_for_standbys(server)
     waited_s = time.perf_counter() - acknowledged_at
-    # After a burst, more than half of a GIN index is its pending list and free pages, which later events would use.
-    server.ask("SET maintenance_work_mem = '1GB'", "REINDEX INDEX by_words")
-    index_bytes = int(server.ask("SELECT pg_table_size('by_words') + pg_table_size('by_user')"))
-    total_bytes = int(server.ask("SELECT pg_total_relation_size('events')"))
+    # After a burst, the pending list and reusable free pages make up over half of a GIN index, so rebuild it first.
+    server.execute("SET maintenance_work_mem = '1GB'", "REINDEX INDEX by_words")
+    index_bytes = int(server.execute("SELECT pg_table_size('by_words') + pg_table_size('by_user')"))
+    total_bytes = int(server.execute("SELECT pg_total_relation_size('events')"))
     return Result(size.events / (inserted_s + waited_s), usage=DiskUsage(total_bytes - index_bytes, index_bytes))
 
 
 def _create_table(server: Server, *indexes: str) -> None:
-    """Create an empty table of events, and let the standbys finish the previous workload."""
-    server.ask("DROP TABLE IF EXISTS events", _EVENTS, *indexes)
+    """Create an empty events table and wait for the standbys to finish replaying the previous workload."""
+    server.execute("DROP TABLE IF EXISTS events", _EVENTS, *indexes)
     _wait_for_standbys(server)
 
 
 def _wait_for_standbys(server: Server) -> None:
-    """Wait until all standbys have applied what is committed now."""
-    position = server.ask("SELECT pg_current_wal_flush_lsn()").strip()
+    """Wait until all standbys have replayed every transaction committed so far."""
+    position = server.execute("SELECT pg_current_wal_flush_lsn()").strip()
     query = f"SELECT bool_and(replay_lsn >= '{position}') FROM pg_stat_replication"  # noqa: S608 - from the server
-    # With remote_apply, a standby reports as soon as it has applied this commit. Otherwise that can take ten seconds.
-    server.ask("SET synchronous_commit = remote_apply", "COMMENT ON TABLE events IS 'W9'")
-    wait_until(lambda: server.ask(query).strip() == "t", "the standbys of PostgreSQL")
+    # remote_apply makes a standby report as soon as it has applied this commit, rather than up to ten seconds later.
+    server.execute("SET synchronous_commit = remote_apply", "COMMENT ON TABLE events IS 'W9'")
+    wait_until(lambda: server.execute(query).strip() == "t", "the PostgreSQL standbys to catch up")
 
 
 def _insert_events(server: Server, connections: int, count: int) -> float:
-    """Insert each batch in one transaction, and return the seconds. As in replicad, a known id is left out."""
+    """Insert one batch per transaction, skipping duplicate IDs as replicad does. Return the elapsed seconds."""
     statements = []
     for batch in in_batches(new_events(count)):
         rows = [(event.id, *(event.headers or {}).values(), payload_of(event).decode()) for event in batch]
-        values = ", ".join(map(repr, rows))  # they have no single quotes, so this is SQL
+        values = ", ".join(map(repr, rows))  # valid SQL, because the values contain no single quotes
         statements.append(_INSERT_EVENTS % values)
     commands = []
     for number in range(connections):
         script = server.work / f"events-{number}.sql"
         script.write_text("".join(statements[number::connections]))
         commands.append(rf"\i {script}")
-    began = time.perf_counter()
+    started_at = time.perf_counter()
     with ThreadPoolExecutor(connections) as threads:
-        list(threads.map(server.ask, commands))
-    return time.perf_counter() - began
+        list(threads.map(server.execute, commands))
+    return time.perf_counter() - started_at

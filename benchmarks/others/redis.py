@@ -1,6 +1,7 @@
-"""Redis Streams: XADD with `appendfsync always`, then wait for one of two replicas with `appendfsync always`.
+"""Redis Streams: XADD followed by a wait for one of two replicas, with `appendfsync always` on every node.
 
-From 7.2 on, WAITAOF waits until a replica has synced the data. Before, WAIT only waits until it has received the data.
+Redis 7.2 and later provide WAITAOF, which waits until a replica has synced the data. On older versions we fall back to
+WAIT, which only waits until the replica has received it.
 """
 
 from __future__ import annotations
@@ -57,7 +58,7 @@ class Redis:
             return event_loop.run(_measure(ports[0], request, callers, size.seconds))
 
         with servers(commands, directory):
-            wait_until(lambda: _replicas(ports[0]) == 2, "replication of Redis")
+            wait_until(lambda: _replicas(ports[0]) == 2, "Redis replication to start")
             yield {
                 **{(name, "asyncio"): partial(one_by_one, callers) for name, callers in CALLERS.items()},
                 ("W9", "asyncio"): lambda size: event_loop.run(_in_bulk(ports[0], waiting, size.events)),
@@ -71,7 +72,7 @@ def _version() -> tuple[int, ...]:
 
 
 def _replicas(port: int) -> int:
-    async def ask() -> int:
+    async def count_online() -> int:
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
         writer.write(_command(b"INFO", b"replication"))
         length = int((await reader.readline())[1:])
@@ -80,7 +81,7 @@ def _replicas(port: int) -> int:
         return text.count(b"state=online")
 
     try:
-        return event_loop.run(ask())
+        return event_loop.run(count_online())
     except OSError:
         return 0
 
@@ -94,7 +95,7 @@ async def _measure(port: int, request: bytes, callers: int, seconds: float) -> R
 
         async def post() -> None:
             writer.write(request)
-            await _read_answers(reader, 1)
+            await _read_responses(reader, 1)
 
         return post
 
@@ -106,7 +107,7 @@ async def _measure(port: int, request: bytes, callers: int, seconds: float) -> R
 
 
 async def _in_bulk(port: int, waiting: bytes, count: int) -> Result:
-    """Send each batch of events as a pipeline. A stream does not look for ids that it has."""
+    """Send each batch of events as a pipeline. Redis does not deduplicate them by ID."""
     requests = []
     for batch in in_batches(new_events(count)):
         fields = [({"id": each.id, **(each.headers or {})}, payload_of(each)) for each in batch]
@@ -124,22 +125,22 @@ async def _in_bulk(port: int, waiting: bytes, count: int) -> Result:
         requests.append((b"".join(commands) + waiting, len(batch)))
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     with contextlib.closing(writer):
-        began = time.perf_counter()
+        started_at = time.perf_counter()
         for request, added in requests:
             writer.write(request)
-            await _read_answers(reader, added)
-        return Result(count / (time.perf_counter() - began))
+            await _read_responses(reader, added)
+        return Result(count / (time.perf_counter() - started_at))
 
 
-async def _read_answers(reader: asyncio.StreamReader, added: int) -> None:
-    """Read the answers to ``added`` XADDs and to the wait for a replica. Raises BenchmarkError."""
-    for _ in range(2 * added):  # the id's length, then the id
+async def _read_responses(reader: asyncio.StreamReader, added: int) -> None:
+    """Read the responses to ``added`` XADD commands and the final WAIT or WAITAOF. Raises BenchmarkError."""
+    for _ in range(2 * added):  # two lines per response: the ID's length and the ID
         await reader.readline()
-    answer = await reader.readline()
-    has_two_counts = answer.startswith(b"*")  # WAITAOF: the numbers of local and of remote syncs
-    answers = [await reader.readline(), await reader.readline()] if has_two_counts else [answer]
-    if any(not each.startswith(b":") or int(each[1:]) < 1 for each in answers):
-        raise BenchmarkError(f"Redis did not replicate a message: {answers}")
+    response = await reader.readline()
+    has_two_counts = response.startswith(b"*")  # WAITAOF returns local and remote sync counts
+    responses = [await reader.readline(), await reader.readline()] if has_two_counts else [response]
+    if any(not each.startswith(b":") or int(each[1:]) < 1 for each in responses):
+        raise BenchmarkError(f"Redis did not replicate a message: {responses}")
 
 
 def _command(*words: bytes) -> bytes:

@@ -15,7 +15,7 @@ from replicad.net import event_loop
 
 _BENCH = (sys.executable, "-m", "benchmarks", "--output", "json", "--size", str(len(PAYLOAD)))
 _ROOT = Path(__file__).resolve().parents[2]
-#: The workload of `python -m benchmarks` for each workload and client of the comparison.
+#: Maps each (workload, client) pair in the comparison to a `python -m benchmarks` workload.
 _WORKLOADS = {
     ("W1", "library"): "W1",
     ("W1", "gRPC for Python, unary"): "W7",

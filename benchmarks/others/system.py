@@ -1,4 +1,4 @@
-"""Common parts of all measured systems: servers on this machine, and callers that wait for each answer."""
+"""Helpers shared by all benchmarked systems: local server processes and closed-loop load generation."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from benchmarks.indexing import DiskUsage
 START_S = 30.0
 STOP_S = 10.0
 PAYLOAD = b"x" * 100
-CALLERS = {"W1": 1, "W2": 64}  # each has one post in flight
+CALLERS = {"W1": 1, "W2": 64}  # each caller keeps one post in flight
 CONNECTIONS = {"W8/1": 1, "W8/64": 64}
 
 
@@ -29,66 +29,66 @@ class BenchmarkError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """The throughput, and percentiles of the time from a post to its answer; None in bulk."""
+    """Throughput and post latency percentiles. The percentiles are None for bulk workloads."""
 
     msg_per_s: float
     p50_ms: float | None = None
     p99_ms: float | None = None
-    usage: DiskUsage | None = None  # only of W9/indexed
+    usage: DiskUsage | None = None  # set only for W9/indexed
 
 
-#: By workload, system and client: one result for each round.
+#: One result per round, keyed by workload, system and client.
 Results = dict[tuple[str, str, str], list[Result]]
 
 
 @dataclass(frozen=True, slots=True)
 class Size:
-    """The duration of W1, W2 and W8, and the number of events of W9."""
+    """The duration of W1, W2 and W8, and the event count for W9."""
 
     seconds: float
     events: int
 
 
-#: By workload and client: a function that measures it.
+#: Measurement functions, keyed by workload and client.
 Measures = Mapping[tuple[str, str], Callable[[Size], Result]]
 
 
 class System(Protocol):
-    """A system of three nodes that acknowledges a message when a majority has it, on disk if it supports that."""
+    """A three-node system that acknowledges a message once a majority has stored it (on disk, where supported)."""
 
     name: str
 
     def missing(self) -> str:
-        """Return the Debian packages that it needs and that are not installed; "" if there are none."""
+        """Return the required Debian packages that are not installed, or an empty string."""
 
     def running(self, directory: Path) -> AbstractContextManager[Measures]:
-        """Run three nodes with their data in ``directory`` until the context ends."""
+        """Run three nodes, with their data in ``directory``, for the duration of the context."""
 
 
 def result_of(latencies_s: Sequence[float], seconds: float) -> Result:
     """Return the throughput and the nearest-rank percentiles."""
     if not latencies_s:
-        raise BenchmarkError("nothing was answered")
+        raise BenchmarkError("no requests completed")
     ordered = sorted(latencies_s)
     p50, p99 = (ordered[-(-len(ordered) * percent // 100) - 1] * 1000 for percent in (50, 99))
     return Result(len(ordered) / seconds, p50, p99)
 
 
 async def closed_loop(posts: Sequence[Callable[[], Awaitable[None]]], seconds: float) -> Result:
-    """Measure concurrent callers that post again as soon as they have an answer, after a warm-up of ``seconds / 5``."""
+    """Measure concurrent callers that each post back to back, after a warm-up of ``seconds / 5``."""
     latencies_s: list[float] = []
-    began = time.perf_counter() + seconds / 5
-    end = began + seconds
+    started_at = time.perf_counter() + seconds / 5
+    end = started_at + seconds
 
     async def call(post: Callable[[], Awaitable[None]]) -> None:
         while (now := time.perf_counter()) < end:
             await post()
-            answered = time.perf_counter()
-            if now >= began:
-                latencies_s.append(answered - now)
+            completed_at = time.perf_counter()
+            if now >= started_at:
+                latencies_s.append(completed_at - now)
 
     await asyncio.gather(*map(call, posts))
-    return result_of(latencies_s, time.perf_counter() - began)
+    return result_of(latencies_s, time.perf_counter() - started_at)
 
 
 def wait_until(condition: Callable[[], bool], what: str) -> None:
@@ -102,7 +102,7 @@ def wait_until(condition: Callable[[], bool], what: str) -> None:
 
 @contextlib.contextmanager
 def servers(commands: Sequence[Sequence[str]], directory: Path) -> Iterator[None]:
-    """Run these commands until the context ends, each with its output in ``directory``."""
+    """Run the commands for the duration of the context, logging their output to files in ``directory``."""
     started: list[subprocess.Popen[bytes]] = []
     try:
         for number, command in enumerate(commands, 1):
@@ -121,9 +121,9 @@ def servers(commands: Sequence[Sequence[str]], directory: Path) -> Iterator[None
 
 
 def run(command: Sequence[str], *, user: str = "", env: Mapping[str, str] | None = None) -> str:
-    """Return a command's output. If we are root, run it as ``user``, because some programs refuse to run as root.
+    """Run a command and return its output. If we are root, switch to ``user``, as some programs require.
 
-    Raises BenchmarkError with its last line if it fails.
+    Raises BenchmarkError with the last line of output if the command fails.
     """
     as_user = user if user and os.geteuid() == 0 else None
     groups = [pwd.getpwnam(as_user).pw_gid] if as_user else None

@@ -1,7 +1,9 @@
-"""Compare an archive with a checkpoint, in Spark SQL: spark-submit spark_verify.py TARGET CHECKPOINT_FILE
+"""Verify an archive against a checkpoint using Spark SQL.
 
-Get the checkpoint with `replicad-cli checkpoint --policy`, which verifies its signatures. The formats of leaves and
-of the tree are in docs/understand/formats.md.
+Usage: spark-submit spark_verify.py TARGET CHECKPOINT_FILE
+
+Fetch the checkpoint with `replicad-cli checkpoint --policy`, which verifies its signatures. The leaf and tree formats
+are specified in docs/understand/formats.md.
 """
 
 import base64
@@ -10,7 +12,7 @@ from pathlib import Path
 
 from pyspark.sql import SparkSession
 
-LEVELS = 10  # of the tree in one step: subtrees of 1,024 leaves
+LEVELS = 10  # tree levels hashed per aggregation step (subtrees of 1,024 leaves)
 
 
 def big_endian(value: str, size: int) -> str:
@@ -30,19 +32,19 @@ HEADERS = f"""aggregate(array_sort(map_entries(headers)), X'',
 LEAF = " || ".join(
     [
         big_endian("leaf_version", 1),
-        *(big_endian(each, 8) for each in ("epoch", "log_offset", "unix_millis(time)")),
+        *(big_endian(column, 8) for column in ("epoch", "log_offset", "unix_millis(time)")),
         big_endian("length(payload)", 4),
         sha256("salt || payload"),
         sha256(f"if(leaf_version = 1 or size(headers) = 0, X'', salt) || {HEADERS}"),
-        *(big_endian(f"octet_length({each})", 1) for each in ("id", "author")),
+        *(big_endian(f"octet_length({column})", 1) for column in ("id", "author")),
         "binary(id) || binary(author)",
     ]
 )
-# An odd last node moves up unchanged, which gives the tree of RFC 6962.
+# An unpaired last node is promoted unchanged, which produces the RFC 6962 tree.
 SUBTREE = f"""aggregate(sequence(1, {LEVELS}), transform(array_sort(collect_list(struct(n, hash))), x -> x.hash),
     (row, level) -> transform(sequence(0, int((size(row) - 1) / 2)),
         i -> if(2 * i + 1 < size(row), {sha256("X'01' || row[2 * i] || row[2 * i + 1]")}, row[2 * i])))[0]"""
-# Such a row has the same leaf, but a query can miss it.
+# A non-canonical row can produce the correct leaf and still be missed by queries.
 IS_CANONICAL = """cluster = :cluster and day = date(time) and unix_micros(time) % 1000 = 0 and length(salt) = 16
     and (text is null) != (data is null) and not ifnull(is_valid_utf8(string(data)), false)"""
 
@@ -53,22 +55,20 @@ def main(target: str, checkpoint_file: str) -> str | None:
     spark = SparkSession.builder.config("spark.sql.session.timeZone", "UTC").getOrCreate()
     table = spark.read.parquet(target).where(f"log_offset < {int(size)}")
     rows = table.where(table.log == f"{cluster}-{log}")
-    if first := rows.agg({"log_offset": "min"}).first()[0]:  # the log was restored: add the records before that
+    if first := rows.agg({"log_offset": "min"}).first()[0]:  # restored log: include records from earlier histories
         rows = rows.union(table.where((table.cluster == cluster) & (table.log_offset < first)))
     rows.createOrReplaceTempView("log")
 
     count, canonical = spark.sql(f"select count(*), count_if({IS_CANONICAL}) from log", {"cluster": cluster}).first()
     if (count, canonical) != (int(size), int(size)):
-        return (
-            f"Verification failed: the checkpoint has {size} records, the archive {count}; {canonical} are well formed"
-        )
+        return f"Verification failed: expected {size} records, found {count} in the archive ({canonical} well-formed)"
     leaf_hash = sha256(f"X'00' || {LEAF}")
     query = f"select log_offset n, {leaf_hash} hash from (select *, coalesce(binary(text), data) payload from log)"
     for _ in range(0, count.bit_length(), LEVELS):
         query = f"select shiftright(n, {LEVELS}) n, {SUBTREE} hash from ({query}) group by shiftright(n, {LEVELS})"
-    if [bytes(each.hash) for each in spark.sql(query).collect()] != [base64.b64decode(root)]:
-        return "Verification failed: the records do not have the checkpoint's root"
-    print(f"{origin}: the first {size} records have the checkpoint's root {base64.b64decode(root).hex()}")
+    if [bytes(row.hash) for row in spark.sql(query).collect()] != [base64.b64decode(root)]:
+        return "Verification failed: the records do not match the checkpoint root"
+    print(f"{origin}: the first {size} records match the checkpoint root {base64.b64decode(root).hex()}")
     return None
 
 

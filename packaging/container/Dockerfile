@@ -1,4 +1,4 @@
-# The default target is the image of a node, the gateway and replicad-cli. --target archive adds the archiver, and
+# The default image contains the daemon, the gateway and replicad-cli. --target archive adds the archiver, and
 # --target packages --output build/deb exports the Debian packages. See docs/operate/containers.md and packages.md.
 
 # Releases are built on Debian 12. Other versions of debhelper produce packages with different checksums.
@@ -10,7 +10,7 @@ ENV PIP_CERT=/etc/ssl/certs/ca-certificates.crt SSL_CERT_FILE=/etc/ssl/certs/ca-
 WORKDIR /source
 COPY . .
 
-# Both architectures by default, because a laptop's often differs from the servers'.
+# Build for both architectures by default, because laptops and servers often differ.
 FROM source AS cross-build
 ARG ARCHS="amd64 arm64"
 RUN packaging/build-deb.sh $ARCHS && rm -r build/cache
@@ -22,7 +22,7 @@ FROM source AS build
 RUN packaging/build-deb.sh && rm -r build/cache \
     && dpkg-deb --extract build/deb/replicad-archive_*.deb /archive
 
-# The user's ID is fixed for the owners of mounted files. gconv contains character sets other than UTF-8.
+# The UID is fixed so that mounted files can be assigned to it. gconv is needed only for non-UTF-8 character sets.
 FROM debian:13-slim AS root
 COPY --from=build /source/build/deb/replicad-runtime_*.deb /tmp/
 RUN export DEBIAN_FRONTEND=noninteractive \
@@ -37,7 +37,7 @@ RUN export DEBIAN_FRONTEND=noninteractive \
     && rm -rf /tmp/* /var/cache/* /var/lib/apt /var/log/* /etc/apt /usr/lib/*/gconv /usr/share/info
 COPY packaging/container/create-cluster packaging/container/healthcheck.py /usr/lib/replicad/
 
-# One layer, without the files that were removed above.
+# Flatten the image to one layer, so that the files removed above do not take up space.
 FROM scratch AS runtime
 COPY --from=root / /
 ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin

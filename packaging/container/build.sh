@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
-# Build the images of the last commit for a release: build.sh DEBS OUT.tar.gz ARCHIVE-OUT.tar.gz
+# Build the release images from HEAD: build.sh DEBS OUT.tar.gz ARCHIVE-OUT.tar.gz
 #
-# `docker load` and `podman load` read the files and name the images replicad and replicad-archive. No registry is needed: the
-# base is made from Debian's packages. Two builds of a commit are equal unless Debian has updated a package. Needs root.
+# `docker load` or `podman load` imports the files as the replicad and replicad-archive images. The base image is built
+# from Debian packages, so no registry is needed. The build is reproducible until Debian updates a package. Requires
+# root.
 set -euo pipefail
 debs=$(realpath "$1") out=$(realpath "$2") archive_out=$(realpath "$3")
 cd "$(dirname "$0")/../.."
@@ -21,7 +22,7 @@ git -c tar.umask=0022 archive HEAD | tar --extract --directory "$work/source"
 date=$(git log -1 --format=%ct)
 version=$(sed -n 's/^__version__ = "\(.*\)"/\1/p' replicad/__init__.py)
 
-# The finished packages in DEBS replace the stage that would build them again.
+# Substitute the prebuilt packages in DEBS for the build stage.
 architecture=$(dpkg --print-architecture)
 install -D --target-directory "$work/build/source/build/deb" "$debs"/replicad-runtime_*_"$architecture".deb
 dpkg-deb --extract "$debs"/replicad-archive_*_"$architecture".deb "$work/build/archive"
@@ -33,7 +34,7 @@ build() { # build NAME TARGET OUT
         --tag "$1" --file "$work/source/packaging/container/Dockerfile" "$work/source" >&2
     buildah push --quiet "$1" "docker-archive:$work/$1.tar:docker.io/library/$1:latest" >&2
 
-    # Write the archive again without the random names of the build's containers.
+    # Repack the archive to remove the build containers' random names.
     mkdir "$work/$1"
     cd "$work/$1"
     tar --extract --file "$work/$1.tar"

@@ -1,5 +1,5 @@
 #!/usr/bin/python3 -I
-"""Exit with 0 if this container's node is live, as its gRPC health service reports: healthcheck.py [CONFIG]."""
+"""Exit with status 0 if the gRPC health service reports this container's node as live: healthcheck.py [CONFIG]."""
 
 import sys
 import time

@@ -1,5 +1,5 @@
-# A master: the one node of a cluster that accepts posts. Most keys with a default are omitted; replicad.yaml(5) and
-# replicad.yaml in this directory describe all keys.
+# Example config for the master, the node that accepts posts. Most optional keys are omitted; for the full list, see
+# replicad.yaml(5) or replicad.yaml in this directory.
 #
 #   replicad-cli keys generate node-1 --out /etc/replicad/node.key     # prints the public_key for all configs
 #   replicad --config /etc/replicad.yaml --check-config
@@ -13,15 +13,15 @@ listen: 127.0.0.1:50052
 data_dir: /var/lib/replicad
 key: /etc/replicad/node.key
 
-# Record in the log who has read it, and who changed the cluster.
+# Write audit records of reads and cluster changes to the log.
 audit:
   events: [master, nodes, keys, tokens, logins, reads]
 
-# /metrics for Prometheus, /livez, /readyz and /syncz for probes. Each node of a host needs its own port.
+# Serve /metrics for Prometheus, and /livez, /readyz and /syncz for probes. Nodes on one host need different ports.
 metrics:
   listen: 127.0.0.1:9469
 
-# The same on all nodes.
+# Must be the same on all nodes.
 nodes:
   - name: node-1
     address: 127.0.0.1:50052
@@ -33,5 +33,5 @@ nodes:
     address: 127.0.0.1:50054
     public_key: node-3+00000000+PUT-THE-LINE-OF-NODE-3-HERE
 
-# Refuse posts while fewer voters than a majority are reachable, also with failover: manual or fewer than three voters.
+# Reject posts unless a majority of voters is reachable, even with manual failover or fewer than three voters.
 min_nodes: majority

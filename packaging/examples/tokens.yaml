@@ -1,15 +1,17 @@
-# tokens.yaml: the principals, for `tokens_file` in the config. Owner root (or the daemon's user), mode 0640 or stricter.
-# Create it with: replicad-cli tokens create NAME --role ROLE --file FILE. Changes and revocations apply at a reload.
+# tokens.yaml lists the authorized principals; point `tokens_file` in the config to it. It must be owned by root or the
+# daemon's user, with mode 0640 or stricter. Changes and revocations take effect on reload.
+# Create it with: replicad-cli tokens create NAME --role ROLE --file FILE
 #
-#   name         the author of its records; several entries may have the same name, as during a token rotation
+#   name         stored as the author of the principal's records; entries may share a name, as during a token rotation
 #   roles        reader (list, tail, outcome, status), writer (post), admin (change the master; status),
 #                monitor (metrics, status), node (replicate)
-#   hash         of its token, as `tokens create` writes it; never the token itself. Or:
-#   certificate  the DNS name in its client certificate. A node's own certificate needs no entry.
+#   hash         the token's hash, as written by `tokens create`; never the token itself
+#   certificate  the DNS name in a client certificate, as an alternative to hash; node certificates do not need an entry
 #   expires      ISO 8601, UTC; default: never
-#   rate         messages a second, and rate_bytes bytes a second, that the name may post; default: the config's limits
-#   streams      limits a reader or writer to the records whose ids begin with NAME: (docs/operate/streams.md);
-#                1 to 32 names, or NAME.* for all below a name; default: all records
+#   rate         maximum messages per second posted under this name; default: limits.principal_rate
+#   rate_bytes   maximum bytes per second posted under this name; default: limits.principal_bytes
+#   streams      limits a reader or writer to records whose IDs start with NAME: (docs/operate/streams.md);
+#                1 to 32 names, where NAME.* matches all streams under NAME; default: all records
 principals:
   - name: shop
     roles: [writer]

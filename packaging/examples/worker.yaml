@@ -1,9 +1,9 @@
-# A worker: keeps a copy of the master's log, counts for write concerns, serves reads. Most keys with a default are
-# omitted; replicad.yaml(5) and replicad.yaml in this directory describe all keys.
+# Example config for a worker, which replicates the master's log, counts toward write concerns and serves reads. Most
+# optional keys are omitted; for the full list, see replicad.yaml(5) or replicad.yaml in this directory.
 #
 #   replicad-cli keys generate node-2 --out /etc/replicad/node.key     # prints the public_key for all configs
 #   replicad --config /etc/replicad.yaml --check-config
-#   systemctl start replicad     # returns when it follows a master, or after 3 s
+#   systemctl start replicad     # returns once the node is following a master, or after 3 s
 
 cluster: example
 node: node-2
@@ -12,15 +12,15 @@ listen: 127.0.0.1:50053
 data_dir: /var/lib/replicad
 key: /etc/replicad/node.key
 
-# Record in the log who has read it, and who changed the cluster.
+# Write audit records of reads and cluster changes to the log.
 audit:
   events: [master, nodes, keys, tokens, logins, reads]
 
-# /metrics for Prometheus, /livez, /readyz and /syncz for probes. Each node of a host needs its own port.
+# Serve /metrics for Prometheus, and /livez, /readyz and /syncz for probes. Nodes on one host need different ports.
 metrics:
   listen: 127.0.0.1:9470
 
-# The same on all nodes.
+# Must be the same on all nodes.
 nodes:
   - name: node-1
     address: 127.0.0.1:50052

@@ -1,13 +1,14 @@
 ---
-# Prometheus alerting rules for replicad. docs/operate/alerts.md explains them.
+# Prometheus alerting rules for replicad; see docs/operate/alerts.md.
 #
-# Scrape each cluster as one job whose name contains "replicad". Give the targets of its gateways the label component="gateway".
+# Scrape each cluster as one job whose name contains "replicad", and label its gateway targets with component="gateway".
 #
-# The order matters: causes come before their effects, and "unless ALERTS" omits an effect while its cause is pending or firing.
+# Order matters: causes precede their effects, and "unless ALERTS" suppresses an effect while its cause is pending or
+# firing.
 groups:
   - name: replicad
     rules:
-      # If only Prometheus cannot reach the master, the workers still hear it, and ReplicadNodeDown is the alert.
+      # If Prometheus cannot reach the master but the workers can, ReplicadNodeDown fires instead.
       - alert: ReplicadAcceptsNoPosts
         expr: |
           group by (job) (up{job=~".*replicad.*", component!="gateway"})
@@ -17,8 +18,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: No node of {{ $labels.job }} accepts posts.
-          description: Run `replicad-cli status`. It shows which nodes answer, and what each of them waits for.
+          summary: Cluster {{ $labels.job }} is not accepting posts.
+          description: Run `replicad-cli status` to see which nodes are responding and what they are waiting for.
 
       - alert: ReplicadTwoMasters
         expr: count by (job) (replicad_is_master == 1) > 1
@@ -27,7 +28,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.job }} has {{ $value }} masters, whose logs diverge."
-          description: Run `replicad-cli status`. It names the master to stop. Delete no data directory.
+          description: Run `replicad-cli status` to find out which master to stop. Do not delete any data directory.
 
       - alert: ReplicadLogForked
         expr: replicad_problem{reason="fork"} == 1
@@ -35,8 +36,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} has committed records that the master of {{ $labels.job }} lacks."
-          description: Run `replicad-cli status`. It says how to choose one of the two logs. Delete no data directory.
+          summary: "{{ $labels.instance }} has committed records that are missing on the master of {{ $labels.job }}."
+          description: Run `replicad-cli status` for instructions on choosing between the two logs. Do not delete any data directory.
 
       - alert: ReplicadNodeDown
         expr: up{job=~".*replicad.*", component!="gateway"} == 0 and on (job) up{component!="gateway"} == 1
@@ -46,7 +47,7 @@ groups:
         annotations:
           summary: Prometheus cannot scrape the node at {{ $labels.instance }}.
           description: >-
-            Run `systemctl status replicad` on its host. If the node runs, the Targets page of Prometheus shows the error.
+            Run `systemctl status replicad` on the host. If the node is running, check the Prometheus Targets page for the error.
 
       - alert: ReplicadDiskFull
         expr: replicad_disk_full == 1
@@ -54,9 +55,9 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: The disk of {{ $labels.instance }} is full, and the node stores no records.
+          summary: The disk on {{ $labels.instance }} is full, so the node cannot store records.
           description: >-
-            Run `df -h /var/lib/replicad` on its host, and enlarge the file system. Delete nothing in the data directory.
+            Run `df -h /var/lib/replicad` on the host and grow the file system. Do not delete anything in the data directory.
             The node recovers automatically.
 
       - alert: ReplicadDiskLow
@@ -67,8 +68,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Only {{ $value | humanizePercentage }} of the disk of {{ $labels.instance }} is free.
-          description: Run `df -h /var/lib/replicad` on its host, and enlarge the file system. Without retention, the log only grows.
+          summary: "{{ $labels.instance }} has only {{ $value | humanizePercentage }} free disk space."
+          description: Run `df -h /var/lib/replicad` on the host and grow the file system. Without retention, the log grows indefinitely.
 
       # A node usually repairs itself within seconds.
       - alert: ReplicadLogDamaged
@@ -77,12 +78,12 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: The log of {{ $labels.instance }} is damaged, and the node has not repaired it.
+          summary: The log on {{ $labels.instance }} is corrupt and has not been repaired automatically.
           description: >-
             Run `replicad-cli status` for the reason, and check the disk. If another node has an intact log, stop this node and
             run `replicad-cli rebuild` on its host.
 
-      # The master reports its workers by name. The alert gets the worker's own labels, so it outlasts a change of the master.
+      # The master reports workers by name. Use the worker's own labels so that the alert survives a change of master.
       - alert: ReplicadWorkerUnreachable
         expr: |
           replicad_node_info
@@ -92,10 +93,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.name }} of {{ $labels.job }} runs, but the master does not replicate to it."
+          summary: "{{ $labels.name }} in {{ $labels.job }} is running, but the master is not replicating to it."
           description: Run `replicad-cli status` for the reason. Check the addresses, the firewall and the certificates of both nodes.
 
-      # The range covers a problem that comes and goes. The excluded problems have alerts of their own.
+      # The range catches intermittent problems. The excluded problems have dedicated alerts.
       - alert: ReplicadNodeProblem
         expr: |
           max_over_time(replicad_problem{reason!~"fork|disk_full|damaged|quarantined|certificate_expiry|index_behind"}[1m]) == 1
@@ -108,8 +109,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} has the problem {{ $labels.reason }}."
-          description: Run `replicad-cli status`. It shows what the node has found, and the remedy.
+          summary: "{{ $labels.instance }} reports a problem: {{ $labels.reason }}."
+          description: Run `replicad-cli status` for details and a remedy.
 
       - alert: ReplicadWorkerBehind
         expr: |
@@ -121,12 +122,12 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.name }} of {{ $labels.job }} is more than a minute behind the master."
+          summary: "{{ $labels.name }} in {{ $labels.job }} is more than a minute behind the master."
           description: >-
-            Run `replicad-cli status` twice. If the lag does not fall, check the worker's disk and network, and
+            Run `replicad-cli status` twice. If the lag is not decreasing, check the worker's disk and network, and
             limits.catch_up_rate on the master.
 
-      # With one or two voters, no node may ever fail.
+      # Clusters with one or two voters are excluded because they can never tolerate a failure.
       - alert: ReplicadNoSpareVoter
         expr: |
           max by (job) (replicad_spare_voters and replicad_voters >= 3) < 1
@@ -136,8 +137,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Posts to {{ $labels.job }} stop if one more node fails.
-          description: Run `replicad-cli status`, and repair the node that its last line names. Add that node to the targets of Prometheus.
+          summary: Cluster {{ $labels.job }} will stop accepting posts if one more node fails.
+          description: Run `replicad-cli status` and repair the node named on the last line. Add that node to the Prometheus targets.
 
       - alert: ReplicadRecordsInQuarantine
         expr: replicad_quarantined_records > 0
@@ -145,12 +146,13 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} has records in quarantine, which the log may lack."
+          summary: "{{ $labels.instance }} has quarantined records that may be missing from the log."
           description: >-
-            Run `replicad-cli quarantine list` on its host. Post the records again with `replicad-cli quarantine resubmit ENTRY`,
+            Run `replicad-cli quarantine list` on the host. Resubmit the records with `replicad-cli quarantine resubmit ENTRY`,
             then delete the entry's files.
 
-      # In the next three rules, "for" is longer than the range, so that one burst, such as a rolling restart, is no alert.
+      # In the next three rules, "for" exceeds the range, so a single burst such as a rolling restart does not fire an
+      # alert.
       - alert: ReplicadPostsFail
         expr: |
           sum by (job) (rate(replicad_posts_total{code=~"5.."}[3m])) / sum by (job) (rate(replicad_posts_total[3m])) > 0.05
@@ -159,7 +161,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the posts to {{ $labels.job }} fail."
+          summary: "{{ $value | humanizePercentage }} of posts to {{ $labels.job }} are failing."
           description: Run `replicad-cli status`. Posts time out if their write concern needs a node that is down or slow.
 
       - alert: ReplicadMasterUnstable
@@ -168,9 +170,9 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The master of {{ $labels.job }} changes again and again.
+          summary: The master of {{ $labels.job }} is changing repeatedly.
           description: >-
-            Run `journalctl -u replicad EVENT=campaign_started EVENT=process_paused` on the nodes. Check the network and the load of the
+            Run `journalctl -u replicad EVENT=campaign_started EVENT=process_paused` on the nodes. Check the network and the load on the
             hosts, or raise timeouts.failover.
 
       - alert: ReplicadLoginsRefused
@@ -179,8 +181,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.job }} keeps refusing callers without a valid token or certificate."
-          description: Run `journalctl -u replicad EVENT=unauthorized` on the nodes. It shows the callers' addresses and the reasons.
+          summary: "{{ $labels.job }} is repeatedly rejecting requests without a valid token or certificate."
+          description: Run `journalctl -u replicad EVENT=unauthorized` on the nodes to see the client addresses and reasons.
 
       - alert: ReplicadGatewayDown
         expr: |
@@ -192,9 +194,10 @@ groups:
         annotations:
           summary: Prometheus cannot scrape the gateway at {{ $labels.instance }}.
           description: >-
-            Run `systemctl status replicad-gateway` on its host. If it runs, the Targets page of Prometheus shows the error.
+            Run `systemctl status replicad-gateway` on the host. If the gateway is running, check the Prometheus Targets page for the error.
 
-      # One refusal is enough: the sender drops the request. Anybody can cause the reason "token", so it does not count here.
+      # Fire on a single rejection, because the sender does not retry. The "token" reason is excluded because anyone can
+      # trigger it.
       - alert: ReplicadEventsDropped
         expr: |
           sum by (job, source, reason) (
@@ -205,8 +208,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: A gateway of {{ $labels.job }} has refused {{ $labels.source }} events ({{ $labels.reason }}), which are probably lost.
-          description: Run `journalctl -u replicad-gateway EVENT=source_refused` on the gateways. It shows the senders and the errors.
+          summary: A {{ $labels.job }} gateway rejected {{ $labels.source }} events ({{ $labels.reason }}), which are probably lost.
+          description: Run `journalctl -u replicad-gateway EVENT=source_refused` on the gateways to see the senders and errors.
 
       - alert: ReplicadSenderRefused
         expr: |
@@ -216,20 +219,20 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: A gateway of {{ $labels.job }} keeps refusing {{ $labels.source }} events ({{ $labels.reason }}).
+          summary: A {{ $labels.job }} gateway is repeatedly rejecting {{ $labels.source }} events ({{ $labels.reason }}).
           description: >-
             Run `journalctl -u replicad-gateway EVENT=source_refused` on the gateways. Some senders drop their events after a
             minute of retries.
 
-      # The maximum is for a change of the master.
+      # Aggregate with max so that the alert survives a change of master.
       - alert: ReplicadConsumerLate
         expr: max by (job, consumer) (replicad_consumer_lag_seconds > replicad_consumer_warn_after_seconds)
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: Records of {{ $labels.job }} have waited {{ $value | humanizeDuration }} for the consumer {{ $labels.consumer }}.
-          description: Run `replicad-cli consumers`, and check its program. For the archive, run `journalctl -u replicad-archive`.
+          summary: Consumer {{ $labels.consumer }} in {{ $labels.job }} is {{ $value | humanizeDuration }} behind.
+          description: Run `replicad-cli consumers` and check the consuming program. For the archiver, run `journalctl -u replicad-archive`.
 
       - alert: ReplicadArchiveBroken
         expr: max by (job, consumer) (replicad_archive_broken) == 1
@@ -237,8 +240,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The archive of the consumer {{ $labels.consumer }} of {{ $labels.job }} has a break that the archiver cannot mend.
-          description: Run `replicad-cli status`. It names the file and the offsets, which the nodes keep meanwhile.
+          summary: The archive for consumer {{ $labels.consumer }} in {{ $labels.job }} has a break that the archiver cannot repair.
+          description: Run `replicad-cli status` to see the affected file and offsets. The nodes retain those records in the meantime.
 
       - alert: ReplicadRetentionLate
         expr: replicad_overdue_records > 0
@@ -246,18 +249,18 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} keeps {{ $value }} records that expired more than a day ago."
-          description: Run `replicad-cli status`. It says what retention waits for.
+          summary: "{{ $labels.instance }} still stores {{ $value }} records that expired more than a day ago."
+          description: Run `replicad-cli status` to see what is blocking retention.
 
-      # The node decides, because an index that is being built again also lacks many records.
+      # Rely on the node's own diagnosis, because an index is also far behind during a normal rebuild.
       - alert: ReplicadIndexBehind
         expr: replicad_problem{reason="index_behind"} == 1
         for: 15m
         labels:
           severity: warning
         annotations:
-          summary: The search index of {{ $labels.instance }} does not catch up, so its searches are slow.
-          description: Run `replicad-cli status`. It says how many records the index lacks, and whether the disk is too full.
+          summary: The search index on {{ $labels.instance }} is not catching up, so searches are slow.
+          description: Run `replicad-cli status` to see how far behind the index is and whether the disk is too full.
 
       # One alert for the cluster, because its certificates usually expire together.
       - alert: ReplicadCertificateExpires
@@ -268,10 +271,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: A certificate of {{ $labels.job }} expires in {{ $value | humanizeDuration }}.
-          description: Run `replicad-cli pki renew` and copy the new files to nodes and gateways, or run the playbook rotate_certs.
+          summary: A certificate in {{ $labels.job }} expires in {{ $value | humanizeDuration }}.
+          description: Run `replicad-cli pki renew` and copy the new files to nodes and gateways, or run the rotate_certs playbook.
 
-      # The first line gives a new cluster two days. max_over_time remembers the backups of a node that is down.
+      # The first line gives new clusters a two-day grace period. max_over_time includes backups of nodes that are down.
       - alert: ReplicadBackupOverdue
         expr: |
           group by (job) (last_over_time(replicad_node_info[1d] offset 2d))
@@ -281,10 +284,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: No node of {{ $labels.job }} was backed up in the last two days.
-          description: Run `replicad-cli backup --out /var/backups` on a worker's host, and check the job that should do this.
+          summary: No node in {{ $labels.job }} has been backed up in the last two days.
+          description: Run `replicad-cli backup --out /var/backups` on a worker's host, and check the scheduled backup job.
 
-      # The week is for the scrub itself: at the default rate, it verifies about 600 GB in that time.
+      # Allow a week for the scrub itself, enough to verify about 600 GB at the default rate.
       - alert: ReplicadScrubOverdue
         expr: |
           time() - (replicad_last_scrub_timestamp_seconds or process_start_time_seconds) - replicad_scrub_interval_seconds > 7 * 86400
@@ -293,7 +296,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} has not verified its whole log for more than a week."
+          summary: "{{ $labels.instance }} has not completed a scrub in more than a week."
           description: >-
             Run `journalctl -u replicad EVENT=scrubbed EVENT=scrub_aborted` on its host. If the log has grown, raise
             limits.scrub_rate.

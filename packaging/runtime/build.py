@@ -34,11 +34,11 @@ UNUSED_IN_STDLIB = [
     *("idlelib", "*tkinter*", "turtle*", "readline.*.so", "*curses", "_curses*"),
 ]
 UNUSED_IN_WHEELS = [
-    *("bin", "*/RECORD", "*/direct_url.json"),  # these contain paths of the build machine
+    *("bin", "*/RECORD", "*/direct_url.json"),  # these contain build machine paths
     *("**/*.c", "**/*.cc", "**/*.h", "**/*.pyx", "**/*.pxd", "**/*.pxi"),
     *("pyarrow/include", "pyarrow/src", "pyarrow/tests", "pyarrow/*flight*"),
 ]
-# What the dependencies in debian/control provide.
+# Libraries provided by the dependencies in debian/control.
 SYSTEM_LIBRARIES = (
     "ld-linux",
     "libc.",
@@ -51,7 +51,7 @@ SYSTEM_LIBRARIES = (
     "libstdc++.",
 )
 
-# -I ignores PYTHONPATH and ~/.local. -B keeps root from leaving files that dpkg does not know.
+# -I ignores PYTHONPATH and ~/.local. -B keeps root from writing bytecode that dpkg does not track.
 LAUNCHER = """\
 #!{prefix}/bin/python3 -IB
 from {module} import {function}
@@ -152,10 +152,10 @@ def compile_bytecode(python: Path, tree: Path) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("out", type=lambda text: Path(text).resolve(), help="gets one directory per package")
-    parser.add_argument("--architecture", choices=MACHINES, required=True, help="of the packages")
-    parser.add_argument("--build-architecture", choices=MACHINES, required=True, help="of this machine")
-    parser.add_argument("--version", required=True, help="of the packages")
+    parser.add_argument("out", type=lambda text: Path(text).resolve(), help="output directory for the package trees")
+    parser.add_argument("--architecture", choices=MACHINES, required=True, help="target architecture")
+    parser.add_argument("--build-architecture", choices=MACHINES, required=True, help="this machine's architecture")
+    parser.add_argument("--version", required=True, help="package version")
     arguments = parser.parse_args()
     out = arguments.out
     architecture = arguments.architecture

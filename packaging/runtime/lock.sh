@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Update requirements/runtime, which pins every input of the Debian packages by hash. `make lock` runs this last.
 #
-# The libraries get the versions in requirements/dev.txt, so hosts run what the tests have used.
+# Libraries are constrained to the versions in requirements/dev.txt, so that hosts run the versions that were tested.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 work=$(mktemp -d)

@@ -63,7 +63,8 @@ def create(session: Session, *, hosts: tuple[str, ...], cluster: str, gateway: b
     """
     if not is_name(cluster):
         raise click.UsageError(
-            f"{cluster!r} is not a valid name: use 1 to 64 characters from a-z 0-9 . _ -, starting with a letter"
+            f"{cluster!r} is not a valid name: use 1 to 64 characters from a-z 0-9 . _ -, starting with a letter "
+            "or digit"
         )
     if len(hosts) > MAX_NODES:
         raise click.UsageError(f"a cluster can have at most {MAX_NODES} nodes")

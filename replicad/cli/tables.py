@@ -58,7 +58,6 @@ class Columns:
     Args:
         number_column: Index of the column to right-align, if any.
         max_width: Cells wider than this overflow instead of widening their column. None disables the limit.
-        measure: Returns the width of a cell.
         style: Called with each cell and its padded form; returns the text to print.
     """
 
@@ -67,30 +66,26 @@ class Columns:
         *,
         number_column: int | None = None,
         max_width: int | None = MAX_COLUMN_WIDTH,
-        measure: Callable[[str], int] = width_of,
         style: Callable[[str, str], str] = _unstyled,
     ) -> None:
         self._number_column = number_column
         self._max_width = max_width
-        self._measure = measure
         self._style = style
         self._widths: dict[int, int] = {}
 
     def lines(self, rows: Sequence[Sequence[str]]) -> list[str]:
         """Return one aligned line per row. Rows may omit trailing cells."""
         for column, cells in enumerate(zip_longest(*rows, fillvalue="")):
-            widths = [
-                width for width in map(self._measure, cells) if self._max_width is None or width <= self._max_width
-            ]
+            widths = [width for width in map(width_of, cells) if self._max_width is None or width <= self._max_width]
             self._widths[column] = max([self._widths.get(column, 0), *widths])
         return ["  ".join(self._render(cell, column) for column, cell in enumerate(row)).rstrip() for row in rows]
 
     def _render(self, cell: str, column: int) -> str:
-        padding = " " * (self._widths[column] - self._measure(cell))
+        padding = " " * (self._widths[column] - width_of(cell))
         return self._style(cell, padding + cell if column == self._number_column else cell + padding)
 
 
 def columns_text(rows: Sequence[Sequence[str]], style: Callable[[str, str], str] = _unstyled) -> str:
     """Format a complete, left-aligned table. Empty cells are shown as dashes so that scripts can count fields."""
     cells = [[cell or NONE_IN_PIPE for cell in row] for row in rows]
-    return "".join(f"{line}\n" for line in Columns(max_width=None, measure=len, style=style).lines(cells))
+    return "".join(f"{line}\n" for line in Columns(max_width=None, style=style).lines(cells))

@@ -1,6 +1,6 @@
 """``list`` and ``tail``: resolve the offset range of a read and choose a cursor for it.
 
-Nodes offer two read APIs (see :mod:`replicad.client.cursors`). A *bulk read* downloads blocks as stored, which is far
+Nodes offer two read APIs (see :mod:`replicad.client.cursors`). A *bulk read* downloads whole blocks, which is far
 cheaper for the node, but the only filters it supports are arrival time and ``include_system``. A *search* returns only
 the matching records. The first rule that applies determines the cursor:
 

@@ -1,9 +1,9 @@
-"""The differences between the running config and the one in the file: which apply at a reload, and which at a restart.
+"""Compare the running config with the config file, and decide which changes a reload can apply.
 
-Keys that apply at a reload are declared as ``live`` in :mod:`replicad.config.model`.
+Reloadable keys are declared ``live`` in :mod:`replicad.config.model`; all others require a restart.
 
-:func:`plan` walks both configs side by side. It builds a third one, which has the file's value of each live key and the
-running value of every other key. Nobody has written that mixture, so it is checked again (docs/understand/adr/0014).
+:func:`plan` merges the two configs, taking live keys from the file and all other keys from the running config. The
+merged config can be invalid even if both inputs are valid, so it is validated too (docs/understand/adr/0014).
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ SHOWN_NAMES = 10  # more would make the log line hard to read
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """A key whose value in the file differs from the running one. Both values are texts, as one would write them."""
+    """A key whose value differs between the file and the running config. Values are formatted in config syntax."""
 
     path: Path
     runs_with: str
@@ -32,13 +32,13 @@ class Change:
 
     @property
     def key(self) -> str:
-        """The key's path, like nodes[1].address."""
+        """The key's path, for example nodes[1].address."""
         return path_text(self.path)
 
 
 @dataclass(frozen=True, slots=True)
 class ReloadPlan:
-    """The result of a reload. ``config`` is valid, and is the running one with only the ``taken`` changes."""
+    """The result of a reload. ``config`` is the validated running config with only the ``taken`` changes applied."""
 
     config: Config
     taken: tuple[Change, ...]
@@ -46,18 +46,19 @@ class ReloadPlan:
 
 
 def plan(running: Config, in_file: Config) -> ReloadPlan:
-    """Return which changes in ``in_file`` apply at a reload.
+    """Determine which changes in ``in_file`` a reload can apply.
 
-    Raises ConfigError if they are not valid without the changes that need a restart. No change applies then.
+    Raises ConfigError, rejecting the entire reload, if they are valid only together with changes that require a
+    restart.
     """
     changes = list[Change]()
     config: Config = _merge_section(Config, running, in_file, (), changes)
     if {node.name for node in running.nodes} != {node.name for node in in_file.nodes}:
-        # A node that leaves moves from nodes to former_nodes in one step. The change of nodes needs a restart, so that
-        # of former_nodes must wait for it. Otherwise the node would be in both lists.
+        # A removed node moves from nodes to former_nodes in a single edit. Changing nodes requires a restart, so defer
+        # the former_nodes change as well; otherwise the node would appear in both lists.
         config = replace(config, former_nodes=running.former_nodes)
         changes = [replace(change, live=False) if change.path[0] == "former_nodes" else change for change in changes]
-    # The principals come from the tokens file. They are no key of the config, so the walk has not seen them.
+    # Principals come from the tokens file rather than from a config key, so the merge skipped them.
     config = replace(config, principals=in_file.principals)
     changes += _principal_changes(running, in_file)
     if faults := rules.check(asdict(config)):
@@ -68,10 +69,9 @@ def plan(running: Config, in_file: Config) -> ReloadPlan:
 
 
 def _principal_changes(running: Config, in_file: Config) -> Iterator[Change]:
-    """Report changes in the tokens file by name, so that the log confirms a revoked token.
+    """Report tokens file changes by principal name, so that operators can confirm a revocation in the log.
 
-    A principal is a caller with a name and roles. Here ``runs_with`` lists only the removed entries, and ``in_file``
-    only the added ones. A changed entry is in both.
+    ``runs_with`` lists only removed entries and ``in_file`` only added entries. A modified entry appears in both.
     """
     removed = set(running.principals) - set(in_file.principals)
     added = set(in_file.principals) - set(running.principals)
@@ -80,21 +80,21 @@ def _principal_changes(running: Config, in_file: Config) -> Iterator[Change]:
 
 
 def _names(principals: set[Principal]) -> str:
-    """Return the names of the principals as a list for the log."""
+    """Format the principals' names for a log message."""
     names = sorted({principal.name for principal in principals})
     more = f" and {len(names) - SHOWN_NAMES} more" if len(names) > SHOWN_NAMES else ""
     return f"[{', '.join(names[:SHOWN_NAMES])}{more}]"
 
 
 def _merge_section(section: type, running: Any, in_file: Any, prefix: Path, changes: list[Change]) -> Any:
-    """Return a section of the running config with the values of its live keys from the file.
+    """Return a section of the running config with its live keys updated from the file.
 
     Args:
-        section: The dataclass of the section.
+        section: The section's dataclass.
         running: The section in the running config.
         in_file: The same section in the file.
-        prefix: The path of the section.
-        changes: Gets all differences, also those that need a restart.
+        prefix: The section's path.
+        changes: Collects all differences, including those that require a restart.
     """
     values = {}
     for key in keys_of(section):
@@ -107,7 +107,7 @@ def _merge_section(section: type, running: Any, in_file: Any, prefix: Path, chan
         elif isinstance(kind, Sections) and len(old) == len(new):
             values[key.field] = _merge_list(kind, old, new, path, changes)
         elif old != new:
-            # A plain value, a section that was added or removed, or a list of another length changes as a whole.
+            # A scalar, an added or removed section, or a list whose length changed counts as a single change.
             values[key.field] = new if kind.live else old
             changes.append(Change(path, kind.show(old), kind.show(new), kind.live))
     return replace(running, **values)
@@ -116,7 +116,7 @@ def _merge_section(section: type, running: Any, in_file: Any, prefix: Path, chan
 def _merge_list(
     kind: Sections, running: Sequence[Any], in_file: Sequence[Any], path: Path, changes: list[Change]
 ) -> Sequence[Any]:
-    """Do what :func:`_merge_section` does for each entry of two lists of the same length."""
+    """Apply :func:`_merge_section` to the corresponding entries of two lists of equal length."""
     reordered = _in_order_of(running, in_file, kind.identity)
     counterparts = in_file if reordered is None else reordered
     entry_changes = list[Change]()
@@ -124,7 +124,7 @@ def _merge_list(
     for index, entry in enumerate(running):
         merged.append(_merge_section(kind.of, entry, counterparts[index], (*path, index), entry_changes))
     if reordered is None:
-        # An entry was replaced by another. Nothing applies: a running node must not get the public key of a new one.
+        # An entry was replaced. Apply nothing, or a running node could be assigned its replacement's public key.
         changes.extend(replace(change, live=False) for change in entry_changes)
         return running
     changes.extend(entry_changes)
@@ -132,9 +132,9 @@ def _merge_list(
 
 
 def _in_order_of(running: Sequence[Any], in_file: Sequence[Any], identity: str) -> Sequence[Any] | None:
-    """Return the file's entries in the order of the running ones, or None if they are not the same entries.
+    """Reorder the file's entries to match the running config, or return None if the sets of entries differ.
 
-    ``identity`` is the field that identifies an entry. If it is "", the position does.
+    Entries are matched by the field named ``identity``, or by position if it is empty.
     """
     if not identity:
         return in_file

@@ -1,7 +1,7 @@
-"""Digests of the settings that must be equal on all nodes. Nodes compare them with each other.
+"""Digests of the settings that must be identical on all nodes.
 
-They travel in the nodes' pings. A node that differs from most others reports the group's name, for example when an
-operator has revoked a token on only two of three nodes.
+Nodes exchange these digests in their pings. A node that disagrees with most of its peers reports the affected group of
+settings. This catches mistakes such as revoking a token on only two of three nodes.
 """
 
 from __future__ import annotations
@@ -15,10 +15,10 @@ EVENT_TIME_GROUP = "search.event_time"
 
 
 def digests_of(config: Config) -> tuple[str, ...]:
-    """Return NAME=DIGEST for each group of such settings. Only nodes may see them: one covers the shared token.
+    """Return NAME=DIGEST for each group of settings.
 
-    Later releases must compute the same digest for a name, or use another name. Addresses are left out,
-    because they may differ from host to host.
+    Only nodes may see the digests, because one is derived from the shared token. A future release that computes a
+    digest differently must also rename it. Addresses are omitted because they may differ between hosts.
     """
     timeouts = config.timeouts
     keys = [
@@ -37,27 +37,27 @@ def digests_of(config: Config) -> tuple[str, ...]:
         )
         for entry in config.principals
     ]
-    # Lists are sorted, so that the order of the entries in a file makes no difference.
+    # Sort lists so that the digests do not depend on the order of entries in the file.
     groups: dict[str, object] = {
         "nodes": sorted((node.name, node.voter, node.priority) for node in config.nodes),
         "public keys": [sorted(keys), sorted(former_keys)],
         "principals": sorted(principals),
-        "AUTH_TOKEN": config.auth_token if config.tls else "",  # without TLS, each node may have a token of its own
+        "AUTH_TOKEN": config.auth_token if config.tls else "",  # without TLS, nodes may use different tokens
         "write_concern": [config.write_concern.default, config.write_concern.timeout_s],
         "min_nodes": config.min_nodes,
         "failover": config.failover,
         "timeouts": [timeouts.heartbeat_s, timeouts.failover_s],
         "limits.payload": config.limits.payload_bytes,
         "id_key_fingerprint": config.id_key_fingerprint,
-        "audit.events": sorted(set(config.audit.events)),  # a reader can choose the node that records nothing
+        "audit.events": sorted(set(config.audit.events)),  # readers could otherwise pick an unaudited node
         EVENT_TIME_GROUP: config.search.event_time,
     }
-    if config.this_node.voter:  # a node without a vote may keep the whole log
+    if config.this_node.voter:  # a non-voter may retain the entire log
         retention = config.retention
         groups["retention"] = None if retention is None else [retention.keep_s, retention.consumers]
     return tuple(f"{name}={_digest(value)}" for name, value in groups.items())
 
 
 def _digest(value: object) -> str:
-    """Return the first 16 hex digits of the SHA-256 of the value's JSON."""
+    """Return the first 16 hex digits of the SHA-256 hash of the JSON-encoded value."""
     return sha256(json.dumps(value).encode()).hexdigest()[:16]

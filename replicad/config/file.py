@@ -1,10 +1,10 @@
-"""Read the config file, and report each of its errors with its line number.
+"""Read the config file and report errors with line numbers.
 
-``yaml.safe_load`` forgets the lines. So :class:`_Document` walks PyYAML's tree of nodes itself. It builds the plain
-values, and notes the line of each *path*, such as ``("nodes", 1, "address")``. The parsers of the config and of the
-tokens file know only paths; :func:`parse_yaml` adds the lines to their errors.
+``yaml.safe_load`` discards line numbers, so :class:`_Document` walks PyYAML's node tree instead. It builds plain Python
+values and records the line number of each path, such as ``("nodes", 1, "address")``. The config and tokens file parsers
+report errors by path, and :func:`parse_yaml` adds the line numbers.
 
-This is stricter than YAML: a duplicate key and an alias are errors.
+Unlike PyYAML, this module rejects duplicate keys and aliases.
 """
 
 from __future__ import annotations
@@ -29,15 +29,15 @@ from replicad.files import TLS_CREDENTIAL, credential_file, unreadable
 
 T = TypeVar("T")
 
-FILE_BYTES = 1 << 20  # a config of 31 nodes has about 10 KiB; the YAML parser needs 100 times the file's size in memory
-CREDENTIAL_STORES = ("/etc/credstore", "/run/credstore", "/usr/lib/credstore")  # in the order of systemd.exec(5)
+FILE_BYTES = 1 << 20  # a 31-node config is about 10 KiB; parsing YAML takes 100 times the file size in memory
+CREDENTIAL_STORES = ("/etc/credstore", "/run/credstore", "/usr/lib/credstore")  # search order: see systemd.exec(5)
 
 _EXAMPLE = "start with the example, packaging/examples/replicad.yaml (in a package: /usr/share/doc/replicad/examples)"
-_PLACEHOLDER = "+PUT-THE-LINE-"  # in the example, instead of a public key
+_PLACEHOLDER = "+PUT-THE-LINE-"  # stands in for public keys in the example config
 _BARE_IPV6 = re.compile(r"[:\s]\s*\[[^\]\s]*:[^\]\s]*\]:\d")  # without quotes, YAML reads the brackets as a list
 _STANDARD_TAGS = ("tag:yaml.org,2002:map", "tag:yaml.org,2002:seq")
 
-OVERRIDES = ("PORT", "AUTH_TOKEN", "MACHINE_ID")  # the environment variables that change a config
+OVERRIDES = ("PORT", "AUTH_TOKEN", "MACHINE_ID")  # environment variables that override the config file
 
 
 def load_config(
@@ -48,20 +48,20 @@ def load_config(
     dials: bool = True,
     unused: Sequence[str] = (),
 ) -> Config:
-    """Return the config in a file.
+    """Load and validate a config file.
 
     Args:
-        path: The file. Relative paths in it start at its directory.
-        env: The environment, with the overrides that :func:`replicad.config.model.parse` describes. If it names key
-            files that systemd provides (credentials), these replace ``key`` and ``tls.key``.
-        signs: False if the caller needs no signing key. The file may then lack ``key``.
-        dials: False if the caller does not connect as this node. The file may then lack ``tls.key``.
-        unused: The overrides that do not matter to the caller. A shell may export them for another program, so they
-            are ignored if they make the config invalid.
+        path: The config file. Relative paths within it are resolved against its directory.
+        env: The environment; see :func:`replicad.config.model.parse` for the overrides. Key files supplied as systemd
+            credentials override ``key`` and ``tls.key``.
+        signs: False if the caller does not need the signing key, which makes ``key`` optional.
+        dials: False if the caller does not connect as this node, which makes ``tls.key`` optional.
+        unused: Overrides that are irrelevant to the caller. They may have been exported for another program, so they
+            are ignored if they would make the config invalid.
 
     Raises:
-        ConfigError: With all errors in the file, one line each, like ``/etc/replicad.yaml:12: nodes[1].address: what is
-            wrong; the remedy``.
+        ConfigError: Lists every error in the file, one per line, in the form ``/etc/replicad.yaml:12: nodes[1].address:
+            problem; remedy``.
     """
     path = Path(path)
 
@@ -71,18 +71,18 @@ def load_config(
         if _is_example(value):
             raise ConfigError(
                 [
-                    f"{path}: is still the example; edit it: create this node's key with `replicad-cli keys"
-                    " generate NODE`, and put the public line of each node under nodes"
+                    f"{path}: is still the example config; create this node's key with `replicad-cli keys"
+                    " generate NODE` and enter each node's public key under nodes"
                 ]
             )
         credential = credential_file(env)
         tls_credential = credential_file(env, TLS_CREDENTIAL)
-        # /dev/null stands in for a key that the caller does not need, so that the parser does not miss it.
+        # Substitute /dev/null for keys that the caller does not need, so that they are not reported as missing.
         if not credential and not signs:
             credential = os.devnull
         if not tls_credential and not dials:
             tls_credential = os.devnull
-        # Ignore as few as possible, because a file that several nodes share may be invalid without them.
+        # Ignore as few overrides as possible, because a file shared by several nodes may depend on them.
         *attempts, last_attempt = _environments(env, unused)
         for attempt in attempts:
             with suppress(ConfigError):
@@ -94,7 +94,7 @@ def load_config(
 
 
 def _environments(env: Mapping[str, str], optional: Sequence[str]) -> Iterator[Mapping[str, str]]:
-    """Yield the environment without each subset of the optional variables, smallest subset first."""
+    """Yield the environment with each subset of the optional variables removed, smallest subset first."""
     present = [name for name in optional if name in env]
     for count in range(len(present) + 1):
         for ignored in combinations(present, count):
@@ -102,9 +102,9 @@ def _environments(env: Mapping[str, str], optional: Sequence[str]) -> Iterator[M
 
 
 def load_for_tool(path: str | Path, *, as_node: bool = True) -> Config:
-    """Return the config for a command that needs none of the node's private keys, port or token. Raises ConfigError.
+    """Load the config for a command that does not need the node's private keys, port or token. Raises ConfigError.
 
-    ``as_node`` is False if it does not even matter which node the config is for.
+    Pass ``as_node=False`` if the node's identity is irrelevant too.
     """
     return load_config(path, signs=False, dials=False, unused=("PORT", "AUTH_TOKEN") if as_node else OVERRIDES)
 
@@ -112,10 +112,10 @@ def load_for_tool(path: str | Path, *, as_node: bool = True) -> Config:
 def load_as_unit(
     path: Path, unit: str, *, credential_stores: Sequence[str] = CREDENTIAL_STORES, unused: Sequence[str] = ()
 ) -> Config:
-    """Return the config as the daemon would see it in a systemd unit, for a tool that runs outside that unit.
+    """Load the config as the daemon would see it in a systemd unit, for tools that run outside the unit.
 
-    The key files are those that systemd would load as the unit's credentials. ``unit`` is "" if there is none. Raises
-    ConfigError.
+    Key paths point to the files that systemd would load as credentials. ``unit`` is empty if the daemon does not run
+    under systemd. Raises ConfigError.
     """
     if not unit:
         return load_config(path, unused=unused)
@@ -128,11 +128,9 @@ def load_as_unit(
 
 
 def _load_with_optional_keys(path: Path, unused: Sequence[str]) -> Config:
-    """Return the config of a file that may lack ``key``, ``tls.key`` or both. Raises ConfigError.
+    """Load a config that may omit ``key`` and ``tls.key`` because systemd supplies them. Raises ConfigError.
 
-    :func:`load_config` replaces a key that is not required, even if the file has it. So require as many as possible.
-
-    These are the paths of the node's private keys, which a unit may get from systemd instead.
+    :func:`load_config` overrides an optional key even if the file sets it, so require as many keys as possible.
     """
     with suppress(ConfigError):
         return load_config(path, unused=unused)
@@ -144,16 +142,16 @@ def _load_with_optional_keys(path: Path, unused: Sequence[str]) -> Config:
 
 
 def _credential(name: str, stores: Sequence[str]) -> str:
-    """Return the file that systemd loads for a credential; "" if this user sees none."""
+    """Return the file that systemd would load for a credential, or "" if none is visible to this user."""
     for store in stores:
         file = f"{store}/{name}"
-        if os.path.exists(file):  # noqa: PTH110 - a store that this user may not read counts as empty
+        if os.path.exists(file):  # noqa: PTH110 - treat an unreadable store as empty
             return os.path.realpath(file)
     return ""
 
 
 def _with_absolute_paths(config: Config, directory: Path) -> Config:
-    """Return the config with its relative paths resolved from ``directory``. Absolute ones do not change."""
+    """Return the config with its relative paths resolved against ``directory``."""
     tls = config.tls
     if tls is not None:
         tls = replace(
@@ -172,7 +170,7 @@ def _with_absolute_paths(config: Config, directory: Path) -> Config:
 
 
 def _is_example(value: object) -> bool:
-    """Return whether all public keys are still placeholders. Other errors are not worth reporting then."""
+    """Return whether all public keys are still placeholders, in which case other errors are not worth reporting."""
     if not isinstance(value, Mapping) or not isinstance(value.get("nodes"), list):
         return False
     public_keys = [node.get("public_key") for node in value["nodes"] if isinstance(node, Mapping)]
@@ -185,16 +183,16 @@ def _read(path: Path) -> str:
         with path.open("rb") as file:
             content = file.read(FILE_BYTES + 1)
     except FileNotFoundError as exc:
-        raise ConfigError([f"{path}: no such file; give the path with --config, or {_EXAMPLE}"]) from exc
+        raise ConfigError([f"{path}: no such file; specify the path with --config, or {_EXAMPLE}"]) from exc
     except OSError as exc:
         raise ConfigError([f"{path}: {unreadable(path, exc, remedy='chmod a+r {path}')}"]) from exc
     if len(content) > FILE_BYTES:
-        raise ConfigError([f"{path}: has more than {FILE_BYTES} bytes; is it the right file? {_EXAMPLE}"])
+        raise ConfigError([f"{path}: is larger than {FILE_BYTES} bytes; check the path, or {_EXAMPLE}"])
     return text_of(path, content)
 
 
 def text_of(path: Path, content: bytes) -> str:
-    """Return the text in the content of a file, without a byte order mark. Raises ConfigError if it is not UTF-8."""
+    """Decode a file's content as UTF-8, stripping any byte order mark. Raises ConfigError."""
     try:
         return content.decode("utf-8-sig")
     except UnicodeDecodeError as exc:
@@ -203,9 +201,9 @@ def text_of(path: Path, content: bytes) -> str:
 
 
 def parse_yaml(path: Path, text: str, parse: Callable[[object], T]) -> T:
-    """Return the result of ``parse`` for the value in a YAML text; ``path`` is for error messages.
+    """Load a YAML document and convert it with ``parse``. ``path`` is used only in error messages.
 
-    Raises ConfigError with all errors in the order of the file, one line each. ``parse`` may raise InvalidError.
+    ``parse`` may raise InvalidError. All errors are raised together as a ConfigError, one per line in file order.
     """
     document = _load(path, text)
     faults = document.faults
@@ -214,7 +212,7 @@ def parse_yaml(path: Path, text: str, parse: Callable[[object], T]) -> T:
         if not faults:
             return result
     except InvalidError as exc:
-        # A value that is not valid YAML looks empty to the parser. One error for it is enough.
+        # Invalid YAML values reach the parser as None; avoid reporting them twice.
         reported = {fault.path for fault in faults}
         faults = faults + [fault for fault in exc.located_faults if fault.path not in reported]
     messages = []
@@ -225,7 +223,7 @@ def parse_yaml(path: Path, text: str, parse: Callable[[object], T]) -> T:
 
 
 def _load(path: Path, text: str) -> _Document:
-    """Return the document in a YAML text. Raises ConfigError if its syntax is wrong."""
+    """Parse a YAML document. Raises ConfigError on a syntax error."""
     try:
         return _Document(text)
     except yaml.MarkedYAMLError as exc:
@@ -238,32 +236,32 @@ def _load(path: Path, text: str) -> _Document:
 
 
 def _syntax_fault(path: Path, text: str, exc: yaml.MarkedYAMLError) -> str:
-    """Return the message for a syntax error, with the place and the most likely remedy.
+    """Format a syntax error with its location and the most likely remedy.
 
-    PyYAML has no codes for its errors, so this has to match its texts. It counts lines and columns from 0.
+    PyYAML does not provide error codes, so this matches on its messages. Its line and column numbers are zero-based.
     """
     context = exc.context or ""
-    # The scanner notices an open quote or a missing colon at the end of the text. The error is where the token starts.
+    # An unclosed quote or missing colon is detected only at the end of input, so point to the start of the token.
     token_start = exc.context_mark if context.startswith("while scanning") else None
     mark = token_start or exc.problem_mark or exc.context_mark
     place = f"{path}:{mark.line + 1}:{mark.column + 1}" if mark else str(path)
     if exc.context_mark and not token_start:
-        context += f" that starts in line {exc.context_mark.line + 1}"
+        context += f" that starts on line {exc.context_mark.line + 1}"
     lines = text.split("\n")
     problem = exc.problem or "cannot be read"
-    remedy = "check the indentation, colons and quotes there"
+    remedy = "check the indentation, colons and quotes"
     if "\\t" in problem:
         remedy = "indent with spaces, not tabs"
     elif mark and mark.line < len(lines) and _BARE_IPV6.search(lines[mark.line]):
-        remedy = 'put an IPv6 address in quotes, as in "[::1]:50052"'
+        remedy = 'quote IPv6 addresses, as in "[::1]:50052"'
     description = f"{problem} {context}".strip()
     return f"{place}: not valid YAML: {description}; {remedy}"
 
 
 def _line_of(fault: Fault, lines: Mapping[sections.Path, int]) -> int:
-    """Return the line of the key; if the file does not have it, that of its section."""
+    """Return the key's line number, falling back to the enclosing section if the key is missing."""
     if fault.variable:
-        return sys.maxsize  # errors in the environment are last
+        return sys.maxsize  # sort environment errors last
     path = fault.path
     while path not in lines:
         path = path[:-1]
@@ -271,62 +269,60 @@ def _line_of(fault: Fault, lines: Mapping[sections.Path, int]) -> int:
 
 
 class _Loader(yaml.SafeLoader):
-    """A SafeLoader that does not expand aliases, because a few of them can expand to gigabytes, or to a loop.
+    """A SafeLoader that does not expand aliases, which can form cycles or blow up to gigabytes.
 
-    An alias becomes a value of an unknown type, which :class:`_Document` then reports with its line.
+    Each alias becomes a value of unknown type, which :class:`_Document` reports with its line number.
     """
 
     def compose_node(self, parent: yaml.Node | None, index: Any) -> yaml.Node | None:
         if not self.check_event(yaml.AliasEvent):
             return super().compose_node(parent, index)
-        event = self.get_event()  # type: ignore[no-untyped-call]  # a gap in the stubs
+        event = self.get_event()  # type: ignore[no-untyped-call]  # incomplete stubs
         return yaml.ScalarNode(f"alias *{event.anchor}", "", event.start_mark, event.end_mark)
 
 
 class _Document:
-    """The values in a YAML text, the lines of their keys, and the YAML features in it that are not allowed."""
+    """A parsed YAML document, with the line number of each key and errors for unsupported YAML features."""
 
     def __init__(self, text: str) -> None:
         self.lines: dict[sections.Path, int] = {(): 1}  # the empty path is the whole document
         self.faults: list[Fault] = []
-        self._loader = _Loader(text)  # also checks the characters of the text
+        self._loader = _Loader(text)  # also rejects invalid characters
         root = self._loader.get_single_node()
         self.value = None if root is None else self._value(root, ())
 
     def _value(self, node: yaml.Node, path: sections.Path) -> object:
-        """Return the plain value of the node at ``path``. Note the lines and faults of all that it contains."""
+        """Convert the node at ``path`` to a plain value, recording line numbers and errors recursively."""
         if isinstance(node, yaml.ScalarNode):
             return self._scalar(node, path)
         if node.tag not in _STANDARD_TAGS:
-            self.faults.append(
-                Fault(path, f"has the YAML tag {node.tag!a}", "remove the tag, and write the plain value")
-            )
+            self.faults.append(Fault(path, f"uses the YAML tag {node.tag!a}", "remove the tag and use a plain value"))
         if isinstance(node, yaml.MappingNode):
             return self._mapping(node, path)
         self.lines |= {(*path, index): item.start_mark.line + 1 for index, item in enumerate(node.value)}
         return [self._value(item, (*path, index)) for index, item in enumerate(node.value)]
 
     def _mapping(self, node: yaml.MappingNode, path: sections.Path) -> dict[str, object]:
-        """Return a mapping as a dict, and report duplicate keys, of which PyYAML would silently keep the last."""
+        """Convert a mapping to a dict and report duplicate keys, which PyYAML would silently overwrite."""
         values: dict[str, object] = {}
         for key_node, value_node in node.value:
             name = path_part(key_node.value) if isinstance(key_node, yaml.ScalarNode) else "?"
             key_path = (*path, name)
             line = key_node.start_mark.line + 1
             if name in values:
-                wrong = f"is already in line {self.lines[key_path]}"
+                wrong = f"is already set on line {self.lines[key_path]}"
                 self.faults.append(Fault(key_path, wrong, "remove one of the two"))
             self.lines[key_path] = line
             values[name] = self._value(value_node, key_path)
         return values
 
     def _scalar(self, node: yaml.ScalarNode, path: sections.Path) -> object:
-        """Return a single value, such as a text or a number. If it is invalid, report it and return None."""
+        """Convert a scalar. If it is invalid, record an error and return None."""
         try:
             return self._loader.construct_object(node)
         except (yaml.YAMLError, ValueError, TypeError, AttributeError, LookupError, ArithmeticError):
-            # PyYAML does not catch the exceptions of int(), datetime() and others
+            # PyYAML lets exceptions from int(), datetime() and other constructors propagate.
             kind = node.tag.removeprefix("tag:yaml.org,2002:")
             wrong = f"is not a valid YAML {kind!a}"
-            self.faults.append(Fault(path, wrong, "write a plain value, with quotes around text"))
+            self.faults.append(Fault(path, wrong, "use a plain value, and quote it if it is a string"))
             return None

@@ -1,4 +1,4 @@
-"""The config that a node runs with, shared by all parts that read it."""
+"""A node's running config, shared by all of its components."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from replicad.config.tuning import Tuning
 
 
 class LiveConfig:
-    """Holds the current config. A reload replaces it as a whole, so read ``config`` at each use and never keep it."""
+    """Holds the current config. A reload replaces the object, so read ``config`` on every use instead of caching it."""
 
     def __init__(self, config: Config, tuning: Tuning | None = None) -> None:
         self.config = config
@@ -17,11 +17,11 @@ class LiveConfig:
         self._listeners: list[Callable[[], object]] = []
 
     def on_replaced(self, listener: Callable[[], object]) -> None:
-        """Call ``listener`` after each reload. Listeners are called in the order of their registration."""
+        """Register ``listener`` to be called after each reload. Listeners run in registration order."""
         self._listeners.append(listener)
 
     def replace(self, config: Config) -> None:
-        """Make ``config`` the current one."""
+        """Install a new config and notify the listeners."""
         self.config = config
         for listener in self._listeners:
             listener()

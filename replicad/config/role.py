@@ -1,13 +1,13 @@
-"""The roles of callers. Clients need them for the table of RPCs, and should not have to load the config's parser."""
+"""Principal roles. This module is separate so that clients can load the RPC table without the config parser."""
 
 from enum import StrEnum
 
 
 class Role(StrEnum):
-    """A role of a principal."""
+    """A role that can be granted to a principal."""
 
     READER = "reader"  # may read records and the cluster's status
     WRITER = "writer"  # may post
     ADMIN = "admin"  # may change the master and read the cluster's status
-    MONITOR = "monitor"  # may read the metrics and the cluster's status, and no record
+    MONITOR = "monitor"  # may read metrics and the cluster's status, but not records
     NODE = "node"  # may replicate

@@ -1,11 +1,8 @@
-"""Periods and limits of a node that are not in its config file, and that tests of real nodes must change.
+"""Internal timeouts and limits that tests need to override on real nodes.
 
-No operator has a reason to set these. A test passes its own values to :func:`replicad.__main__.main`, so that it need
-not wait for minutes or send megabytes. A value that no such test changes is a constant beside the code that uses it.
-
-A *frame* is the messages of one request. A *checkpoint* is a signed statement of the log's size and hash, which the
-voters *cosign*. Retention notes the log's size from time to time as a *mark*, to know the age of records; a *retain
-record* in the log allows the nodes to drop old ones.
+These are not config keys because operators have no reason to change them. Tests pass their own values to
+:func:`replicad.__main__.main` to avoid waiting for minutes or sending megabytes. Values that no test overrides are
+constants next to the code that uses them.
 """
 
 from __future__ import annotations
@@ -15,121 +12,122 @@ from dataclasses import dataclass
 
 @dataclass(slots=True, kw_only=True)
 class Tuning:
-    """The defaults are what every installed node uses. Parts of the node read them as ``live.tuning``."""
+    """Tunable values, available to components as ``live.tuning``. Installed nodes always use the defaults."""
 
-    # --- start and stop ---
-    #: A start waits this long for a master before it reports readiness: a boot must not depend on other hosts.
+    # --- startup and shutdown ---
+    #: Maximum wait for a master before signaling readiness, because booting must not depend on other hosts.
     ready_s: float = 3.0
-    #: For the switchover and the open calls of a stop. A node stops within 10 s, and closing the store takes some time.
+    #: Shutdown budget for the switchover and in-flight requests. Leaves time to close the store within 10 s.
     stop_s: float = 8.0
-    #: A longer write counts as hung: the node then asks systemd for no more time to start or stop.
+    #: A write that takes longer is considered hung, and the node stops extending systemd's start or stop timeout.
     hung_write_s: float = 30.0
 
     # --- warnings ---
-    #: Lines with the same event, peer and reason that are logged before repeats are limited.
+    #: Log lines allowed per event, peer and reason before rate limiting starts.
     log_burst: int = 10
-    #: A change of the wall clock by this much is reported. NTP does not step the clock of a running host this far.
+    #: Minimum wall clock jump to report. NTP does not step the clock of a running host this far.
     clock_jump_s: float = 60.0
 
-    # --- connections and calls ---
-    #: For a new connection, including TLS: some round trips on a bad link.
+    # --- connections and requests ---
+    #: Connection setup timeout, including TLS. Allows several round trips on a poor link.
     handshake_s: float = 10.0
-    #: For the request of a call to arrive: the largest payload of 64 MiB at 30 Mbit/s.
+    #: Timeout for receiving a request. Allows the maximum payload of 64 MiB at 30 Mbit/s.
     request_s: float = 20.0
-    #: A client that reads nothing for so long is disconnected. A stopped terminal may resume within it.
+    #: A client that stops reading for this long is disconnected. Allows time to resume a paused terminal.
     stalled_client_s: float = 60.0
-    #: A ping that follows the client's last one sooner is a strike. Nodes and our clients ping every 10 s.
+    #: Pings that arrive closer together than this count as strikes. Nodes and our clients ping every 10 s.
     ping_interval_s: float = 5.0
-    #: A connection is closed after more strikes than these.
+    #: A connection is closed when it exceeds this many strikes.
     ping_strikes: int = 5
-    #: Open calls of each method that needs no token. Each may need memory for one largest message, 11 MiB by default.
+    #: Concurrent requests per unauthenticated method. Each may buffer one maximum-size message, 11 MiB by default.
     anonymous_calls: int = 16
-    #: The longest wait between two attempts to reach another node.
+    #: Maximum backoff between attempts to connect to a peer.
     reconnect_max_s: float = 5.0
 
     # --- failed logins ---
-    #: Failures of an address that are answered at once: a client may restart a few times with an old token.
+    #: Failures per address before responses are delayed. A client may restart a few times with an old token.
     auth_failures: int = 10
-    #: Delayed answers to one address at a time. With the longest delay, that allows 13 guesses a second.
+    #: Concurrent delayed responses per address. At the maximum delay, this allows 13 guesses per second.
     auth_waiting: int = 64
-    #: The delay of the first delayed answer. It doubles with each further failure.
+    #: Initial response delay, doubled after each further failure.
     auth_first_delay_s: float = 0.1
-    #: The longest delay of an answer.
+    #: Maximum response delay.
     auth_delay_s: float = 5.0
 
     # --- posts ---
-    #: The payloads of a client's frame may exceed the size of one largest payload by this.
+    #: The amount by which a client frame's combined payloads may exceed the maximum payload size.
     frame_bytes: int = 4 << 20
-    #: Posts that may wait for their answer; None for as many as the master's state machine takes.
+    #: Maximum number of posts awaiting a response, or None to use the master state machine's limit.
     waiting_posts: int | None = None
-    #: A batch waits this long for unary posts that have begun to arrive: enough for about 20 of them.
+    #: How long a batch waits for partially received unary posts. Enough for about 20 posts.
     gather_s: float = 0.01
-    #: The burst of a rate limit, in seconds of the rate: a client that posts every second may be a second late.
+    #: Rate limit burst, in seconds' worth of the rate. Lets a client that posts once per second run a second late.
     burst_s: float = 2.0
-    #: For a majority to store one of replicad's own records. A master that stops waits for these, too.
+    #: Timeout for a majority to store an internal record. The master also waits for these records at shutdown.
     own_commit_s: float = 2.0
 
     # --- reads ---
-    #: Records are read from disk for a client in parts of about this size.
+    #: Approximate size of the chunks in which records are read from disk for a client.
     read_bytes: int = 1 << 20
-    #: A read waits this long for a record that it must include, and for a majority to confirm the master.
+    #: How long a read waits for a required record, and for a majority to confirm the master.
     read_wait_s: float = 30.0
 
     # --- proofs ---
-    #: The longest time between the starts of two rounds of cosigning while callers wait. Cheap rounds follow sooner.
+    #: Maximum interval between the starts of cosigning rounds while callers are waiting. Cheap rounds repeat sooner.
     cosign_every_s: float = 0.1
-    #: The greatest age of a checkpoint that counts as current. Its time shows that the log had no more records then.
+    #: Maximum age at which a checkpoint is considered current. It attests to the log size as of its timestamp.
     checkpoint_fresh_s: float = 1.0
 
     # --- consumers ---
-    #: The delay of each commit: an owner needs only the role reader, and must not be able to fill the disk.
+    #: Delay per commit, so that a consumer's owner, who needs only the reader role, cannot fill the disk.
     consumer_pace_s: float = 0.1
 
     # --- search ---
-    #: The offsets that one file of the index covers. It is read only at the start.
+    #: Number of offsets covered by each index file. Read only at startup.
     index_file_records: int = 1 << 20
-    #: Between two looks for new records to index.
+    #: Polling interval for new records to index.
     index_idle_s: float = 1.0
-    #: Until the next attempt after the index could not be written.
+    #: Retry delay after a failed index write.
     index_failed_s: float = 60.0
-    #: Under a steady load, the index may lack so many records. Each search must read them.
+    #: Number of records by which the index may lag under sustained load. Every search must scan these records.
     index_lag_records: int = 100_000
 
     # --- audit ---
-    #: Events that may wait for the master; most have 200 bytes. That is enough for a change of all entries of the
-    #: largest config and tokens file. It is read only at the start.
+    #: Maximum number of events queued for the master, typically 200 bytes each. Enough for a change to every entry in a
+    #: maximum-size config and tokens file. Read only at startup.
     audit_queue_events: int = 1024
-    #: Refused logins make at most one record in this time, so that attackers cannot fill the disk.
+    #: Rejected logins produce at most one record per interval, so that attackers cannot fill the disk.
     audit_logins_s: float = 60.0
-    #: A new kind of read is recorded within this time, and a token causes at most one record in it.
+    #: A new kind of read is recorded within this interval. Each token produces at most one record per interval.
     audit_reads_s: float = 10.0
-    #: Between the records of a token that only repeats its reads.
+    #: Interval between records for a token that only repeats earlier reads.
     audit_known_reads_s: float = 600.0
-    #: For the connection to the master, and for its answer.
+    #: Timeout for connecting to the master, and for its response.
     audit_call_s: float = 10.0
-    #: The first delay after a failed call. It doubles with each failure with the same master.
+    #: Initial retry delay, doubled after each failed request to the same master.
     audit_retry_s: float = 0.2
-    #: The longest such delay.
+    #: Maximum retry delay.
     audit_retry_max_s: float = 30.0
-    #: A stopping node waits this long for its events to reach the log. The rest is sent after its next start.
+    #: How long shutdown waits for queued events to reach the log. The remainder are sent after the next startup.
     audit_flush_s: float = 1.0
 
     # --- retention ---
-    #: How long a second of ``retention.keep`` lasts. With less, records expire within a test.
+    #: Real milliseconds per second of ``retention.keep``. Tests lower this to make records expire quickly.
     retention_ms_per_s: float = 1000
-    #: Between two looks at the clock and the log.
+    #: Polling interval for the clock and the log.
     retention_check_s: float = 1.0
-    #: Between two marks, by the wall clock. A clock that gains more than this between two marks has jumped.
+    #: Wall clock interval between marks, the log size samples from which record ages are derived. A clock that gains
+    #: more than this between two marks is considered to have jumped.
     retention_mark_s: float = 3600.0
-    #: The least time between two retain records.
+    #: Minimum interval between retention records.
     retention_propose_s: float = 600.0
-    #: A node allows no drop for this time after its clock has jumped, so that a wrong time can be corrected.
+    #: How long a node blocks deletion after its clock jumps, to allow an incorrect time to be fixed.
     retention_settle_s: float = 600.0
-    #: An expired record that is still kept after this time is reported.
+    #: Expired records are reported if they have not been deleted within this time.
     retention_overdue_s: float = 86_400.0
 
     # --- the metrics port ---
-    #: For the TLS handshake, for the request, and for the response.
+    #: Timeout for the TLS handshake, the request and the response.
     http_timeout_s: float = 5.0
-    #: Without an answer in this time, the event loop counts as hung. Probes often wait 5 s.
-    loop_answer_s: float = 4.0
+    #: The event loop is considered hung if it does not respond within this time. Probes often time out after 5 s.
+    loop_response_s: float = 4.0

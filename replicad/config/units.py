@@ -1,6 +1,6 @@
-"""Parsers of sizes, durations and times in the config, in the tokens file and on the command line.
+"""Parse the sizes, durations and times used in the config, the tokens file and command-line options.
 
-For an invalid value, each parser raises a ValueError whose text tells the user what to write instead.
+On invalid input, each parser raises a ValueError whose message describes the accepted formats.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from datetime import UTC, date, datetime, timedelta
 
 DAY_S = 86_400
 WEEK_S = 7 * DAY_S
-YEAR_S = 366 * DAY_S  # a leap year, so that a period of retention is never too short
+YEAR_S = 366 * DAY_S  # a leap year, so that retention periods are never too short
 MAX_PERIOD_S = 30 * YEAR_S
 SIZE_UNITS = {"GiB": 1 << 30, "MiB": 1 << 20, "KiB": 1 << 10, "B": 1}
 DURATION_UNITS = {"y": YEAR_S, "w": WEEK_S, "d": DAY_S, "h": 3600, "m": 60, "s": 1, "ms": 0.001}
@@ -20,45 +20,45 @@ DURATION_UNITS = {"y": YEAR_S, "w": WEEK_S, "d": DAY_S, "h": 3600, "m": 60, "s":
 _NUMBER_AND_UNIT = re.compile(r"([0-9]{1,15}(?:\.[0-9]{1,9})?) ?([A-Za-z]*)")
 _1970 = datetime(1970, 1, 1, tzinfo=UTC)
 
-#: datetime.fromisoformat alone takes any character for the T, and so reads 1799010100000 as a day of the year 1799.
-#: A space before an offset is a plus sign that was not encoded in a URL.
+#: datetime.fromisoformat accepts any separator in place of the T, so it would parse 1799010100000 as a date in 1799. A
+#: space before the offset is treated as a plus sign that was not URL-encoded.
 _ISO_TIME = re.compile(
     r"(?P<day>\d{4}-\d\d-\d\d|\d{8})"
     r"(?:[T ](?P<time>\d\d(?::?\d\d(?::?\d\d(?:[.,]\d+)?)?)?)"
     r"(?: ?(?:Z|UTC)|(?: ?(?P<sign>[+-])| )(?P<offset>\d\d(?::?\d\d)?))?)?",
     re.ASCII | re.IGNORECASE,
 )
-#: Seconds or milliseconds, from 2001 to 2286. A number of another length is a mistake, or has another unit.
+#: Seconds or milliseconds, from 2001 to 2286. Any other length indicates a mistake or a different unit.
 _UNIX_TIME = re.compile(r"@?(?:(?P<seconds>[1-9]\d{9}(?:\.\d{1,9})?)|(?P<ms>[1-9]\d{12}))", re.ASCII)
 
 
 def parse_size(value: object) -> int:
-    """Return the bytes of ``512KiB``, ``1MiB`` or a number of bytes."""
+    """Convert a size such as ``512KiB``, ``1MiB`` or a plain number to bytes."""
     size = _in_base_unit(value, SIZE_UNITS)
     if size is None or size != int(size):
-        raise ValueError("write 512KiB, 1MiB or a whole number of bytes")
+        raise ValueError("use a value such as 512KiB, 1MiB or a whole number of bytes")
     return int(size)
 
 
 def parse_duration(value: object) -> float:
-    """Return the seconds of a number with one of DURATION_UNITS, such as ``1.5h``, or of a number of seconds."""
+    """Convert a duration such as ``1.5h`` (see DURATION_UNITS) or a plain number to seconds."""
     seconds = _in_base_unit(value, DURATION_UNITS)
     if seconds is None:
-        raise ValueError("write 500ms, 5s, 2m, 1h, 7d, 2w, 1y or a number of seconds")
+        raise ValueError("use a value such as 500ms, 5s, 2m, 1h, 7d, 2w, 1y or a number of seconds")
     return round(float(seconds), 9)  # 300 * 0.001 is not 0.3
 
 
 def parse_period(text: str, *, max_s: float = MAX_PERIOD_S) -> float:
-    """Return the seconds of a positive duration that must have a unit, because ``400`` could well mean days."""
+    """Convert a positive duration to seconds. The unit is required because ``400`` could easily mean days."""
     with suppress(ValueError):
         seconds = parse_duration(text)
         if _has_unit(text) and 0.001 <= seconds <= max_s:
             return seconds
-    raise ValueError(f"write a number with a unit, such as 90m, 36h, 400d or 7y, up to {max_s // YEAR_S:.0f}y")
+    raise ValueError(f"use a number with a unit, such as 90m, 36h, 400d or 7y, up to {max_s // YEAR_S:.0f}y")
 
 
 def period_text(seconds: float) -> str:
-    """Return seconds for people, rounded down, in the largest unit up to days of which there are at least two."""
+    """Format a duration, rounding down. Uses the largest unit, up to days, that yields a value of at least 2."""
     for unit in ("d", "h", "m"):
         if seconds >= 2 * DURATION_UNITS[unit]:
             return f"{seconds // DURATION_UNITS[unit]:.0f}{unit}"
@@ -66,26 +66,26 @@ def period_text(seconds: float) -> str:
 
 
 def parse_time(value: object) -> datetime:
-    """Return the time of an ISO 8601 text, or of a date or time from YAML. Without a time zone it is in UTC."""
+    """Convert an ISO 8601 string, or a YAML date or timestamp, to a datetime. The time zone defaults to UTC."""
     if isinstance(value, str) and (match := _ISO_TIME.fullmatch(value)):
         time_of_day = match["time"] or "00"
         sign = match["sign"] or "+"
         offset = match["offset"] or "00"
-        with suppress(ValueError):  # an impossible date stays a text, and is refused below
+        with suppress(ValueError):  # an impossible date remains a string and is rejected below
             value = datetime.fromisoformat(f"{match['day']}T{time_of_day}{sign}{offset}")
     if isinstance(value, date) and not isinstance(value, datetime):
         value = datetime(value.year, value.month, value.day)
     if not isinstance(value, datetime):
-        raise ValueError("write 2027-01-31T12:00:00Z or 2027-01-31")
+        raise ValueError("use a value such as 2027-01-31T12:00:00Z or 2027-01-31")
     return value if value.tzinfo else value.replace(tzinfo=UTC)
 
 
 def parse_filter_time(text: str, *, now: datetime) -> datetime:
-    """Return the time of the filter ``since`` or ``until``.
+    """Parse the value of a ``since`` or ``until`` filter.
 
-    The text is ISO 8601, an age such as ``2h`` or ``7d``, ``now``, or a Unix time in seconds or milliseconds.
+    Accepts ISO 8601, an age such as ``2h`` or ``7d``, ``now``, or a Unix time in seconds or milliseconds.
     """
-    age = "0s" if text == "now" else text.removeprefix("-").removesuffix(" ago")  # as journalctl: -2h, 2h ago
+    age = "0s" if text == "now" else text.removeprefix("-").removesuffix(" ago")  # journalctl style: -2h, 2h ago
     with suppress(ValueError, OverflowError):
         if match := _UNIX_TIME.fullmatch(text):
             time = _1970 + timedelta(seconds=float(match["seconds"] or 0), milliseconds=int(match["ms"] or 0))
@@ -96,18 +96,18 @@ def parse_filter_time(text: str, *, now: datetime) -> datetime:
         if time >= _1970:
             return time
     raise ValueError(
-        "write 2027-01-31T12:00:00Z or 2027-01-31 (from 1970 on), an age such as 2h or 7d, or a Unix time of 10 digits"
-        " (seconds) or 13 (milliseconds)"
+        "use a value such as 2027-01-31T12:00:00Z or 2027-01-31 (1970 or later), an age such as 2h or 7d, or a Unix"
+        " time in seconds (10 digits) or milliseconds (13 digits)"
     )
 
 
 def _in_base_unit(value: object, units: Mapping[str, float]) -> float | None:
-    """Return the value times the factor of its unit, or None if it is not a number with one of the units.
+    """Convert a value to its base unit, bytes or seconds. Return None if the number or unit is invalid.
 
-    A number without a unit is in the base unit already: bytes or seconds.
+    A plain number is assumed to be in the base unit.
     """
     if isinstance(value, int | float) and not isinstance(value, bool):
-        return value if abs(value) < 1 << 63 else None  # this also refuses infinity and NaN
+        return value if abs(value) < 1 << 63 else None  # also rejects infinity and NaN
     match = _NUMBER_AND_UNIT.fullmatch(value) if isinstance(value, str) else None
     if match is None:
         return None

@@ -1,10 +1,10 @@
-"""The types of config values: names, addresses, sizes, durations and the like, with their ranges and error messages.
+"""Config value types, such as names, addresses, sizes and durations, with their ranges and error messages.
 
-Each type is a subclass of :class:`Key`. An instance describes one key, in the annotation of a dataclass field::
+Each type is a subclass of :class:`Key`. An instance annotates a dataclass field and describes one key::
 
     heartbeat_s: Annotated[float, Duration("Interval between heartbeats.", at_least=0.01, at_most=60)] = 0.25
 
-It holds no value. ``read`` checks and converts a value from YAML, ``show`` turns it back into text, and ``form``
+The instance does not store the value. ``read`` validates and converts a YAML value, ``show`` formats it, and ``form``
 describes the allowed values.
 """
 
@@ -25,11 +25,11 @@ from replicad.log.public_key import parse_vkey
 
 NAME_CHARS = 64  # names are part of every signed statement, log line and status table
 TEXT_CHARS = 4096  # PATH_MAX
-SHOWN_CHARS = 60  # an error message fits on a terminal line
+SHOWN_CHARS = 60  # keeps error messages within one terminal line
 
 _NAME = re.compile(r"[a-z0-9][a-z0-9._-]*")
 _PRIVATE_KEY = re.compile(r"PRIVATE[ +]KEY")
-_NAME_RULE = f"1 to {NAME_CHARS} of a-z 0-9 . _ -, with a letter or digit first"
+_NAME_RULE = f"1 to {NAME_CHARS} characters from a-z 0-9 . _ -, starting with a letter or digit"
 
 
 class Complaint(NamedTuple):
@@ -41,12 +41,12 @@ class Complaint(NamedTuple):
 
 PRIVATE_KEY_FOUND = Complaint(
     "contains a private key (not shown)",
-    "put the key in a file of mode 0600 and set `key` to its path; create a new key if others could read this one",
+    "move the key to a file with mode 0600 and set `key` to its path; create a new key if it may have been exposed",
 )
 
 
 class BadValue(Exception):
-    """A value that is not valid: why, and the remedy."""
+    """An invalid value, with the reason and the remedy."""
 
     def __init__(self, wrong: str, remedy: str) -> None:
         super().__init__(wrong, remedy)
@@ -56,40 +56,40 @@ class BadValue(Exception):
 
 @dataclass(frozen=True)
 class Key:
-    """The description of a config key (``doc``, for the manual and error messages) and the type of its value."""
+    """A config key's value type and description. ``doc`` appears in the manual and in error messages."""
 
     doc: str
-    name: str = dataclasses.field(default="", kw_only=True)  # in the file, if it is not the field's name
-    live: bool = dataclasses.field(default=False, kw_only=True)  # a reload applies it; other keys need a restart
+    name: str = dataclasses.field(default="", kw_only=True)  # the key name, if it differs from the field name
+    live: bool = dataclasses.field(default=False, kw_only=True)  # applied on reload, without a restart
 
-    suffix: ClassVar[str] = ""  # the unit at the end of the field's name, which the key in the file does not have
+    suffix: ClassVar[str] = ""  # the field name's unit suffix, which the key name omits
 
     def read(self, value: object) -> Any:
-        """Return the value of the dataclass field. Raises BadValue."""
+        """Validate a YAML value and convert it to the field's type. Raises BadValue."""
         raise NotImplementedError
 
     def show(self, value: Any) -> str:
-        """Return a field's value as it is written in the file. An empty text stands for a missing key."""
+        """Format a field value in config syntax. An empty string represents an omitted key."""
         return "none" if value == "" else str(value)
 
     def form(self) -> str:
-        """Return the allowed values, for the manual."""
+        """Describe the allowed values for the manual."""
         raise NotImplementedError
 
 
 class Text(Key):
-    """Any text."""
+    """A non-empty string."""
 
     def read(self, value: object) -> str:
         if not isinstance(value, str):
             hint = " (YAML reads on and yes as true, off and no as false)" if isinstance(value, bool) else ""
-            raise BadValue(f"is {shown(value)}{hint}, not text", "put the value in quotes")
+            raise BadValue(f"must be a string, not {shown(value)}{hint}", "put the value in quotes")
         if has_private_key(value):
             raise BadValue(*PRIVATE_KEY_FOUND)
         if not value.strip():
             raise BadValue("is empty", "set a value")
         if len(value) > TEXT_CHARS:
-            raise BadValue(f"has {len(value)} characters", f"use at most {TEXT_CHARS}")
+            raise BadValue(f"is {len(value)} characters long", f"use at most {TEXT_CHARS}")
         return value
 
 
@@ -99,7 +99,7 @@ class Name(Text):
     def read(self, value: object) -> str:
         text = super().read(value)
         if not is_name(text):
-            raise BadValue(f"{shown(text)} is not a name", f"use {_NAME_RULE}")
+            raise BadValue(f"{shown(text)} is not a valid name", f"use {_NAME_RULE}")
         return text
 
     def form(self) -> str:
@@ -107,11 +107,11 @@ class Name(Text):
 
 
 class Names(Key):
-    """A list of names. The value has them sorted, each once."""
+    """A list of names, sorted and deduplicated when read."""
 
     def read(self, value: object) -> Any:
         if not isinstance(value, list | tuple):
-            raise BadValue(f"is {shown(value)}, not a list", "write the names in brackets: [archive]")
+            raise BadValue(f"must be a list, not {shown(value)}", "put the names in brackets: [archive]")
         names = {Name(doc="").read(item) for item in value}
         return tuple(sorted(names))
 
@@ -123,11 +123,11 @@ class Names(Key):
 
 
 class FieldNames(Names):
-    """A list of the fields of events, in its order."""
+    """An ordered list of event field names."""
 
     def read(self, value: object) -> tuple[str, ...]:
         if not isinstance(value, list | tuple):
-            raise BadValue(f"is {shown(value)}, not a list", "write the fields in brackets: [created_at]")
+            raise BadValue(f"must be a list, not {shown(value)}", "put the fields in brackets: [created_at]")
         return tuple(Text(doc="").read(item) for item in value)
 
     def form(self) -> str:
@@ -135,48 +135,48 @@ class FieldNames(Names):
 
 
 class Fingerprint(Text):
-    """The fingerprint of an id key. An invalid value is not shown: it may be the key itself."""
+    """An ID key fingerprint. Errors do not echo an invalid value, because it may be the key itself."""
 
     def read(self, value: object) -> str:
         if not isinstance(value, str) or not re.fullmatch("sha256:[0-9a-f]{16}", value):
-            raise BadValue(f"is not {self.form()}", "use the line that `replicad-cli keys generate-id` printed")
+            raise BadValue(f"must be {self.form()}", "use the line that `replicad-cli keys generate-id` printed")
         return value
 
     def form(self) -> str:
-        return "sha256: and 16 hex digits"
+        return "sha256: followed by 16 hex digits"
 
 
 class PathText(Text):
-    """The path of a file or directory, relative to the directory of the config file."""
+    """A file or directory path. Relative paths are resolved against the config file's directory."""
 
     def read(self, value: object) -> str:
         text = super().read(value)
         if not text.isprintable():
             raise BadValue(f"{shown(text)} contains control characters", "write the path on one line")
         if text.startswith("~"):
-            raise BadValue(f"{shown(text)}: ~ is not expanded", "write the full path")
+            raise BadValue(f"{shown(text)}: ~ is not expanded", "use the full path")
         return text
 
     def form(self) -> str:
-        return "a path; a relative path starts at the directory of the config file"
+        return "a path, either absolute or relative to the config file's directory"
 
 
 class Address(Text):
-    """HOST:PORT, with an IPv6 address in brackets."""
+    """HOST:PORT. IPv6 addresses must be in brackets."""
 
     def read(self, value: object) -> str:
         text = super().read(value)
         if split_address(text) is None:
-            remedy = "write it like 127.0.0.1:50052 or [::1]:50052, port 1 to 65535"
+            remedy = "use an address such as 127.0.0.1:50052 or [::1]:50052, with a port from 1 to 65535"
             raise BadValue(f"{shown(text)} is not HOST:PORT", remedy)
         return text
 
     def form(self) -> str:
-        return "HOST:PORT, with an IPv6 address in brackets and a port from 1 to 65535"
+        return "HOST:PORT, with a port from 1 to 65535; IPv6 addresses must be in brackets"
 
 
 class PublicKey(Text):
-    """A public key as one line NAME+ID+KEY, which the C2SP signed-note specification calls a vkey."""
+    """A public key in NAME+ID+KEY form, called a vkey in the C2SP signed-note specification."""
 
     def read(self, value: object) -> str:
         try:
@@ -191,29 +191,29 @@ class PublicKey(Text):
 
 @dataclass(frozen=True)
 class Choice(Key):
-    """One of a few words."""
+    """One of a fixed set of words."""
 
     words: tuple[str, ...] = ()
 
     def read(self, value: object) -> str:
         if isinstance(value, str) and value in self.words:
             return value
-        raise BadValue(f"is {shown(value)}", did_you_mean(value, self.words) or f"write {any_of(self.words)}")
+        raise BadValue(f"invalid value: {shown(value)}", did_you_mean(value, self.words) or f"use {any_of(self.words)}")
 
     def form(self) -> str:
         return any_of(self.words)
 
 
 class Choices(Choice):
-    """A list of some of a few words. The value has them in the order of ``words``, each once."""
+    """A subset of ``words``, deduplicated and returned in declaration order."""
 
     def read(self, value: object) -> Any:
         if not isinstance(value, list | tuple):
-            raise BadValue(f"is {shown(value)}, not a list", f"write {self.form()}: [{', '.join(self.words)}]")
+            raise BadValue(f"must be a list, not {shown(value)}", f"use {self.form()}: [{', '.join(self.words)}]")
         for word in value:
             if word not in self.words:
                 raise BadValue(
-                    f"contains {shown(word)}", did_you_mean(word, self.words) or f"write {any_of(self.words)}"
+                    f"invalid entry: {shown(word)}", did_you_mean(word, self.words) or f"use {any_of(self.words)}"
                 )
         return tuple(word for word in self.words if word in value)
 
@@ -221,12 +221,12 @@ class Choices(Choice):
         return f"[{', '.join(value)}]"
 
     def form(self) -> str:
-        return f"a list with any of {', '.join(self.words)}"
+        return f"a list containing any of {', '.join(self.words)}"
 
 
 @dataclass(frozen=True)
 class Quorum(Key):
-    """A number of voters: 1 to ``highest``, majority or all. The value is text."""
+    """A number of voters, stored as a string: 1 to ``highest``, majority or all."""
 
     highest: int = 1
 
@@ -234,8 +234,8 @@ class Quorum(Key):
         words = ("majority", "all")
         if value in words or (is_whole_number(value) and value in range(1, self.highest + 1)):
             return str(value)
-        refuse_quoted_number(value)
-        raise BadValue(f"is {shown(value)}", did_you_mean(value, words) or f"write {self.form()}")
+        reject_quoted_number(value)
+        raise BadValue(f"invalid value: {shown(value)}", did_you_mean(value, words) or f"use {self.form()}")
 
     def form(self) -> str:
         numbers = "1" if self.highest == 1 else "a number from 1 to the number of voters"
@@ -247,7 +247,7 @@ class Boolean(Key):
 
     def read(self, value: object) -> bool:
         if not isinstance(value, bool):
-            raise BadValue(f"is {shown(value)}", "write true or false, without quotes")
+            raise BadValue(f"invalid value: {shown(value)}", "use true or false, without quotes")
         return value
 
     def show(self, value: Any) -> str:
@@ -264,19 +264,19 @@ class BoundedNumber(Key):
     at_least: float = 1
     at_most: float
 
-    what: ClassVar[str]  # the name of this kind of number in messages
+    what: ClassVar[str]  # the type name used in messages
 
     def parse(self, value: object) -> Any:
-        """Return the number. The text of a ValueError is the remedy."""
+        """Parse the number, or raise a ValueError whose message is the remedy."""
         raise NotImplementedError
 
     def read(self, value: object) -> Any:
         try:
             number = self.parse(value)
         except ValueError as exc:
-            raise BadValue(f"is {shown(value)}, not a {self.what}", str(exc)) from exc
+            raise BadValue(f"must be a {self.what}, not {shown(value)}", str(exc)) from exc
         if not self.at_least <= number <= self.at_most:
-            raise BadValue(f"is {shown(value)}", f"write {self.form()}")
+            raise BadValue(f"{shown(value)} is out of range", f"use {self.form()}")
         return number
 
     def form(self) -> str:
@@ -289,9 +289,9 @@ class Count(BoundedNumber):
     what = "whole number"
 
     def parse(self, value: object) -> object:
-        refuse_quoted_number(value)
+        reject_quoted_number(value)
         if not is_whole_number(value):
-            raise ValueError(f"write {self.form()}")
+            raise ValueError(f"use {self.form()}")
         return value
 
 
@@ -319,7 +319,7 @@ class Size(BoundedNumber):
         return parse_size(value)
 
     def show(self, value: Any) -> str:
-        """Return the size in the largest unit that divides it."""
+        """Format the size in the largest unit that divides it evenly."""
         if not value:
             return "0"
         for unit, factor in SIZE_UNITS.items():
@@ -342,7 +342,7 @@ class Duration(BoundedNumber):
 
 
 class Period(Duration):
-    """A long time, which must have a unit: see :func:`replicad.config.units.parse_period`."""
+    """A long duration with a mandatory unit; see :func:`replicad.config.units.parse_period`."""
 
     what = "period"
 
@@ -350,7 +350,7 @@ class Period(Duration):
         try:
             return parse_period(value if isinstance(value, str) else "")
         except ValueError as exc:
-            raise ValueError("write a number with a unit, such as 400d or 7y, up to 30y") from exc
+            raise ValueError("use a number with a unit, such as 400d or 7y, up to 30y") from exc
 
     def show(self, value: Any) -> str:
         if value % YEAR_S == 0:
@@ -362,23 +362,23 @@ class Period(Duration):
 
 
 def is_name(text: str) -> bool:
-    """Return whether ``text`` is a valid name of a node or cluster."""
+    """Return whether ``text`` is a valid node or cluster name."""
     return len(text) <= NAME_CHARS and _NAME.fullmatch(text) is not None
 
 
 def has_private_key(value: object) -> bool:
-    """Return whether ``value`` is text that contains a private key in any format."""
+    """Return whether ``value`` is a string containing a private key in any format."""
     return isinstance(value, str) and _PRIVATE_KEY.search(value) is not None
 
 
-def refuse_quoted_number(value: object) -> None:
-    """Raise BadValue if ``value`` is text that consists of digits."""
+def reject_quoted_number(value: object) -> None:
+    """Raise BadValue if ``value`` is a string of digits."""
     if isinstance(value, str) and value.isascii() and value.isdigit():
-        raise BadValue("is a number in quotes, which YAML reads as text", "remove the quotes")
+        raise BadValue("is a quoted number, which YAML treats as a string", "remove the quotes")
 
 
 def shown(value: object) -> str:
-    """Return a value for an error message: short, on one line, and never a private key."""
+    """Format a value for an error message, truncated to one short line and with private keys redacted."""
     if has_private_key(value):
         return "a private key (not shown)"
     if isinstance(value, str):
@@ -391,28 +391,28 @@ def shown(value: object) -> str:
 
 
 def _type_name(value: object) -> str:
-    """Return what the author of a YAML file would call the value's type."""
+    """Return the name of the value's type in YAML terms."""
     if value is None:
-        return "nothing"
+        return "null"
     if isinstance(value, Mapping):
         return "a mapping"
     if isinstance(value, list | tuple):
-        return "a list"
+        return "a list" if value else "an empty list"
     return f"a {type(value).__name__}"
 
 
 def duration_text(seconds: float) -> str:
-    """Return a duration as one would write it in the config: 2m, 1.5s or 250ms."""
+    """Format a duration in config syntax, such as 2m, 1.5s or 250ms."""
     if seconds >= 60 and seconds % 60 == 0:
         return f"{int(seconds // 60)}m"
-    # The limit on the digits hides the rounding errors of floats.
+    # Limit the precision to hide floating-point rounding errors.
     if seconds >= 1:
         return f"{seconds:.12g}s"
     return f"{seconds * 1000:.9g}ms"
 
 
 def did_you_mean(word: object, known: tuple[str, ...]) -> str:
-    """Return a question with the known word that is most like ``word``, or "" if none is."""
+    """Suggest the closest match for ``word``, or return "" if nothing is similar."""
     if not isinstance(word, str):
         return ""
     similar = difflib.get_close_matches(word.lower()[:SHOWN_CHARS], known, n=1)
@@ -425,5 +425,5 @@ def any_of(words: tuple[str, ...]) -> str:
 
 
 def is_whole_number(value: object) -> bool:
-    """Return whether the value is an int. Python also counts True and False as such; we do not."""
+    """Return whether the value is an int, excluding bool."""
     return isinstance(value, int) and not isinstance(value, bool)

@@ -1,4 +1,4 @@
-"""Open a new epoch on the master (docs/understand/semantics.md, Epochs and failover).
+"""Open a new epoch on the master (docs/understand/semantics.md, "Who is the master").
 
 Before it accepts posts, a master must fence off earlier masters and obtain every record that they committed:
 

@@ -156,7 +156,7 @@ paths:
           application/x-protobuf: {schema: {type: string, format: binary}}
       responses:
         "200":
-          description: All log records are committed. The body is an empty ExportLogsServiceResponse.
+          description: All log records are committed. The body is an ExportLogsServiceResponse, which may carry a warning.
           content:
             application/json: {schema: {type: object}}
             application/x-protobuf: {schema: {type: string, format: binary}}
@@ -844,7 +844,7 @@ components:
             type: object
             required: [code, text, values]
             properties:
-              code: {type: string, description: "A stable name, listed in docs/use/search.md. Empty if the hint came from a 0.5 node."}
+              code: {type: string, description: "A stable name, listed in docs/reference/search.md. Empty if the hint came from a 0.5 node."}
               text: {type: string, description: A human-readable message. Its wording may change.}
               values: {type: object, additionalProperties: {type: string}, description: Details that depend on the code.}
         unknown_fields: {type: array, items: {type: string}, description: Requested fields that do not occur in any recent record.}

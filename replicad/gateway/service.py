@@ -51,7 +51,7 @@ async def serve(settings: Settings, hangup: EarlySighup, tuning: GatewayTuning) 
             api.id_key.reload()
             listener.tls = _server_tls(settings, api.meter)
         except OperatorError as exc:
-            _log.error("reload_refused", f"reload failed; keeping the current certificate, key and CA bundle: {exc}")
+            _log.error("reload_refused", f"reload failed; keeping the current TLS certificate and key: {exc}")
             notifier.status(f"{status}; reload rejected: {exc}")
         else:
             _log.info("reloaded", "reloaded the certificate, keys and CA bundle")

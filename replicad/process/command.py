@@ -1,4 +1,4 @@
-"""Run the command line of a daemon, with the help and the errors that replicad-cli has."""
+"""Run a daemon's command line with the same help and error formatting as replicad-cli."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ import click
 
 
 def invoke(command: click.Command, argv: Sequence[str], *, obj: object = None) -> Any:
-    """Return the result of the command. Exits after --help and --version, and with 2 for an invalid option.
+    """Run the command and return its result. Exits after --help or --version, and with status 2 on a usage error.
 
-    Unlike click's own ``main``, it leaves Ctrl-C and all other errors to the caller.
+    Unlike click's ``main``, this lets Ctrl-C and all other exceptions propagate to the caller.
     """
     try:
         with command.make_context(command.name, list(argv), obj=obj, help_option_names=["-h", "--help"]) as context:

@@ -1,4 +1,4 @@
-"""Write metrics in Prometheus's text format. Only this module imports prometheus_client."""
+"""Render metrics in the Prometheus text format. This is the only module that imports prometheus_client."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ _BOOT_S = round(time.time() - time.clock_gettime(time.CLOCK_BOOTTIME))
 
 
 def text_of(metrics: Sequence[Metric], values: Values) -> bytes:
-    """Return the page for Prometheus, with the standard metrics of this process at its end.
+    """Render the /metrics response, with the standard process metrics appended.
 
     Args:
-        metrics: The descriptions of our own metrics.
-        values: An entry for each of them. A metric whose value is None is left out.
+        metrics: The definitions of replicad's metrics.
+        values: A value for each metric. Metrics whose value is None are omitted.
     """
     registry = CollectorRegistry()
     registry.register(_Snapshot(metrics, values))
@@ -33,10 +33,10 @@ def text_of(metrics: Sequence[Metric], values: Values) -> bytes:
 
 
 class _ProcessMetrics(ProcessCollector):
-    """The standard metrics of a process, such as its memory and its start time.
+    """The standard process metrics, such as memory usage and start time.
 
-    The library reads the time of the boot from /proc/stat, and reports nothing without that file. ProcSubset=pid in the
-    systemd unit hides it, so we compute the time ourselves.
+    The library reads the boot time from /proc/stat and reports nothing if that file is missing. The systemd unit hides
+    the file with ProcSubset=pid, so we compute the boot time ourselves.
     """
 
     def _boot_time(self) -> float:
@@ -44,7 +44,7 @@ class _ProcessMetrics(ProcessCollector):
 
 
 class _Snapshot(Collector):
-    """Hands values that are already collected to prometheus_client, which only formats them."""
+    """Passes previously collected values to prometheus_client for formatting."""
 
     def __init__(self, metrics: Sequence[Metric], values: Values) -> None:
         self._metrics = metrics
@@ -53,12 +53,12 @@ class _Snapshot(Collector):
     def collect(self) -> Iterator[Family]:
         for metric in self._metrics:
             if (value := self._values[metric.name]) is not None:
-                # A metric without labels has one value, under the key "".
+                # An unlabeled metric has a single value, keyed by "".
                 yield _family(metric, value if isinstance(value, Mapping) else {"": value})
 
 
 def _family(metric: Metric, by_label: Mapping[str, Value]) -> Family:
-    """Return all samples of a metric. A key of ``by_label`` has the values of its labels, separated by commas."""
+    """Return all samples of a metric. ``by_label`` is keyed by comma-separated label values."""
     name = PREFIX + metric.name
     family = Family(name.removesuffix("_total"), metric.help, metric.kind)  # the library appends it to counters
     for label, value in by_label.items():
@@ -66,7 +66,7 @@ def _family(metric: Metric, by_label: Mapping[str, Value]) -> Family:
         if metric.label:
             labels = dict(zip(metric.label.split(","), label.split(","), strict=True))
         if isinstance(value, Histogram):
-            # In Prometheus, a bucket also counts all buckets below it.
+            # Prometheus buckets are cumulative.
             for bound, count in zip(_BOUNDS, accumulate(value.counts), strict=True):
                 family.add_sample(f"{name}_bucket", labels | {"le": bound}, count)
             family.add_sample(f"{name}_count", labels, sum(value.counts))

@@ -1,4 +1,4 @@
-"""Handle SIGHUP from the first line of the program, before an event loop exists. Imports nothing slow."""
+"""Handle SIGHUP during early startup, before an event loop exists. This module avoids slow imports."""
 
 from __future__ import annotations
 
@@ -7,18 +7,18 @@ from types import FrameType
 
 
 class EarlySighup:
-    """Remember a SIGHUP that arrives during the start; by default it would end the process.
+    """Records a SIGHUP received during startup, which would otherwise terminate the process.
 
-    The node may have read its files before the signal, so it reloads once it runs.
+    The node may have read its files before the signal arrived, so it reloads them once it is running.
     """
 
     def __init__(self) -> None:
         self.received = False
-        self._before = signal.signal(signal.SIGHUP, self._note)
+        self._before = signal.signal(signal.SIGHUP, self._on_signal)
 
-    def _note(self, number: int, frame: FrameType | None) -> None:
+    def _on_signal(self, number: int, frame: FrameType | None) -> None:
         self.received = True
 
     def restore(self) -> None:
-        """Restore the former signal handler."""
+        """Restore the previous signal handler."""
         signal.signal(signal.SIGHUP, self._before)

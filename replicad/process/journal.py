@@ -1,6 +1,6 @@
-"""Log records with fields in the systemd journal, as in ``journalctl -u replicad PEER=node-2``.
+"""Structured logging to the systemd journal, which allows queries such as ``journalctl -u replicad PEER=node-2``.
 
-Each entry is one datagram in journald's native protocol (https://systemd.io/JOURNAL_NATIVE_PROTOCOL/). See
+Each entry is sent as one datagram in journald's native protocol (https://systemd.io/JOURNAL_NATIVE_PROTOCOL/). See
 systemd.journal-fields(7) for the standard fields.
 """
 
@@ -18,14 +18,14 @@ from replicad.process.events import EVENTS
 SOCKET_PATH = "/run/systemd/journal/socket"
 SEND_BUFFER_BYTES = 8 << 20  # as in libsystemd; the kernel caps it, by default at about 400 KiB
 
-_PRIORITIES = {"DEBUG": 7, "INFO": 6, "WARNING": 4, "ERROR": 3}  # of syslog(3)
+_PRIORITIES = {"DEBUG": 7, "INFO": 6, "WARNING": 4, "ERROR": 3}  # see syslog(3)
 _CRITICAL = 2
 
 
 def is_journal(stream: TextIO, env: Mapping[str, str] = os.environ) -> bool:
     """Return whether ``stream`` is connected to the journal.
 
-    systemd puts the device and inode of that connection into JOURNAL_STREAM, see systemd.exec(5).
+    systemd sets JOURNAL_STREAM to the connection's device and inode numbers; see systemd.exec(5).
     """
     try:
         status = os.fstat(stream.fileno())
@@ -59,7 +59,7 @@ def send_entry(fields: Iterable[str]) -> bool:
 def journal_fields(
     record: logging.LogRecord, message: str, values: Mapping[str, object], program: str = "replicad"
 ) -> list[str]:
-    """Return the record as NAME=value texts. ``values`` are the event's own fields, of which None is left out."""
+    """Convert a log record to NAME=value strings. ``values`` holds the event's fields; None values are omitted."""
     event: str = getattr(record, "replicad_event", "library")  # only our own Logger sets the attribute
     fields = {
         "MESSAGE": message,

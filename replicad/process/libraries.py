@@ -1,6 +1,7 @@
-"""The optional libraries of the gateway.
+"""The gateway's optional dependencies.
 
-Commands check for them before they start the HTTP gateway, so that the user gets a remedy instead of an ImportError.
+Commands check for them before starting the gateway, so that users see installation instructions instead of an
+ImportError.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from importlib.util import find_spec
 
 
 def missing_gateway_library() -> str:
-    """Return a message if a library of the gateway is not installed; otherwise ""."""
+    """Return an error message if a gateway dependency is missing, or an empty string otherwise."""
     if find_spec("aiohttp") is None:
         return "aiohttp is missing; run: pip install 'replicad[gateway]'"
     return ""

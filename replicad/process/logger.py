@@ -1,14 +1,15 @@
-"""The daemon's log: one line for each event, as key=value pairs (logfmt) or JSON, on standard error or in the journal.
+"""Diagnostic logging: one logfmt or JSON line per event, written to standard error or the journal.
 
-It uses the standard ``logging``, so messages of grpc and asyncio and Python's warnings have the same form. A field is a
-plain value. Any other object appears as the name of its type only, so that no key, token or payload gets into the log.
+This builds on the standard ``logging`` module, so grpc and asyncio messages and Python warnings share the same format.
+Field values must be scalars. Other objects are logged by type name only, to keep keys, tokens and payloads from leaking
+into the log.
 
-:class:`Logger` attaches the event's name and fields to a log record, as ``replicad_event`` and ``replicad_fields``;
-records of libraries lack both. :class:`RepeatLimit` may then drop the record, :class:`_Formatter` makes a line of it,
-and :class:`_LineHandler` writes that.
+:class:`Logger` attaches the event name and fields to each log record as ``replicad_event`` and ``replicad_fields``;
+records from libraries have neither. Unless :class:`RepeatLimit` suppresses the record, :class:`_Formatter` then renders
+it and :class:`_LineHandler` writes it.
 
-"Log" and "record" here are those of ``logging``, not of the replicated log. A peer is another node or the address of a
-client, and a principal is an authenticated caller.
+In this module, "log" and "record" refer to ``logging``, not to the replicated log. A peer is another node or a client
+address.
 """
 
 from __future__ import annotations
@@ -31,24 +32,25 @@ from replicad.process.journal import is_journal, journal_fields, send_entry
 
 Value = str | int | float | bool | bytes | None
 
-VALUE_CHARS = 4096  # longer values are cut
-TRACE_CHARS = 16_384  # of a traceback; journald splits lines at 48 KiB, and escapes make the text longer
-BYTES_SHOWN = 64  # as hex: enough for a hash or a key id
+VALUE_CHARS = 4096  # longer values are truncated
+TRACE_CHARS = 16_384  # traceback limit; journald splits lines at 48 KiB, and escaping adds to the length
+BYTES_SHOWN = 64  # shown as hex; enough for a hash or a key ID
 
-READER_WAIT_MS = 100  # for the reader of a full pipe; much less than a heartbeat interval
+READER_WAIT_MS = 100  # how long to wait for a full pipe to drain; well below a heartbeat interval
 
-BURST = 10  # lines with the same event, peer and reason that are logged before the limit applies
-REFILL_S = 600.0  # one more line is allowed after this time
-CAUSES = 1024  # combinations of event, peer and reason that are remembered; clients can cause any number
+BURST = 10  # lines allowed per event, peer and reason before rate limiting starts
+REFILL_S = 600.0  # one additional line is allowed per interval
+CAUSES = 1024  # maximum (event, peer, reason) combinations tracked; clients can generate arbitrarily many
 
 _BARE = re.compile(r"[!#-&(-<>-\[\]-~]+")  # printable ASCII without space, quotes, equals sign and backslash
 
 
 class Logger:
-    """Logs events of one part of the daemon.
+    """Logs events for one component of the daemon.
 
-    ``event`` is a name from :mod:`replicad.process.events`, ``text`` is for people, and ``fields`` are plain values,
-    named with their units. bytes are shown in hex if they are short, otherwise as their length.
+    ``event`` is a name from :mod:`replicad.process.events`, ``text`` is a human-readable message, and ``fields`` are
+    scalars whose names include their units. Short byte strings are logged in hex; for longer ones, only the length is
+    logged.
     """
 
     __slots__ = ("_logger",)
@@ -66,7 +68,7 @@ class Logger:
         self._log(logging.WARNING, event, text, fields)
 
     def error(self, event: str, text: str = "", /, *, exc: BaseException | None = None, **fields: Value) -> None:
-        """Log an error. ``exc`` adds the exception's traceback, for a bug in replicad."""
+        """Log an error. Pass ``exc`` to include a traceback if the error indicates a bug in replicad."""
         self._log(logging.ERROR, event, text, fields, exc)
 
     def _log(
@@ -76,7 +78,7 @@ class Logger:
 
 
 def get_logger(name: str) -> Logger:
-    """Return the logger with this name, which is ``replicad`` or begins with ``replicad.``."""
+    """Return the named logger. The name must be ``replicad`` or start with ``replicad.``."""
     return Logger(name)
 
 
@@ -88,10 +90,11 @@ def set_up_logging(
     program: str = "replicad",
     burst: int = BURST,
 ) -> None:
-    """Send all log messages of this process to ``stream``, or to standard error. ``program`` is for the journal.
+    """Send all of this process's log messages to ``stream``, or to standard error by default.
 
-    A second call replaces the settings of the first. Libraries log warnings and errors only; at level debug also info.
-    ``burst`` is the number of lines with one cause that are logged before :class:`RepeatLimit` drops any.
+    Each call replaces the previous settings. Libraries log only warnings and errors, plus info messages at the debug
+    level. ``program`` is the identifier in the journal, and ``burst`` is the number of repeated lines allowed before
+    :class:`RepeatLimit` starts suppressing them.
     """
     stream = stream if stream is not None else sys.stderr
     handler = _LineHandler(stream, format=format, program=program)
@@ -108,18 +111,18 @@ def set_up_logging(
 
 @dataclass(slots=True)
 class _Bucket:
-    """How many lines one cause may still log. It gains one every REFILL_S, up to the burst."""
+    """A token bucket that gains one line every REFILL_S, up to the burst size."""
 
-    lines: float  # that may be logged now
+    lines: float  # currently available
     refilled_at: float
-    left_out: int = 0  # since the last line that was logged
+    left_out: int = 0  # lines suppressed since the last logged line
 
 
 class RepeatLimit(logging.Filter):
-    """Limits events that peers and clients can repeat at will, so that they do not fill the disk.
+    """Rate-limits events that peers and clients can trigger at will, so that they cannot fill the disk.
 
-    It is a token bucket for each event, peer and reason. The next line that is logged has the number of events before
-    it that were not, in the field ``left_out``.
+    There is one token bucket per event, peer and reason. The next line to be logged reports the number of suppressed
+    events in its ``left_out`` field.
     """
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
@@ -129,7 +132,7 @@ class RepeatLimit(logging.Filter):
         self._buckets: dict[tuple[object, ...], _Bucket] = {}
 
     def filter(self, record: logging.LogRecord) -> bool:
-        """Return whether the record is logged."""
+        """Return whether the record should be logged."""
         event: str = getattr(record, "replicad_event", "")
         if record.levelno <= logging.DEBUG or event not in EVENTS or not EVENTS[event].repeats:
             return True
@@ -153,13 +156,13 @@ class RepeatLimit(logging.Filter):
         return True
 
 
-_REPEATS = RepeatLimit()  # one for the process: a reload sets up the log again
+_REPEATS = RepeatLimit()  # process-wide, so that its state survives when a reload reconfigures logging
 
 
 class _LineHandler(logging.StreamHandler[TextIO]):
-    """Writes lines to the stream. If the stream is the journal, it sends entries with fields whenever possible.
+    """Writes lines to the stream, or structured entries where possible if the stream is the journal.
 
-    If the reader of a pipe or socket stops, lines are dropped and counted: a write would stop the event loop.
+    If the reader of a pipe or socket stalls, lines are dropped and counted, because writing would block the event loop.
     """
 
     def __init__(self, stream: TextIO, *, format: str, program: str) -> None:
@@ -168,11 +171,11 @@ class _LineHandler(logging.StreamHandler[TextIO]):
         self._journal_formatter = _Formatter(_FORMATS[format], for_journal=True)
         self._is_journal = is_journal(stream)
         self._program = program
-        self._dropped = 0  # lines since the last one that was written completely
-        self._is_mid_line = False  # only the beginning of a line was written
+        self._dropped = 0  # lines dropped since the last complete write
+        self._is_mid_line = False  # the last line was only partially written
 
     def emit(self, record: logging.LogRecord) -> None:
-        """Write one line. The first line after dropped ones reports their number, and ends a half-written line."""
+        """Write one line. If lines were dropped, report how many and terminate any partially written line."""
         try:
             if self._is_journal:
                 message = self._journal_formatter.format(record)
@@ -191,8 +194,8 @@ class _LineHandler(logging.StreamHandler[TextIO]):
             self.handleError(record)
 
     def _write(self, line: str) -> bool:
-        """Write ASCII text in parts that cannot block. Return whether all of it was written."""
-        # A reader that has already missed a line is not waited for, or each further line would delay the node.
+        """Write ASCII text in chunks small enough not to block. Return whether everything was written."""
+        # Once a line has been dropped, stop waiting for the reader; otherwise every line would delay the node.
         wait_ms = 0 if self._dropped else READER_WAIT_MS
         for start in range(0, len(line), select.PIPE_BUF):
             if not _is_writable(self.stream, wait_ms):
@@ -204,24 +207,24 @@ class _LineHandler(logging.StreamHandler[TextIO]):
         return True
 
     def handleError(self, record: logging.LogRecord) -> None:
-        """Ignore the error: the node goes on if its log can't be written."""
+        """Ignore the error, so that the node keeps running when logging fails."""
 
 
 def _is_writable(stream: TextIO, wait_ms: int) -> bool:
-    """Return whether a write of PIPE_BUF bytes would end at once, within ``wait_ms``."""
+    """Wait up to ``wait_ms`` and return whether PIPE_BUF bytes can be written without blocking."""
     poll = select.poll()
     try:
         poll.register(stream.fileno(), select.POLLOUT)
-    except OSError:  # the stream is in memory, and has no file descriptor
+    except OSError:  # in-memory streams have no file descriptor
         return True
     return bool(poll.poll(wait_ms))
 
 
 class _Formatter(logging.Formatter):
-    """Collects the fields of a record, and has ``render`` make one line of them."""
+    """Collects a record's fields and formats them as one line with ``render``."""
 
     def __init__(self, render: Callable[[Mapping[str, Value]], str], *, for_journal: bool) -> None:
-        """``for_journal`` leaves out time and level, which the journal records itself."""
+        """``for_journal`` omits the time and level, which the journal records separately."""
         super().__init__()
         self._render = render
         self._for_journal = for_journal
@@ -237,9 +240,9 @@ class _Formatter(logging.Formatter):
             pairs["event"] = event
         pairs |= _plain_fields(record)
         if text := record.getMessage():
-            pairs["msg"] = _cut(text, VALUE_CHARS)
+            pairs["msg"] = _truncate(text, VALUE_CHARS)
         if record.exc_info and record.exc_info[1] is not None:
-            pairs["exception"] = _cut(self.formatException(record.exc_info), TRACE_CHARS)
+            pairs["exception"] = _truncate(self.formatException(record.exc_info), TRACE_CHARS)
         return self._render(pairs)
 
 
@@ -250,16 +253,16 @@ def _plain_fields(record: logging.LogRecord) -> dict[str, str | int | float | bo
 
 
 def _plain(value: object) -> str | int | float | bool | None:
-    """Return a field's value as both formats can show it."""
+    """Convert a field value to a type that both output formats support."""
     if isinstance(value, Enum):
         value = value.value
     if isinstance(value, bool | int | None):
         return value
     if isinstance(value, float):
         short = float(f"{value:.12g}")  # hides rounding errors, as in 0.30000000000000004
-        return short if math.isfinite(short) else str(value)  # JSON has neither nan nor infinity
+        return short if math.isfinite(short) else str(value)  # JSON cannot represent NaN or infinity
     if isinstance(value, str):
-        return _cut(value, VALUE_CHARS)
+        return _truncate(value, VALUE_CHARS)
     if isinstance(value, bytes):
         return value.hex() if len(value) <= BYTES_SHOWN else f"<{len(value)} bytes>"
     return f"<{type(value).__name__}>"
@@ -270,25 +273,25 @@ def _render_text(pairs: Mapping[str, Value]) -> str:
 
 
 def _quoted(value: Value) -> str:
-    """Return a value for key=value, in quotes only if it needs them."""
+    """Format a logfmt value, quoting it only if necessary."""
     if value is None:
         return ""
     if isinstance(value, str) and _BARE.fullmatch(value):
         return value
-    return json.dumps(value)  # in ASCII: a value can't begin a new line or change the terminal
+    return json.dumps(value)  # escaping prevents newline and terminal control injection
 
 
 def _render_json(pairs: Mapping[str, Value]) -> str:
-    return json.dumps(pairs, separators=(",", ":"))  # in ASCII: some readers end a line at U+2028, too
+    return json.dumps(pairs, separators=(",", ":"))  # ASCII only: some readers treat U+2028 as a line break
 
 
 _FORMATS: Mapping[str, Callable[[Mapping[str, Value]], str]] = {"text": _render_text, "json": _render_json}
 
 
 def _utc(seconds: float) -> str:
-    """Return seconds since 1970 as 2027-01-31T12:00:00.000Z."""
+    """Format a Unix time, for example as 2027-01-31T12:00:00.000Z."""
     return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%dT%H:%M:%S.%f")[:-3] + "Z"
 
 
-def _cut(text: str, max_chars: int) -> str:
+def _truncate(text: str, max_chars: int) -> str:
     return text if len(text) <= max_chars else f"{text[:max_chars]}...({len(text)} characters)"

@@ -1,4 +1,4 @@
-"""The description of a metric, and the types of its values."""
+"""Types for metric definitions and values."""
 
 from __future__ import annotations
 
@@ -11,20 +11,20 @@ from replicad.process.histogram import Histogram
 PREFIX = "replicad_"
 
 Value = float | Histogram
-#: By the name of a metric: its value, or its values by label, or None if it does not exist in this process.
+#: Maps each metric name to its value, to its values by label, or to None if it does not apply to this process.
 Values = Mapping[str, Value | Mapping[str, Value] | None]
 
 
 @dataclass(frozen=True, slots=True)
 class Metric:
-    """The description of a metric for Prometheus.
+    """The definition of a Prometheus metric.
 
     Attributes:
-        name: Its name without PREFIX.
-        help: What it measures.
-        kind: Its type in Prometheus.
-        label: The name of its label, if it has one. If there are several, commas separate their names, and also their
-            values. Each value is a time series of its own, so values must come from a fixed list or from an admin.
+        name: The metric name, without PREFIX.
+        help: The help text.
+        kind: The Prometheus metric type.
+        label: The label name, if any. Multiple label names, and their values, are comma-separated. Each value creates a
+            separate time series, so values must come from a fixed list or be chosen by an administrator.
     """
 
     name: str

@@ -1,4 +1,4 @@
-"""The standard streams of a daemon. Imports nothing slow."""
+"""Write to a daemon's standard streams. This module avoids slow imports."""
 
 from __future__ import annotations
 
@@ -11,19 +11,19 @@ from replicad.errors import ExitCode
 
 
 def say(text: str, stream: TextIO | None = None) -> int:
-    """Print text on ``stream``, or on standard output, and flush it. Return the exit code.
+    """Print and flush text to ``stream``, or to standard output by default, and return an exit code.
 
-    Unlike ``print``, it ends in no traceback if the disk is full or the pipe is closed.
+    Unlike ``print``, this does not raise if the disk is full or the pipe is closed.
     """
     stream = stream or sys.stdout
     try:
         print(text, file=stream, flush=True)
     except OSError as exc:
-        # The interpreter flushes again when it exits. Send that to /dev/null, so that it does not fail too.
+        # Redirect the stream to /dev/null so that the interpreter's final flush does not fail too.
         descriptor = os.open(os.devnull, os.O_WRONLY)
         os.dup2(descriptor, stream.fileno())
         os.close(descriptor)
-        # A reader that has closed its pipe, as `head` does, is no error.
+        # It is not an error for the reader to close the pipe, as `head` does.
         if exc.errno != errno.EPIPE and stream is sys.stdout:
             print_error(f"replicad: cannot write to standard output: {exc.strerror}")
             return ExitCode.STORAGE
@@ -31,5 +31,5 @@ def say(text: str, stream: TextIO | None = None) -> int:
 
 
 def print_error(text: str) -> None:
-    """Print text on standard error. A failure is ignored: the exit code still reports the error."""
+    """Print text to standard error. Write failures are ignored because the exit code still signals the error."""
     say(text, sys.stderr)

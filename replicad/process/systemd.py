@@ -1,7 +1,7 @@
-"""Notify systemd: ready, status line, watchdog, requests for more time.
+"""systemd notifications: readiness, status line, watchdog and timeout extensions.
 
-The protocol is sd_notify(3), through the sdnotify library; docs/understand/adr/0015 explains when each message is sent.
-Without systemd nothing is sent.
+Messages use the sd_notify(3) protocol through the sdnotify library; docs/understand/adr/0015 explains when each is
+sent. Outside systemd, notifications are no-ops.
 """
 
 from __future__ import annotations
@@ -15,10 +15,10 @@ from typing import TypeVar
 
 import sdnotify  # type: ignore[import-untyped]
 
-SEND_TIMEOUT_S = 1.0  # systemd reads at once; if it hangs, losing a message is better than blocking the event loop
-STATUS_CHARS = 512  # fits a line of `systemctl status`
+SEND_TIMEOUT_S = 1.0  # systemd normally reads immediately; if it hangs, drop the message rather than block the loop
+STATUS_CHARS = 512  # fits on one line of `systemctl status`
 STATUS_S = 1.0  # how often the status line is updated
-EXTEND_S = 15.0  # after the unit's timeout, a start or stop that is silent for this long counts as hung
+EXTEND_S = 15.0  # once the unit's timeout has passed, startup or shutdown is considered hung after this much silence
 
 T = TypeVar("T")
 
@@ -32,44 +32,44 @@ class Notifier:
             self._systemd.socket.settimeout(SEND_TIMEOUT_S)
 
     def ready(self) -> None:
-        """Report that the node works, so that systemd starts the units that wait for it."""
+        """Signal readiness, which lets systemd start dependent units."""
         self._send("READY=1")
 
     def reloading(self) -> None:
-        """Report that a reload has begun; :meth:`ready` reports its end.
+        """Signal the start of a reload; :meth:`ready` signals its completion.
 
-        ``Type=notify-reload`` needs both lines in one message.
+        ``Type=notify-reload`` requires both lines in a single message.
         """
         microseconds = time.clock_gettime_ns(time.CLOCK_MONOTONIC) // 1000
         self._send(f"RELOADING=1\nMONOTONIC_USEC={microseconds}")
 
     def status(self, text: str) -> None:
         """Set the line that `systemctl status` shows."""
-        # A line break would begin another message of the protocol.
+        # A newline would start another protocol message.
         line = "".join(char if char.isprintable() else " " for char in text[:STATUS_CHARS])
         self._send(f"STATUS={line}")
 
     def watchdog(self) -> None:
-        """Report that the node works; needed at least every :func:`watchdog_interval_s`."""
+        """Ping the watchdog. Must be called at least every :func:`watchdog_interval_s`."""
         self._send("WATCHDOG=1")
 
     def stopping(self) -> None:
-        """Report that the daemon has begun to stop."""
+        """Signal that the daemon is shutting down."""
         self._send("STOPPING=1")
 
     def extend_timeout(self, seconds: float) -> None:
-        """Request ``seconds`` from now before a start or stop counts as hung."""
+        """Extend the start or stop timeout to ``seconds`` from now."""
         self._send(f"EXTEND_TIMEOUT_USEC={int(seconds * 1_000_000)}")
 
     def _send(self, state: str) -> None:
-        # sdnotify encodes as latin-1 and systemd expects UTF-8; this keeps the UTF-8 bytes
+        # sdnotify encodes as Latin-1 but systemd expects UTF-8, so pass the UTF-8 bytes through unchanged.
         self._systemd.notify(state.encode("utf-8", "replace").decode("latin-1"))
 
 
 def watchdog_interval_s(env: Mapping[str, str]) -> float | None:
-    """Return how often to call :meth:`Notifier.watchdog`: half of WATCHDOG_USEC, as sd_watchdog_enabled(3) recommends.
+    """Return the watchdog ping interval: half of WATCHDOG_USEC, as sd_watchdog_enabled(3) recommends.
 
-    None if no watchdog is set, or it is meant for another process, or the value is not a number.
+    Returns None if the watchdog is disabled or meant for another process, or if the value is not a number.
     """
     if env.get("WATCHDOG_PID", "") not in ("", str(os.getpid())):
         return None
@@ -81,32 +81,32 @@ def watchdog_interval_s(env: Mapping[str, str]) -> float | None:
 
 
 class Supervision:
-    """Decides when systemd is notified.
+    """Decides when to notify systemd.
 
-    1. READY=1 is sent once, when the node asks for it, and after each later reload.
-    2. WATCHDOG=1 is sent by the event loop, and only while no write to the disk hangs. So systemd restarts a node
-       whose loop or disk hangs.
-    3. More time is requested during a start and a stop, unless a write hangs.
+    1. READY=1 is sent once when the node declares itself ready, and again after each subsequent reload.
+    2. WATCHDOG=1 is sent from the event loop, and is withheld while a disk write is hung. systemd therefore restarts a
+       node whose event loop or disk hangs.
+    3. Timeouts are extended during startup and shutdown, unless a write is hung.
     """
 
     def __init__(
         self, notifier: Notifier, *, describe: Callable[[], str], stalled_s: Callable[[], float], hung_write_s: float
     ) -> None:
-        """``describe`` returns the status line; ``stalled_s`` returns the duration of the current write so far.
+        """``describe`` returns the status line, and ``stalled_s`` returns how long the current write has been running.
 
-        Once that reaches ``hung_write_s``, no more time is requested.
+        Timeouts are no longer extended once that duration reaches ``hung_write_s``.
         """
         self._hung_write_s = hung_write_s
         self._notifier = notifier
         self._describe = describe
         self._stalled_s = stalled_s
-        self._sent = ""  # the status line that systemd has
-        self._failure = ""  # once set, it replaces the usual status line
+        self._sent = ""  # the status line last sent to systemd
+        self._failure = ""  # overrides the normal status line once set
         self._stopping = False
         self.is_ready = False
 
     async def run(self) -> None:
-        """Send what is due, until cancelled."""
+        """Send periodic notifications until canceled."""
         watchdog_s = watchdog_interval_s(os.environ)
         while True:
             self.update_status()
@@ -125,42 +125,42 @@ class Supervision:
             self._sent = line
 
     def ready(self) -> None:
-        """Report that the node works, once."""
+        """Signal readiness, unless it has already been signaled."""
         if not self.is_ready:
             self.is_ready = True
             self._notifier.ready()
 
     def reloading(self) -> None:
-        """Report that a reload has begun, but only if the node is ready: a reload ends with READY=1."""
+        """Signal the start of a reload. Skipped until the node is ready, because a reload ends with READY=1."""
         if self.is_ready and not self._stopping:
             self._notifier.reloading()
 
     def reloaded(self) -> None:
-        """Report that the reload has ended; the status line shows its result."""
+        """Signal that the reload is complete and show its result in the status line."""
         self.update_status()
         if self.is_ready and not self._stopping:
             self._notifier.ready()
 
     def stopping(self) -> None:
-        """Report that the node has begun to stop, and request more time for that from now on."""
+        """Signal the start of shutdown and begin extending the stop timeout."""
         self._stopping = True
         self._notifier.stopping()
 
     def failed(self, text: str) -> None:
-        """Keep ``text`` as the status line: `systemctl status` shows it after the node has stopped."""
+        """Pin ``text`` as the status line, so that `systemctl status` shows it after the node exits."""
         self._failure = text
         self.update_status()
 
 
 async def run_extending_timeout(function: Callable[[], T], notifier: Notifier, *, status: str) -> T:
-    """Run a slow ``function`` in a thread, and extend systemd's start timeout while it makes progress.
+    """Run a slow ``function`` in a thread, extending systemd's start timeout as long as it makes progress.
 
-    Progress is processor time: a thread that waits for a hung disk uses none.
+    Progress is measured in CPU time, which does not advance while the thread is blocked on a hung disk.
 
     ``status`` becomes the status line if the function takes longer than STATUS_S.
     """
     loop = asyncio.get_running_loop()
-    clock: asyncio.Future[int] = loop.create_future()  # the id of the clock of the thread's processor time
+    clock: asyncio.Future[int] = loop.create_future()  # the ID of the thread's CPU-time clock
 
     def run() -> T:
         loop.call_soon_threadsafe(clock.set_result, time.pthread_getcpuclockid(threading.get_ident()))

@@ -1,4 +1,4 @@
-"""The query language and its matching rules (docs/use/search.md). This package performs no I/O.
+"""The query language and its matching rules (docs/reference/search.md). This package performs no I/O.
 
 ``parser`` compiles a query into a tree of ``conditions``, and ``filters`` adds the remaining read options. The leaves
 test either the payload's ``text``, as tokenized by ``words``, or the ``values`` of a field, as extracted by ``event``.

@@ -13,7 +13,7 @@ from replicad.query.tokens import Token, excerpt, invalid_query
 if TYPE_CHECKING:
     import lark
 
-#: Reproduced in docs/use/search.md. The lexer is contextual, so `f:a:b` contains only one FIELD.
+#: Reproduced in docs/reference/search.md. The lexer is contextual, so `f:a:b` contains only one FIELD.
 GRAMMAR = r"""
 any: all (OR all)*
 all: clause (AND? clause)*

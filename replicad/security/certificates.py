@@ -1,11 +1,11 @@
-"""Read and check the X.509 certificate, private key and CA bundle of a node or client.
+"""Load and validate the X.509 certificate, private key and CA bundle of a node or client.
 
-gRPC does the TLS handshakes. The checks here come before that, so that an error names the file and its remedy, and so
-that a node never replaces good files by bad ones. They also tell whether the certificate of an open connection is still
-trusted, which TLS checks only once (docs/understand/adr/0018).
+gRPC performs the TLS handshakes. Validating the files beforehand lets errors name the file and a remedy, and keeps a
+node from replacing working files with broken ones. This module also checks whether an open connection's certificate is
+still trusted, which TLS verifies only once (docs/understand/adr/0018).
 
-A *chain* is what a certificate file contains: the owner's certificate, and then intermediates. A *path* is the verified
-sequence from that certificate to a CA of the bundle. Errors never contain key bytes.
+A *chain* is the content of a certificate file: the owner's certificate followed by intermediates. A *path* is the
+verified sequence from that certificate to a CA in the bundle. Errors never contain key material.
 
 gRPC's BoringSSL picks one issuer by name, ignoring its dates, and never tries another. An expired CA could thus hide
 its own renewal, so the PEM data returned here omits CAs and intermediates that are out of date or superseded.
@@ -34,11 +34,11 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, PublicKeyAlgorithmOID
 from replicad.errors import CertificateDateError, ConfigError, KeyFileError
 from replicad.security.key_files import CERTIFICATES_BYTES, read_file, read_private
 
-CHAIN_MAX = 8  # certificates from a node's own to its CA; usually two, or three with an intermediate
+CHAIN_MAX = 8  # path length from a node's certificate to its CA; usually two, or three with an intermediate
 
 _Extension = TypeVar("_Extension", bound=x509.ExtensionType)
 
-# cryptography warns about flaws in some certificates of public CAs, which a user cannot correct.
+# cryptography warns about flaws in some public CA certificates, which users cannot fix.
 warnings.filterwarnings("ignore", "(Parsed|The parsed) ", CryptographyDeprecationWarning, module=__name__)
 
 _BEGIN = b"-----BEGIN CERTIFICATE-----"
@@ -55,18 +55,18 @@ class Files:
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """A valid certificate with its key, and the trusted CAs.
+    """A validated certificate, its private key and the trusted CAs.
 
-    1. The key belongs to the certificate.
-    2. The certificate's chain ends in one of ``cas``, and is valid.
-    3. The certificate has the expected name as a DNS name among its subject alternative names.
+    1. The key matches the certificate.
+    2. The certificate chain is valid and leads to one of ``cas``.
+    3. The certificate's DNS subject alternative names include the expected name.
     """
 
     certificate_pem: bytes
     key_pem: bytes = field(repr=False)
     ca_pem: bytes
     cas: tuple[x509.Certificate, ...]
-    expires_s: float  # since 1970 UTC: when the first certificate of the path expires
+    expires_s: float  # the earliest expiry in the path, as a Unix time
     file_contents: tuple[bytes, ...] = field(default=(), repr=False)  # certificate, key and CA bundle, unfiltered
 
     @property
@@ -94,7 +94,7 @@ class ClientPems(NamedTuple):
 
 
 class _KeyPair(NamedTuple):
-    """The contents of a certificate file and its key file, and the certificates in the former."""
+    """The raw contents of a certificate file and its key file, plus the parsed chain."""
 
     certificate_pem: bytes
     key_pem: bytes
@@ -102,36 +102,36 @@ class _KeyPair(NamedTuple):
 
 
 def load(files: Files, *, name: str, now_s: float, env: Mapping[str, str] = os.environ) -> Identity:
-    """Read a node's files, and check that they match each other.
+    """Load a node's TLS files and check that they are consistent.
 
     Args:
-        files: Their paths.
-        name: The node's name, which its certificate must have.
-        now_s: The time at which the certificates must be valid, in seconds since 1970.
-        env: The environment, which shows whether the key is a systemd credential.
+        files: The file paths.
+        name: The node name, which the certificate must include.
+        now_s: The Unix time at which the certificates must be valid.
+        env: The environment, used to detect whether the key is a systemd credential.
 
     Raises:
-        CertificateDateError: Only dates are wrong, which a wrong clock can cause.
-        ConfigError: With all errors, each with the config key and the file.
+        CertificateDateError: The only errors concern validity dates, which may indicate an incorrect clock.
+        ConfigError: Lists every error, each prefixed with the config key and file path.
     """
     faults: list[str] = []
     path: list[x509.Certificate] = []
     remedy = f"create one: replicad-cli pki issue node {name} --host HOST, or have your CA issue one"
     certificate_pem, key_pem, chain = _read_key_pair("tls.", files, remedy, faults, env)
     ca_pem, cas = _read_certificates(
-        "tls.ca", files.ca, "copy the CA's certificate there (ca.crt of replicad-cli pki init)", faults
+        "tls.ca", files.ca, "copy the CA's certificate there (ca.crt from replicad-cli pki init)", faults
     )
     place = f"tls.certificate: {files.certificate}"
     if chain and name not in dns_names(chain[0]):
         its_names = ", ".join(sorted(dns_names(chain[0]))) or "none"
-        faults.append(f"{place}: is not for {name}: its DNS names are {its_names}; {remedy}")
+        faults.append(f"{place}: is not valid for {name} (DNS names: {its_names}); {remedy}")
     if chain and cas:
         path = path_of(chain, cas, now_s=now_s)
         if not path:
             issuer = chain[0].issuer.rfc4514_string()
             faults.append(
-                f"{place}: no CA in the bundle verifies it: its issuer is {issuer!a};"
-                " add that CA to the bundle, or use a certificate of a CA in the bundle"
+                f"{place}: is not signed by any CA in the bundle: its issuer is {issuer!a};"
+                " add that CA to the bundle, or use a certificate issued by a CA in the bundle"
             )
     date_faults = [f"{place}: {fault}" for fault in _validity_errors(path, now_s)]
     if faults:
@@ -149,9 +149,9 @@ def load(files: Files, *, name: str, now_s: float, env: Mapping[str, str] = os.e
 
 
 def load_client(ca: str, certificate: str, key: str, *, now_s: float) -> ClientPems:
-    """Return a client's CA bundle, certificate and key. The latter two are empty if there is no certificate.
+    """Load a client's CA bundle, certificate and key. The last two are empty if no certificate is configured.
 
-    Raises ConfigError with all errors. Only the nodes can check whether they trust the certificate's CA.
+    Raises ConfigError listing every error. Whether the nodes trust the certificate's CA cannot be checked here.
     """
     faults: list[str] = []
     certificate_pem = b""
@@ -168,18 +168,18 @@ def load_client(ca: str, certificate: str, key: str, *, now_s: float) -> ClientP
 
 
 def _read_key_pair(prefix: str, files: Files, remedy: str, faults: list[str], env: Mapping[str, str]) -> _KeyPair:
-    """Read a certificate file and its key file, and check that they belong together.
+    """Read a certificate file and its key file, and check that they match.
 
     Args:
-        prefix: What precedes "certificate" and "key" in the names of their settings, for errors.
-        files: The paths.
-        remedy: What to do if a file is missing.
-        faults: Gets the errors. What cannot be read is empty in the result.
-        env: As for :func:`load`.
+        prefix: The prefix of the "certificate" and "key" setting names in error messages.
+        files: The file paths.
+        remedy: The remedy for a missing file.
+        faults: Collects the errors. Unreadable files yield empty fields in the result.
+        env: See :func:`load`.
     """
     certificate_pem, chain = _read_certificates(f"{prefix}certificate", files.certificate, remedy, faults)
     try:
-        # The limit is that for certificates, because the key file may contain the chain too.
+        # Use the size limit for certificates, because the key file may also contain the chain.
         key_pem = read_private(Path(files.key), if_missing=remedy, at_most=CERTIFICATES_BYTES, env=env)
     except KeyFileError as exc:
         faults.append(f"{prefix}key: {exc}")
@@ -190,7 +190,7 @@ def _read_key_pair(prefix: str, files: Files, remedy: str, faults: list[str], en
 
 
 def parse_certificates(pem: bytes) -> tuple[x509.Certificate, ...]:
-    """Return the certificates in ``pem``, and ignore text between them. Raises ValueError if one is damaged."""
+    """Parse the certificates in ``pem``, ignoring any text between them. Raises ValueError if one is corrupt."""
     if _BEGIN not in pem:
         return ()
     try:
@@ -201,20 +201,20 @@ def parse_certificates(pem: bytes) -> tuple[x509.Certificate, ...]:
             certificate.issuer.rfc4514_string()
             not_before_s(certificate)
             not_after_s(certificate)
-    except Exception as exc:  # InvalidVersion, KeyError and others, depending on the release of cryptography
+    except Exception as exc:  # InvalidVersion, KeyError and others, depending on the cryptography version
         raise ValueError("a certificate is not valid") from exc
     if len(certificates) != pem.count(_BEGIN):  # the loader ignores a truncated certificate at the end
         raise ValueError("the last certificate is incomplete")
     return tuple(certificates)
 
 
-@lru_cache(maxsize=256)  # called for each call of a peer; an entry has up to 100 KiB
+@lru_cache(maxsize=256)  # called on every peer request; each entry takes up to 100 KiB
 def names_in(pem: bytes, *, of_server: bool = False) -> frozenset[str]:
-    """Return the DNS names (SAN) of the first certificate in ``pem``, or none if it is damaged.
+    """Return the DNS names (SAN) of the first certificate in ``pem``, or an empty set if it is corrupt.
 
-    With ``of_server``, also return none if its extendedKeyUsage lacks serverAuth: the certificate is a client's then.
-    gRPC's x509_subject_alternative_name is not safe here, because it does not separate DNS names from e-mail addresses
-    and URIs.
+    With ``of_server``, the result is also empty for a client certificate, that is, one whose extendedKeyUsage excludes
+    serverAuth. gRPC's x509_subject_alternative_name is not safe to use instead, because it does not distinguish DNS
+    names from email addresses and URIs.
     """
     try:
         chain = parse_certificates(pem)
@@ -226,7 +226,7 @@ def names_in(pem: bytes, *, of_server: bool = False) -> frozenset[str]:
 
 
 def may_serve(certificate: x509.Certificate) -> bool:
-    """Return whether the certificate may be that of a TLS server."""
+    """Return whether the certificate is valid for TLS server authentication."""
     return allows(certificate, ExtendedKeyUsageOID.SERVER_AUTH)
 
 
@@ -242,27 +242,27 @@ def allows(certificate: x509.Certificate, usage: x509.ObjectIdentifier) -> bool:
 
 
 def dns_names(certificate: x509.Certificate) -> frozenset[str]:
-    """Return the DNS names in the subject alternative names (RFC 5280, section 4.2.1.6), in lower case."""
+    """Return the DNS subject alternative names (RFC 5280, section 4.2.1.6) in lowercase."""
     return frozenset(name.value.lower() for name in _san(certificate) if isinstance(name, x509.DNSName))
 
 
 def alternative_names(certificate: x509.Certificate) -> list[str]:
-    """Return all subject alternative names as text."""
+    """Return all subject alternative names as strings."""
     return [str(getattr(name, "value", name)) for name in _san(certificate)]
 
 
 def not_after_s(certificate: x509.Certificate) -> float:
-    """Return when the certificate expires, in seconds since 1970 UTC."""
+    """Return the Unix time at which the certificate expires."""
     return certificate.not_valid_after_utc.timestamp()
 
 
 def not_before_s(certificate: x509.Certificate) -> float:
-    """Return when the certificate becomes valid, in seconds since 1970 UTC."""
+    """Return the Unix time at which the certificate becomes valid."""
     return certificate.not_valid_before_utc.timestamp()
 
 
 def day(moment_s: float) -> str:
-    """Return a time for messages and tables, like 2026-11-25 12:00 UTC."""
+    """Format a time for messages and tables, for example 2026-11-25 12:00 UTC."""
     return datetime.fromtimestamp(moment_s, UTC).strftime("%Y-%m-%d %H:%M UTC")
 
 
@@ -270,7 +270,7 @@ def same_key(certificate: x509.Certificate, public_key: object) -> bool:
     """Return whether ``public_key`` is the certificate's key."""
     try:
         return certificate.public_key() == public_key
-    except (ValueError, UnsupportedAlgorithm):  # a type of key that is not supported
+    except (ValueError, UnsupportedAlgorithm):  # unsupported key type
         return False
 
 
@@ -311,12 +311,15 @@ def handshake_bundle(pem: bytes, *, now_s: float) -> bytes:
     """Return the part of a CA bundle to pass to gRPC. Raises ValueError if a certificate is corrupt."""
     cas = parse_certificates(pem)
     current = _current(cas, now_s)
-    # If no CA is valid, keep them all, so that the handshake error names the expiry.
+    # If no CA is valid, keep them all so that the handshake error reports the expiry.
     return _pem_of(current) if 0 < len(current) < len(cas) else pem
 
 
 def _handshake_chain(chain: Sequence[x509.Certificate], cas: Sequence[x509.Certificate], now_s: float) -> bytes:
-    """Return the chain to present to peers. Dead ends go last, but stay for peers that trust other CAs."""
+    """Return the chain to present to peers.
+
+    Intermediates that do not lead to a trusted CA go last. They are kept because peers may trust other CAs.
+    """
     intermediates = _current(chain[1:], now_s)
     anchors = _current(cas, now_s)
 
@@ -354,14 +357,14 @@ def _pem_of(certificates: Iterable[x509.Certificate]) -> bytes:
 
 
 def _validity_errors(path: Iterable[x509.Certificate], now_s: float) -> Iterator[str]:
-    """Yield an error for each certificate that has expired at ``now_s``, or is not valid yet."""
+    """Yield an error for each certificate that is expired or not yet valid at ``now_s``."""
     for certificate in path:
         subject = certificate.subject.rfc4514_string()
         if now_s > not_after_s(certificate):
             yield f"{subject!a} expired on {day(not_after_s(certificate))}; renew it: replicad-cli pki renew"
         elif now_s < not_before_s(certificate):
-            begins = day(not_before_s(certificate))
-            yield f"{subject!a} is not valid before {begins}; if this host's clock is behind, set it: timedatectl"
+            start = day(not_before_s(certificate))
+            yield f"{subject!a} is not valid before {start}; if this host's clock is behind, set it with timedatectl"
 
 
 def _has_issued(issuer: x509.Certificate, certificate: x509.Certificate) -> bool:
@@ -376,7 +379,7 @@ def _has_issued(issuer: x509.Certificate, certificate: x509.Certificate) -> bool
 
 
 def is_ca(certificate: x509.Certificate) -> bool:
-    """Return whether the certificate's basicConstraints allow it to issue others."""
+    """Return whether basicConstraints marks the certificate as a CA."""
     try:
         constraints = _extension(certificate, x509.BasicConstraints)
     except ValueError:
@@ -385,7 +388,7 @@ def is_ca(certificate: x509.Certificate) -> bool:
 
 
 def _san(certificate: x509.Certificate) -> list[x509.GeneralName]:
-    """Return the subject alternative names, or none if the extension is missing or not valid."""
+    """Return the subject alternative names, or an empty list if the extension is missing or invalid."""
     try:
         return list(_extension(certificate, x509.SubjectAlternativeName) or ())
     except ValueError:
@@ -393,7 +396,7 @@ def _san(certificate: x509.Certificate) -> list[x509.GeneralName]:
 
 
 def _extension(certificate: x509.Certificate, kind: type[_Extension]) -> _Extension | None:
-    """Return the certificate's extension, or None. Raises ValueError if its extensions are not valid."""
+    """Return the requested extension, or None if absent. Raises ValueError if the extensions are invalid."""
     try:
         return certificate.extensions.get_extension_for_class(kind).value
     except x509.ExtensionNotFound:
@@ -403,16 +406,16 @@ def _extension(certificate: x509.Certificate, kind: type[_Extension]) -> _Extens
 
 
 def _key_faults(certificate_file: str, certificate: x509.Certificate, key_pem: bytes) -> Iterator[str]:
-    """Yield an error if the private key cannot be used, or is not the certificate's."""
+    """Yield an error if the private key is unusable or does not match the certificate."""
     try:
         private = load_pem_private_key(key_pem, password=None)
     except TypeError:
-        yield "is encrypted, and the daemon cannot ask for the passphrase; decrypt it (openssl pkey)"
-    except (ValueError, UnsupportedAlgorithm, InternalError):  # InternalError: an X448 key of 32 bytes
-        yield f"is not a private key in PEM, or is damaged; restore the key of {certificate_file}"
+        yield "is encrypted, and the daemon cannot prompt for a passphrase; decrypt it (openssl pkey)"
+    except (ValueError, UnsupportedAlgorithm, InternalError):  # InternalError: a 32-byte X448 key
+        yield f"is corrupt or not a PEM private key; restore the key for {certificate_file}"
     else:
         if not same_key(certificate, private.public_key()):
-            yield f"does not belong to the certificate in {certificate_file}; use the key that it was issued with"
+            yield f"does not match the certificate in {certificate_file}; use the key that it was issued for"
         elif not _has_supported_key(certificate):
             yield "is of a type that gRPC cannot use; issue a certificate for an RSA, ECDSA P-256 or ECDSA P-384 key"
 
@@ -428,9 +431,9 @@ def _has_supported_key(certificate: x509.Certificate) -> bool:
 def _read_certificates(
     setting: str, path: str, remedy: str, faults: list[str]
 ) -> tuple[bytes, tuple[x509.Certificate, ...]]:
-    """Return the content of a file and the certificates in it. Add errors to ``faults``.
+    """Return a file's raw content and parsed certificates, appending any errors to ``faults``.
 
-    ``setting`` is the name under which the user gave the path, and ``remedy`` says what to do if the file is missing.
+    ``setting`` names the option that specified the path. ``remedy`` is shown if the file is missing.
     """
     try:
         _, pem = read_file(
@@ -440,9 +443,9 @@ def _read_certificates(
     except KeyFileError as exc:
         faults.append(f"{setting}: {exc}")
     except ValueError:
-        faults.append(f"{setting}: {path}: a certificate in it is damaged or incomplete; copy the file again")
+        faults.append(f"{setting}: {path}: contains a corrupt or incomplete certificate; copy the file again")
     else:
         if not certificates:
-            faults.append(f"{setting}: {path}: contains no certificate in PEM (BEGIN CERTIFICATE); check the path")
+            faults.append(f"{setting}: {path}: contains no PEM certificate (BEGIN CERTIFICATE); check the path")
         return pem, certificates
     return b"", ()

@@ -1,7 +1,7 @@
-"""Fernet keys, which clients use to encrypt payloads end to end: creates them, and reads them from files and variables.
+"""Generate and load the Fernet keys that clients use for end-to-end payload encryption.
 
-A key file has one key a line, newest first, and comments after ``#``. Only its owner may read it. Nodes never get a
-key, and error messages never contain one.
+A key file contains one key per line, newest first; ``#`` starts a comment. The file must be readable only by its owner.
+Keys are never sent to nodes or included in error messages.
 """
 
 from __future__ import annotations
@@ -19,10 +19,10 @@ KEY_VARIABLE = "FERNET_KEY"
 FILE_VARIABLE = "REPLICAD_FERNET_KEY_FILE"
 MAKE = "replicad-cli keys generate-fernet"  # the command that error messages recommend
 
-MAX_KEYS = 64  # all are tried on a record that none can decrypt; enough for a new key every month for five years
+MAX_KEYS = 64  # an undecryptable record is tried with every key; allows monthly rotation for five years
 
-# https://github.com/fernet/spec: 32 bytes in the base64url alphabet, padded. The last character encodes only four
-# bits, so it is one of 16.
+# https://github.com/fernet/spec: 32 bytes in padded base64url. The last character encodes only four bits, so it has 16
+# possible values.
 _KEY = re.compile(r"[A-Za-z0-9_-]{42}[AEIMQUYcgkosw048]=")
 
 
@@ -32,37 +32,37 @@ def generate() -> str:
 
 
 def write_new_file(path: Path, key: str) -> None:
-    """Create a key file with this key and mode 0600, atomically.
+    """Atomically create a key file with mode 0600.
 
-    Raises KeyFileError if the file cannot be written, or if it exists: data that was encrypted with an overwritten key
-    would be lost.
+    Raises KeyFileError if the file cannot be written or already exists. Overwriting a key would make the data encrypted
+    with it unrecoverable.
     """
     key_files.write_private(path, f"{key}\n".encode(), if_exists="add the new key to the file as the first line")
 
 
 def checked(candidates: Iterable[tuple[str, str]]) -> tuple[str, ...]:
-    """Return the keys in their order, without duplicates.
+    """Validate and deduplicate keys, preserving their order.
 
     Args:
-        candidates: Pairs of a key's place, such as "FILE: line 2", and the key. An error names only the place.
+        candidates: (location, key) pairs. Errors mention only the location, such as "FILE: line 2".
 
     Raises:
-        KeyFileError: A key is not valid, or there are too many.
+        KeyFileError: A key is invalid, or there are too many keys.
     """
-    keys: dict[str, None] = {}  # a set that keeps its order
+    keys: dict[str, None] = {}  # an ordered set
     for where, key in candidates:
         if not isinstance(key, str) or _KEY.fullmatch(key) is None:
             raise KeyFileError(f"{where} is not a Fernet key (44 characters of base64url); create one: {MAKE}")
         keys[key] = None
     if len(keys) > MAX_KEYS:
-        raise KeyFileError(f"there are {len(keys)} Fernet keys, more than {MAX_KEYS}; remove the oldest")
+        raise KeyFileError(f"too many Fernet keys ({len(keys)}, maximum {MAX_KEYS}); remove the oldest")
     return tuple(keys)
 
 
 def from_file(path: str | Path, *, env: Mapping[str, str] = os.environ) -> tuple[str, ...]:
     """Return the keys in a key file, newest first.
 
-    Raises KeyFileError if the file is not valid, or if its group or others have any permission for it.
+    Raises KeyFileError if the file is invalid or accessible by group or others.
     """
     path = Path(path)
     content = key_files.read_private(path, env=env, if_missing=f"create one: {MAKE} --out {path}")
@@ -75,7 +75,7 @@ def from_file(path: str | Path, *, env: Mapping[str, str] = os.environ) -> tuple
 
 
 def from_text(text: str, where: str) -> tuple[str, ...]:
-    """Return the keys in a comma-separated text, newest first. Raises KeyFileError with the source ``where``."""
+    """Parse comma-separated keys, newest first. Raises KeyFileError, citing ``where`` as the source."""
     parts = [part.strip() for part in text.split(",")]
     if len(parts) == 1:
         return checked([(where, parts[0])])
@@ -83,9 +83,9 @@ def from_text(text: str, where: str) -> tuple[str, ...]:
 
 
 def from_environment(env: Mapping[str, str] = os.environ) -> tuple[str, ...]:
-    """Return the keys in FERNET_KEY or in the file of REPLICAD_FERNET_KEY_FILE, or () if neither is set.
+    """Load keys from FERNET_KEY or the file named by REPLICAD_FERNET_KEY_FILE. Return () if neither is set.
 
-    Raises KeyFileError if a key is not valid, or if both variables are set.
+    Raises KeyFileError if a key is invalid or both variables are set.
     """
     text = env.get(KEY_VARIABLE, "")
     path = env.get(FILE_VARIABLE, "")

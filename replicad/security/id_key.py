@@ -1,9 +1,9 @@
-"""The id key: the secret with which all gateways of a cluster hash events into ids (docs/understand/adr/0050).
+"""The ID key, a secret that a cluster's gateways use to derive record IDs from events (docs/understand/adr/0050).
 
-Its file has 64 hex digits. Nodes never get the key; their config has its fingerprint.
+A log shipper may resend an event to a different gateway. The event is deduplicated only if both gateways derive the
+same ID, so each gateway checks its key against the fingerprint in the nodes' config. Nodes never see the key itself.
 
-A log shipper may send an event again, also to another gateway. With the same key, the event gets the same id there, and
-is stored only once. So each gateway compares its key with the fingerprint.
+The key file contains 64 hex digits.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ from replicad.security.key_files import read_private, write_private
 FILE_NAME = "id.key"
 KEY_BYTES = 32
 
-_REMEDY = "copy the cluster's id key from another gateway, or from your backup"
+_REMEDY = "copy the cluster's ID key from another gateway or from a backup"
 
 
 @dataclass(frozen=True, slots=True)
 class IdKey:
-    """A key for HMAC-SHA256 with KEY_BYTES bytes."""
+    """An HMAC-SHA256 key of KEY_BYTES bytes."""
 
     secret: bytes = field(repr=False)
 
@@ -42,17 +42,17 @@ def generate_id_key(path: Path) -> IdKey:
         KeyFileError: The file exists, or cannot be written.
     """
     key = IdKey(secrets.token_bytes(KEY_BYTES))
-    write_private(path, f"{key.secret.hex()}\n".encode(), if_exists="keep this key: another one changes all new ids")
+    write_private(path, f"{key.secret.hex()}\n".encode(), if_exists="keep this key: replacing it changes all new IDs")
     return key
 
 
 def load_id_key(path: Path) -> IdKey:
-    """Return the key in a file.
+    """Load the ID key from a file.
 
     Raises:
-        KeyFileError: The file is missing, has no id key, or other users can read it.
+        KeyFileError: The file is missing, invalid or readable by other users.
     """
     digits = read_private(path, if_missing=_REMEDY).strip()
     if not re.fullmatch(b"[0-9a-f]{64}", digits):
-        raise KeyFileError(f"{path}: is not an id key, which has 64 of 0-9 a-f; {_REMEDY}")
+        raise KeyFileError(f"{path}: is not an ID key (64 lowercase hex digits); {_REMEDY}")
     return IdKey(bytes.fromhex(digits.decode()))

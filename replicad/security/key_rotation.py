@@ -1,15 +1,15 @@
-"""The key files of a node during a key rotation.
+"""Manage a node's signing key files during a key rotation.
 
-Every step can be repeated after a failure, and the node's own key file is complete at any time.
+Every step can be retried after a failure, and the main key file is complete at all times.
 
-| file            | content                                                       |
+| File            | Content                                                       |
 |-----------------|---------------------------------------------------------------|
-| FILE            | the key that the node uses from its next start or reload      |
+| FILE            | the key that the node loads on its next start or reload       |
 | FILE.next       | the next key, after :meth:`KeyFiles.prepare`                  |
-| FILE.old-KEYID  | an earlier key, after :meth:`KeyFiles.activate`               |
+| FILE.old-KEYID  | a former key, after :meth:`KeyFiles.activate`                 |
 
-These are the keys with which a node signs records. Between ``prepare`` and ``activate``, the operator adds the next
-public key to the configs of all nodes, which would otherwise refuse what it signs.
+Between ``prepare`` and ``activate``, the operator adds the next public key to every node's config. Otherwise the nodes
+would reject records signed with it.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _OLD_SUFFIX = ".old-"
 
 @dataclass(frozen=True, slots=True)
 class KeyFiles:
-    """The key file at ``path`` of the node ``name``, and the other key files beside it. Methods raise KeyFileError."""
+    """The key file of node ``name`` at ``path``, and its sibling files. Methods raise KeyFileError."""
 
     name: str
     path: Path
@@ -42,11 +42,11 @@ class KeyFiles:
         return load_signer(self.path, self.name)
 
     def following(self) -> Signer | None:
-        """Return the next key, or None if it is not prepared."""
+        """Return the next key, or None if it has not been prepared."""
         return load_signer(self.next_path, self.name) if exists(self.next_path) else None
 
     def old(self) -> dict[str, Path]:
-        """Return the files of earlier keys by the key id in their names, without the current key."""
+        """Return the former key files, indexed by the key ID in their names. The current key is excluded."""
         current = self.current().key_id
         prefix = self.path.name + _OLD_SUFFIX
         try:
@@ -54,15 +54,15 @@ class KeyFiles:
         except OSError as exc:
             raise _file_error("read", self.path.parent, exc) from exc
         by_id = {path.name.removeprefix(prefix): path for path in old_files}
-        # After an interrupted activate(), the current key has such a file too.
+        # An interrupted activate() can leave such a file for the current key.
         return {key_id: path for key_id, path in by_id.items() if key_id != current}
 
     def old_signer(self, path: Path) -> Signer:
-        """Return the key in a file of :meth:`old`."""
+        """Load a key file returned by :meth:`old`."""
         return load_signer(path, self.name)
 
     def prepare(self) -> Signer:
-        """Create the next key with the owner and mode of the current one, unless it exists, and return it."""
+        """Return the next key, creating it if necessary with the same owner and mode as the current key file."""
         self.current()  # raises if the key file is not valid
         if not exists(self.next_path):
             status = self.path.stat()
@@ -70,29 +70,27 @@ class KeyFiles:
                 generate(self.name, self.next_path, owner=(status.st_uid, status.st_gid), mode=status.st_mode & 0o660)
             except KeyFileError:
                 if not exists(self.next_path):
-                    raise  # otherwise another process has created it at the same time
+                    raise  # if the file exists, another process created it concurrently
         return load_signer(self.next_path, self.name)
 
     def activate(self) -> None:
-        """Replace the current key by the next one, and keep the current one under its id."""
+        """Replace the current key with the next key, preserving the old key in a file named after its ID."""
         current = self.current()
         old = self.path.with_name(f"{self.path.name}{_OLD_SUFFIX}{current.key_id}")
         try:
             if not exists(old):
-                # A link instead of a rename, so that the node's key file is never missing.
+                # Link instead of renaming, so that the node's key file is never missing.
                 os.link(self.path, old, follow_symlinks=True)
                 sync_directory(self.path.parent)
             elif self.old_signer(old).verifier != current.verifier:
-                raise KeyFileError(
-                    f"{old} contains another key than its name says; move the file away and run this again"
-                )
+                raise KeyFileError(f"{old} contains a key that does not match its name; move the file away and retry")
             self.next_path.replace(self.path)
             sync_directory(self.path.parent)
         except OSError as exc:
             raise _file_error("replace", self.path, exc) from exc
 
     def remove(self, path: Path) -> None:
-        """Remove the file of an earlier key."""
+        """Remove a former key file."""
         try:
             path.unlink(missing_ok=True)
             sync_directory(path.parent)

@@ -1,8 +1,6 @@
-"""Create the keyring that verifies batches, and the policy that verifies checkpoints, from the keys in a config.
+"""Build the keyring for verifying batches, and the policy for verifying checkpoints, from the configured keys.
 
-The master signs each *batch* of records, and the *keyring* has every key that may have done so, also retired ones. A
-*checkpoint* is a signed statement of the log's size and hash; a *policy* tells an outside verifier whose signatures it
-needs. The config has each public key as a *public line*, NAME+ID+KEY.
+The keyring contains every key that may have signed a batch, including retired keys.
 """
 
 from __future__ import annotations
@@ -17,17 +15,16 @@ from replicad.log.voters import VoterList, commit_quorum
 
 
 def node_key(line: str, until: int | None = None) -> TrustedKey:
-    """Return the key of a public line, valid up to the offset ``until``. Raises KeyFileError.
+    """Parse a NAME+ID+KEY public key that is trusted up to offset ``until``. Raises KeyFileError.
 
-    A retired key must still verify its old records, but must be useless for new ones. ``until`` is None for a key that
-    is not retired.
+    The limit lets a retired key verify its old records but not new ones. ``until`` is None for an active key.
     """
     verifier = parse_vkey(line)
     return TrustedKey(verifier.key_id.hex(), verifier, until)
 
 
 def keys_of(node: NodeEntry) -> list[TrustedKey]:
-    """Return all keys that a node has or had, newest first."""
+    """Return a node's current and former keys, newest first."""
     former = [node_key(former.public_key, former.until) for former in node.former_keys]
     return [node_key(node.public_key), *former]
 
@@ -43,7 +40,7 @@ def keys_by_node(config: Config) -> dict[str, list[TrustedKey]]:
 
 
 def public_lines(config: Config) -> Iterator[str]:
-    """Yield all public keys in a config, also former ones."""
+    """Yield all public keys in a config, including former keys."""
     for node in config.nodes:
         yield node.public_key
         yield from (former.public_key for former in node.former_keys)
@@ -57,18 +54,18 @@ def keyring_of(config: Config) -> Keyring:
 
 
 def current_keys(node: NodeEntry) -> list[Verifier]:
-    """Return the keys with which a node may sign today: more than one during a rotation."""
+    """Return the keys that a node may currently sign with. There are several during a rotation."""
     return [parse_vkey(line) for line in node.signing_keys]
 
 
 def policy_of(config: Config, origin: str, *, voters: VoterList = (), cosigners: int = 0) -> str:
-    """Return the text of a policy: the keys that a verifier trusts, and how many must have signed a checkpoint.
+    """Render a policy file, listing the trusted keys and the number of cosignatures required.
 
     Args:
-        config: Has the public keys.
-        origin: The name of the log in its checkpoints.
-        voters: The nodes to trust; by default the voters in the config.
-        cosigners: How many of them must have signed; by default a majority.
+        config: The source of the public keys.
+        origin: The log's name in checkpoints.
+        voters: The nodes to trust. Defaults to the configured voters.
+        cosigners: The number of cosignatures required. Defaults to a majority.
     """
     names = voters or [node.name for node in config.nodes if node.voter]
     keys = {node.name: current_keys(node) for node in config.nodes if node.name in names}

@@ -1,14 +1,14 @@
-"""A private CA in a directory, for users without a PKI of their own. Certificates follow RFC 5280.
+"""A directory-based private CA for users without an existing PKI. Certificates follow RFC 5280.
 
-DIR/ca.key      the CA's private key and certificate, mode 0600: it can issue certificates for nodes and clients
-DIR/ca.crt      the CA bundle, newest first: the file `ca` of every node and client
-DIR/NAME.crt    the certificate of a node, server or client
+DIR/ca.key      the CA's private key and certificate, mode 0600; used to issue node and client certificates
+DIR/ca.crt      the CA bundle, newest first; used as the `ca` file by every node and client
+DIR/NAME.crt    a node, server or client certificate
 DIR/NAME.key    its private key, mode 0600
-DIR/.lock       empty; locked during a change
+DIR/.lock       an empty lock file, held during changes
 
-A CA is replaced without an outage in three steps (docs/understand/adr/0018): :meth:`Authority.add_ca` puts a new one
-beside the old one, :meth:`Authority.renew` issues each certificate again, and :meth:`Authority.drop_old_cas` ends the
-trust in the old one. After each step, the operator copies the files to the hosts.
+Rotating the CA without downtime takes three steps (docs/understand/adr/0018): :meth:`Authority.add_ca` adds a new CA
+alongside the old one, :meth:`Authority.renew` reissues each certificate, and :meth:`Authority.drop_old_cas` removes the
+old CA from the bundle. After each step, the operator copies the files to the hosts.
 """
 
 from __future__ import annotations
@@ -38,35 +38,35 @@ from replicad.errors import ExitCode, OperatorError
 from replicad.files import exists, replace_atomically, take_lock, unwritable
 from replicad.security import certificates
 
-CA_DAYS = 3650  # long, because a new CA needs changes on every node
-LEAF_DAYS = 365  # for nodes, servers and clients; long enough for a renewal by hand
+CA_DAYS = 3650  # long-lived, because rotating the CA affects every node
+LEAF_DAYS = 365  # for nodes, servers and clients; long enough to make manual renewal practical
 MAX_DAYS = 36_500
-BACKDATED = timedelta(hours=1)  # the clocks of other machines may be behind
-CA_NAME_CHARS = 48  # with a space and 8 hex digits, a common name has at most 64 (RFC 5280, appendix A)
+BACKDATED = timedelta(hours=1)  # allows for clock skew between hosts
+CA_NAME_CHARS = 48  # leaves room for a space and 8 hex digits in a 64-character common name (RFC 5280, appendix A)
 
-# The kinds of certificates.
+# Certificate kinds.
 CA = "ca"
 NODE = "node"
 SERVER = "server"
 CLIENT = "client"
 _USAGES = {
     NODE: (ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH),  # a node also connects to others
-    SERVER: (ExtendedKeyUsageOID.SERVER_AUTH,),  # a gateway: no node accepts it from a caller
+    SERVER: (ExtendedKeyUsageOID.SERVER_AUTH,),  # for gateways; nodes reject it as a client certificate
     CLIENT: (ExtendedKeyUsageOID.CLIENT_AUTH,),
 }
 _LABEL = r"[A-Za-z0-9_]([A-Za-z0-9_-]*[A-Za-z0-9_])?"  # no hyphen at either end
-_HOST = re.compile(rf"(?=.{{1,253}}$){_LABEL}(\.{_LABEL})*")  # labels with dots between them, 253 characters at most
+_HOST = re.compile(rf"(?=.{{1,253}}$){_LABEL}(\.{_LABEL})*")  # dot-separated labels, at most 253 characters
 
 
 @dataclass(frozen=True, slots=True)
 class StoredCertificate:
     """A certificate in the directory."""
 
-    name: str  # of the node, server or client, or the common name of a CA
+    name: str  # the node, server or client name, or a CA's common name
     kind: str  # node | server | client | ca
     certificate: x509.Certificate
     file: Path
-    current: bool  # the newest CA, or a certificate that it has issued
+    current: bool  # whether this is the newest CA or was issued by it
 
     @property
     def names(self) -> list[str]:
@@ -79,7 +79,7 @@ class StoredCertificate:
 
 
 class BadName(OperatorError):
-    """A name or host that a certificate cannot have."""
+    """A name or host that is not valid in a certificate."""
 
     exit_code = ExitCode.USAGE
 
@@ -87,9 +87,9 @@ class BadName(OperatorError):
 class Authority:
     """The CA in ``directory``.
 
-    1. ``bundle[0]`` is the certificate of ``_key``. Any others are older CAs that are still trusted.
-    2. Methods that write need the lock of :meth:`changing` if other processes may change the directory.
-    3. Every method that writes can be repeated after a failure, because files change atomically.
+    1. ``bundle[0]`` is the certificate for ``_key``. The remaining entries are older CAs that are still trusted.
+    2. Writers must hold the lock from :meth:`changing` if other processes may modify the directory.
+    3. Files are replaced atomically, so every write operation can be retried after a failure.
     """
 
     def __init__(self, directory: Path, key: ec.EllipticCurvePrivateKey, bundle: Sequence[x509.Certificate]) -> None:
@@ -99,7 +99,7 @@ class Authority:
 
     @classmethod
     def create(cls, directory: Path, *, name: str, days: int, now: datetime) -> tuple[Authority, bool]:
-        """Create a CA in ``directory`` unless it has one. Returns the CA, and whether it is new."""
+        """Create a CA in ``directory`` unless one exists. Return the CA and whether it was created."""
         if not exists(directory / "ca.key"):
             _check_ca_name(name)
         try:
@@ -111,7 +111,7 @@ class Authority:
                 return cls.open(directory), False
             if exists(directory / "ca.crt"):
                 raise OperatorError(
-                    f"{directory}/ca.crt exists, but not its ca.key; restore that file, or use another --dir"
+                    f"{directory}/ca.crt exists, but ca.key is missing; restore that file, or use another --dir"
                 )
             key, certificate = _new_ca(name, days=days, now=now)
             authority = cls(directory, key, [certificate])
@@ -121,15 +121,15 @@ class Authority:
     @classmethod
     @contextlib.contextmanager
     def changing(cls, directory: Path) -> Iterator[Authority]:
-        """Return the CA in ``directory`` like :meth:`open`, and lock the directory against other changes."""
-        if not exists(directory / "ca.key"):  # no lock file in a directory without a CA
+        """Like :meth:`open`, but lock the directory against concurrent changes."""
+        if not exists(directory / "ca.key"):  # avoid creating a lock file in a directory without a CA
             raise _no_ca_error(directory)
         with _locked(directory):
             yield cls.open(directory)
 
     @classmethod
     def open(cls, directory: Path) -> Authority:
-        """Return the CA in ``directory``. Raises OperatorError if there is none, or if it is damaged."""
+        """Open the CA in ``directory``. Raises OperatorError if it is missing or corrupt."""
         key_file = directory / "ca.key"
         bundle_file = directory / "ca.crt"
         try:
@@ -144,25 +144,25 @@ class Authority:
             [newest] = certificates.parse_certificates(pem)
             bundle = certificates.parse_certificates(bundle_pem)
         except (ValueError, TypeError) as exc:
-            raise OperatorError(f"{key_file} or ca.crt beside it is damaged; restore both from a backup") from exc
+            raise OperatorError(f"{key_file} or its ca.crt is corrupt; restore both from a backup") from exc
         if not isinstance(key, ec.EllipticCurvePrivateKey) or not certificates.same_key(newest, key.public_key()):
-            raise OperatorError(f"{key_file}: its key and certificate do not belong together; restore it from a backup")
+            raise OperatorError(f"{key_file}: its key and certificate do not match; restore it from a backup")
         older = [ca for ca in bundle if ca != newest]
         authority = cls(directory, key, [newest, *older])
-        if newest not in bundle:  # a renewal of the CA was interrupted between its two files
+        if newest not in bundle:  # a CA renewal was interrupted between writing the two files
             authority._save()
         return authority
 
     # --- the CA itself ----------------------------------------------------------------------------------------------
 
     def add_ca(self, *, days: int, now: datetime, force: bool) -> None:
-        """Create a new CA that issues certificates from now on. The old one stays in the bundle.
+        """Create a new CA to issue all future certificates. The old CA remains in the bundle.
 
-        Raises OperatorError if the previous replacement of the CA is not complete, unless ``force`` is set.
+        Raises OperatorError if the previous CA rotation is incomplete, unless ``force`` is set.
         """
         if len(self.bundle) > 1 and not force:
             raise OperatorError(
-                f"{self.directory}/ca.crt has {len(self.bundle)} CAs already: renew the certificates of the old one and"
+                f"{self.directory}/ca.crt already contains {len(self.bundle)} CAs: renew the old CA's certificates and"
                 " copy them to their hosts, then run replicad-cli pki renew ca --drop-old"
             )
         name, _, _random_suffix = _common_name(self.bundle[0]).rpartition(" ")
@@ -173,15 +173,15 @@ class Authority:
         self._save()
 
     def drop_old_cas(self, *, force: bool) -> int:
-        """Remove all CAs except the newest from the bundle, and return their number.
+        """Remove all but the newest CA from the bundle and return the number removed.
 
-        Raises OperatorError while the directory has certificates of an old CA, unless ``force`` is set.
+        Raises OperatorError if the directory still contains certificates issued by an old CA, unless ``force`` is set.
         """
         stale = [entry.name for entry in self.entries() if entry.kind != CA and not entry.current]
         if stale and not force:
             raise OperatorError(
-                f"an old CA has issued {', '.join(stale)}: renew them with replicad-cli pki renew, copy them to their"
-                " hosts, then run this again"
+                f"certificates from an old CA remain for {', '.join(stale)}: renew them with replicad-cli pki renew,"
+                " copy them to their hosts, then retry"
             )
         dropped = len(self.bundle) - 1
         self.bundle = self.bundle[:1]
@@ -189,7 +189,7 @@ class Authority:
         return dropped
 
     def _save(self) -> None:
-        """Write ca.key and ca.crt. The key comes first: :meth:`open` can complete the bundle from it after a crash."""
+        """Write ca.key and then ca.crt. This order lets :meth:`open` repair the bundle after a crash."""
         key_pem = self._key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
         _replace(self.directory / "ca.key", key_pem + _pem(self.bundle[0]), 0o600)
         _replace(self.directory / "ca.crt", b"".join(map(_pem, self.bundle)), 0o644)
@@ -199,26 +199,26 @@ class Authority:
     def issue(
         self, name: str, *, kind: str, hosts: Sequence[str], days: int, now: datetime, force: bool
     ) -> tuple[StoredCertificate, bool]:
-        """Issue a certificate with a new key, unless the same one exists and is still good.
+        """Issue a certificate with a new key, unless an equivalent, still valid certificate exists.
 
         Args:
-            name: The name of its files, and its first DNS name.
+            name: The base name of the files, and the certificate's first DNS name.
             kind: NODE, SERVER or CLIENT.
-            hosts: Further host names and IP addresses for which it is valid.
-            days: Its lifetime, which ends with that of the CA at the latest.
+            hosts: Additional host names and IP addresses to include.
+            days: The lifetime, capped at the CA's expiry.
             now: The current time.
-            force: Whether to replace an existing certificate in any case.
+            force: Whether to replace an existing certificate unconditionally.
 
         Returns:
-            The certificate, and whether it is new.
+            The certificate and whether it was newly issued.
 
         Raises:
-            BadName: The name or a host is not valid.
+            BadName: The name or a host is invalid.
             OperatorError: A different or outdated certificate exists, or the files cannot be written.
         """
         _check_leaf_name(name)
         names = [x509.DNSName(name), *(_general_name(host) for host in hosts if host.lower() != name)]
-        names = list(dict.fromkeys(names))  # without duplicates
+        names = list(dict.fromkeys(names))  # deduplicate
         old = self.find(name)
         if old is not None and not force:
             is_same = old.kind == kind and old.names == [str(alternative.value) for alternative in names]
@@ -228,13 +228,13 @@ class Authority:
                 f"{old.file} exists: {old.kind}, names {', '.join(old.names)}, expires"
                 f" {certificates.day(old.expires_s)}; renew it with pki renew {name}, or replace it with --force"
             )
-        # A key without a certificate is left from an interrupted call, and is not overwritten.
+        # A key without a certificate was left by an interrupted run, so reuse it instead of overwriting it.
         return self._write_certificate(name, kind, names, days=days, now=now, keep_key=old is None), True
 
     def renew(self, entry: StoredCertificate, *, days: int, now: datetime, keep_key: bool = False) -> StoredCertificate:
-        """Issue a certificate with the same names and kind by the newest CA, with a new key unless ``keep_key``.
+        """Reissue a certificate from the newest CA, with the same names and kind.
 
-        Raises OperatorError if the certificate has no names.
+        A new key is generated unless ``keep_key`` is set. Raises OperatorError if the certificate has no names.
         """
         if not entry.names:
             raise OperatorError(f"{entry.file} has no subject alternative names; issue a new certificate with --force")
@@ -242,14 +242,14 @@ class Authority:
         return self._write_certificate(entry.name, entry.kind, list(san), days=days, now=now, keep_key=keep_key)
 
     def find(self, name: str) -> StoredCertificate | None:
-        """Return the certificate of ``name``, or None. Raises OperatorError if its file is not valid."""
+        """Return the certificate for ``name``, or None if absent. Raises OperatorError if the file is invalid."""
         file = self.directory / f"{name}.crt"
         if not exists(file):
             return None
         try:
             certificate = certificates.parse_certificates(file.read_bytes())[0]
         except (OSError, ValueError, IndexError) as exc:
-            raise OperatorError(f"{file}: is not a certificate, or is damaged; move the file away") from exc
+            raise OperatorError(f"{file}: is corrupt or not a certificate; move the file away") from exc
         current = certificates.path_of([certificate], self.bundle[:1]) != []
         return StoredCertificate(name, _kind(certificate), certificate, file, current)
 
@@ -265,7 +265,7 @@ class Authority:
     def _write_certificate(
         self, name: str, kind: str, names: list[x509.GeneralName], *, days: int, now: datetime, keep_key: bool
     ) -> StoredCertificate:
-        """Sign a certificate, and write it and its key. With ``keep_key``, an existing key file is used again."""
+        """Sign a certificate and write it along with its key. ``keep_key`` reuses an existing key file."""
         key_file = self.directory / f"{name}.key"
         file = self.directory / f"{name}.crt"
         key = _existing_key(key_file) if keep_key and exists(key_file) else ec.generate_private_key(ec.SECP256R1())
@@ -307,7 +307,7 @@ class Authority:
 
 
 def _new_ca(name: str, *, days: int, now: datetime) -> tuple[ec.EllipticCurvePrivateKey, x509.Certificate]:
-    """Create a key and its self-signed certificate. The name is unique, because verifiers find an issuer by it."""
+    """Create a key and a self-signed certificate. The name is made unique because issuers are looked up by name."""
     key = ec.generate_private_key(ec.SECP256R1())
     unique = f"{name} {os.urandom(4).hex()}"
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, unique)])
@@ -322,7 +322,7 @@ def _new_ca(name: str, *, days: int, now: datetime) -> tuple[ec.EllipticCurvePri
 
 
 def _builder(subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePrivateKey) -> x509.CertificateBuilder:
-    """Begin a certificate with the fields that a CA's and all others have in common."""
+    """Return a certificate builder with the fields common to CA and leaf certificates."""
     return (
         x509.CertificateBuilder()
         .subject_name(subject)
@@ -334,7 +334,7 @@ def _builder(subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePrivate
 
 
 def _key_usage(*granted: str) -> x509.KeyUsage:
-    """Return the extension with only these usages. Its constructor requires a value for every usage."""
+    """Return a KeyUsage extension that grants only these usages. Its constructor requires every flag."""
     names = (
         "digital_signature",
         "content_commitment",
@@ -350,14 +350,14 @@ def _key_usage(*granted: str) -> x509.KeyUsage:
 
 
 def _kind(certificate: x509.Certificate) -> str:
-    """Return NODE, SERVER or CLIENT, by the sides of a TLS connection on which the certificate may be used."""
+    """Classify a certificate as NODE, SERVER or CLIENT according to its extended key usage."""
     if not certificates.may_serve(certificate):
         return CLIENT
     return NODE if certificates.allows(certificate, ExtendedKeyUsageOID.CLIENT_AUTH) else SERVER
 
 
 def usages(certificate: x509.Certificate) -> list[str]:
-    """Return the uses of a certificate for a table."""
+    """Return a certificate's usages for display."""
     if certificates.is_ca(certificate):
         return ["issue"]
     kind = _kind(certificate)
@@ -375,40 +375,39 @@ def _check_ca_name(name: str) -> None:
 
 
 def _check_leaf_name(name: str) -> None:
-    """Raise BadName unless a node, server or client may have this name. "ca" would overwrite the CA's files."""
+    """Raise BadName for an invalid node, server or client name. "ca" would overwrite the CA's files."""
     if not is_name(name) or name == CA:
         raise BadName(
-            f"{name!a} is not a valid name; use 1 to 64 of a-z 0-9 . _ -, with a letter or digit first, but not 'ca'"
+            f"{name!a} is not a valid name; use 1 to 64 characters from a-z 0-9 . _ -, starting with a letter or digit"
+            " ('ca' is reserved)"
         )
 
 
 def _general_name(host: str) -> x509.GeneralName:
-    """Return a host as a subject alternative name: an IP address or a DNS name. Raises BadName."""
+    """Convert a host to an IP address or DNS subject alternative name. Raises BadName."""
     bare = host[1:-1] if host.startswith("[") and host.endswith("]") else host
     with contextlib.suppress(ValueError):
         address = ipaddress.ip_address(bare)
-        # 0.0.0.0 and :: are the address of no host, and a certificate cannot hold a scope such as %eth0.
+        # 0.0.0.0 and :: do not identify a host, and a certificate cannot include a scope such as %eth0.
         if not address.is_unspecified and "%" not in bare:
             return x509.IPAddress(address)
-    # The last label of a name is not a number (RFC 1123, section 2.1): 10.0.0.256 is a typing error.
+    # The last label cannot be numeric (RFC 1123, section 2.1), so 10.0.0.256 is a typo rather than a name.
     if _HOST.fullmatch(host) is None or host.rpartition(".")[2].isdigit():
         raise BadName(
-            f"{host!a} is neither a host name nor an IP address of a host; write it like log.example.org or 192.0.2.1,"
-            " without a user, port or final dot"
+            f"{host!a} is not a valid host name or IP address; use a value such as log.example.org or 192.0.2.1,"
+            " without a user, port or trailing dot"
         )
     return x509.DNSName(host.lower())
 
 
 def _existing_key(path: Path) -> ec.EllipticCurvePrivateKey:
-    """Return the key in a file. Raises OperatorError if it is not of the type that this CA creates."""
+    """Load a private key. Raises OperatorError unless it is of the type that this CA generates."""
     try:
         key = load_pem_private_key(path.read_bytes(), password=None)
     except (OSError, ValueError, TypeError):
         key = None
     if not isinstance(key, ec.EllipticCurvePrivateKey):
-        raise OperatorError(
-            f"{path} exists and is not a key of this CA's directory; move it away, or use another --dir"
-        )
+        raise OperatorError(f"{path} exists but is not a key generated by this CA; move it away, or use another --dir")
     return key
 
 
@@ -418,7 +417,7 @@ def _pem(certificate: x509.Certificate) -> bytes:
 
 @contextlib.contextmanager
 def _locked(directory: Path) -> Iterator[None]:
-    """Wait until no other process changes the directory, and keep them out. Raises OperatorError."""
+    """Hold an exclusive lock on the directory, blocking until it is available. Raises OperatorError."""
     lock = directory / ".lock"
     try:
         descriptor = take_lock(lock)

@@ -1,8 +1,7 @@
-"""Authorization: tokens, principals and their roles. :mod:`replicad.wire.rpcs` has the roles that each method needs.
+"""Authentication and authorization: tokens, principals and roles.
 
-docs/understand/adr/0019 has the reasons for tokens and roles.
-
-A *principal* is a caller with a name and roles. It proves who it is by a token or a client certificate.
+Principals authenticate with a token or a client certificate. :mod:`replicad.wire.rpcs` lists the roles that each method
+requires, and docs/understand/adr/0019 explains the design.
 """
 
 from __future__ import annotations
@@ -17,10 +16,10 @@ from replicad.config.role import Role
 from replicad.errors import ErrorVariant, Forbidden, Unauthorized, Unavailable
 from replicad.log.streams import Streams
 
-TOKEN_BYTES = 32  # random: nobody can guess the token, or find it from its hash
+TOKEN_BYTES = 32  # enough randomness that a token cannot be guessed or recovered from its hash
 
 ALL_ROLES = frozenset(Role)
-NODES = (Role.NODE,)  # the roles of a method that only nodes may call
+NODES = (Role.NODE,)  # the required roles for node-only methods
 
 # --- tokens ------------------------------------------------------------------------------------------------------
 
@@ -31,42 +30,43 @@ def new_token() -> str:
 
 
 def hash_of(token: str) -> str:
-    """Return a token's hash for the tokens file. SHA-256 is enough for 256 random bits: docs/understand/adr/0019."""
+    """Hash a token for the tokens file. Plain SHA-256 suffices for 256 random bits (docs/understand/adr/0019)."""
     return f"sha256:{hashlib.sha256(token.encode()).hexdigest()}"
 
 
 # --- principals ----------------------------------------------------------------------------------------------------
 
-#: The same text for every invalid credential, so that a caller learns nothing from it.
-REFUSAL = "invalid token or certificate: it is wrong, revoked or expired, or belongs to another cluster"
-#: A call without any credential gets a precise text, which tells its caller nothing new.
+#: All invalid credentials produce the same message, so that it reveals nothing to the caller.
+INVALID_CREDENTIAL = "invalid token or certificate: it is wrong, revoked or expired, or belongs to another cluster"
+#: A missing credential can be reported precisely, because the caller already knows that it sent none.
 NO_CREDENTIAL = "missing token: set AUTH_TOKEN, or send `authorization: Bearer TOKEN`"
-#: The same text for every caller that is not a node, over TLS.
-NODE_REFUSAL = "this call requires the certificate of a node; use tls.mutual_listen"
-#: Why a call is refused. A revoked token is "wrong": the node no longer knows it.
+#: Returned over TLS to every caller that is not a node. Peers match on this text, so it must not change.
+NODE_CERTIFICATE_REQUIRED = "this call requires the certificate of a node; use tls.mutual_listen"
+#: Reasons for rejecting a login. A revoked token counts as "wrong" because the node no longer recognizes it.
 REASONS = ("missing", "wrong", "unknown", "expired")
 
 
 class LoginRejected(Unauthorized):
-    """A caller's token or certificate is not accepted (401). The caller gets only ``text``.
+    """The caller's token or certificate was rejected (401). Only ``text`` is sent to the caller.
 
     Attributes:
-        reason: For the node's log and metrics: one of REASONS, or "revoked" for an open stream.
-        principal: For the node's log: the caller's name if it is known, or the names in an unknown certificate.
+        reason: One of REASONS, or "revoked" for an open stream. Used in logs and metrics.
+        principal: The caller's name if known, or the names in an unrecognized certificate. Used in logs.
     """
 
-    def __init__(self, reason: str, principal: str = "", *, text: str = REFUSAL) -> None:
+    def __init__(self, reason: str, principal: str = "", *, text: str = INVALID_CREDENTIAL) -> None:
         super().__init__(text)
         self.reason = reason
         self.principal = principal
 
 
 class Principals:
-    """The principals by token and certificate.
+    """An index of principals by token and certificate.
 
-    1. The time of a lookup does not depend on the token: the index has keyed hashes with a random key, and the full
-       hash is compared in constant time.
-    2. ``is_open``: a caller without a token is ANONYMOUS, with all roles. Never over TLS or with a shared token.
+    1. Lookup time does not depend on the token: the index uses a randomly keyed hash, and the full token hash is
+       compared in constant time.
+    2. If ``is_open`` is set, callers without a token are ANONYMOUS and have all roles. This never applies over TLS or
+       when a shared token is configured.
     """
 
     def __init__(
@@ -75,9 +75,9 @@ class Principals:
         """Build the indexes.
 
         Args:
-            principals: The entries of the tokens file.
-            nodes: The names of the cluster's nodes. A certificate with such a name has the role node, without an entry.
-            shared_token: AUTH_TOKEN, which has all roles; "" for none.
+            principals: The tokens file entries.
+            nodes: The cluster's node names. Certificates with these names implicitly have the node role.
+            shared_token: The value of AUTH_TOKEN, which grants all roles, or "" if unset.
             is_open: Whether to accept callers without a token.
         """
         shared = [Principal(SHARED_NAME, ALL_ROLES, hash=hash_of(shared_token))] if shared_token else []
@@ -88,15 +88,15 @@ class Principals:
         self._by_certificate |= {node: Principal(node, frozenset({Role.NODE}), certificate=node) for node in nodes}
         self.is_open = is_open and not shared_token
         self._entries = principals
-        # One entry for each name. Use it only for rates: the entries of a name can differ in their roles.
+        # One entry per name. Use this only for rate limits, because entries that share a name can have different roles.
         self.names = {entry.name: entry for entry in principals}
 
     def names_with(self, role: Role) -> set[str]:
-        """Return the names for which some token or certificate has the role."""
+        """Return the names of principals that hold the role through at least one token or certificate."""
         return {principal.name for principal in self._entries if role in principal.roles}
 
     def _blind(self, token_hash: str) -> bytes:
-        """Return a token's key in the index. No caller can predict it, so the time of a lookup tells nothing."""
+        """Return a token's index key. Callers cannot predict it, so lookup timing reveals nothing."""
         return hashlib.blake2s(token_hash.encode(), key=self._key).digest()  # a MAC (RFC 7693), faster than HMAC
 
     def by_token(self, token: str) -> Principal | None:
@@ -105,12 +105,12 @@ class Principals:
 
     def _by_hash(self, token_hash: str) -> Principal | None:
         principal = self._by_token.get(self._blind(token_hash))
-        # Compare even if there is no entry, so that both cases take the same steps.
+        # Compare even if there is no entry, so that both cases do the same work.
         is_same = hmac.compare_digest(token_hash, principal.hash if principal else "sha256:")
         return principal if is_same else None
 
     def by_certificate(self, names: Iterable[str]) -> Principal | None:
-        """Return the principal of a certificate with these names; if there are several, a node first."""
+        """Return the principal for a certificate with these names, preferring a node if several match."""
         candidates = [self._by_certificate[name] for name in sorted(names) if name in self._by_certificate]
         for principal in candidates:
             if Role.NODE in principal.roles:
@@ -118,9 +118,9 @@ class Principals:
         return candidates[0] if candidates else None
 
     def recheck(self, principal: Principal, roles: tuple[Role, ...], *, now_s: float, secure: bool) -> None:
-        """Check again that an accepted call is still allowed. Raises Unauthorized, Forbidden or Unavailable.
+        """Check that a running request is still authorized. Raises Unauthorized, Forbidden or Unavailable.
 
-        A call can stay open while its token expires, or while a reload revokes it or changes its roles or streams.
+        During a request, the token may expire, or a reload may revoke it or change its roles or streams.
         """
         current: Principal | None = ANONYMOUS
         if principal.hash:
@@ -132,33 +132,33 @@ class Principals:
         if current is None or current.name != principal.name:
             raise LoginRejected("revoked", principal.name)
         authorize(current, roles, now_s=now_s, secure=secure)
-        if current.streams != principal.streams:  # the call's handler works with the former ones
-            raise Unavailable(f"the streams of {principal.name} have changed; call again")
+        if current.streams != principal.streams:  # the handler is still using the old streams
+            raise Unavailable(f"the streams allowed for {principal.name} have changed; retry the request")
 
 
 ANONYMOUS = Principal(ANONYMOUS_NAME, ALL_ROLES)
 
 
 def authorize(principal: Principal, roles: tuple[Role, ...], *, now_s: float, secure: bool) -> None:
-    """Raise Unauthorized if the principal has expired, and Forbidden if it has none of ``roles``.
+    """Raise Unauthorized if the principal has expired, or Forbidden if it has none of ``roles``.
 
-    ``secure``: the call came over TLS, where only a certificate identifies a node.
+    ``secure`` indicates that the request arrived over TLS, where nodes must authenticate with a certificate.
     """
     if principal.expired(now_s):
         raise LoginRejected("expired", principal.name)
     if principal.roles.isdisjoint(roles):
-        raise Forbidden(f"{principal.name} lacks the role {' or '.join(roles)}, which this call requires")
+        raise Forbidden(f"{principal.name} does not have the {' or '.join(roles)} role, which this request requires")
     if roles == NODES and secure and not principal.certificate:
-        raise Forbidden(f"over TLS the role {Role.NODE} requires a node's certificate, not a token")
+        raise Forbidden(f"over TLS, the {Role.NODE} role requires a node's certificate, not a token")
 
 
 # --- streams -----------------------------------------------------------------------------------------------------
 
-_SHOWN_PATTERNS = 4  # in an error, of which a frame of posts can have thousands
+_SHOWN_PATTERNS = 4  # keeps errors short, since one frame of posts can produce thousands of them
 
 
 def outside_of_streams(principal: Principal, what: str) -> Forbidden:
-    """Return the error for a limited principal that asks for more. ``what`` must come only from its own request."""
+    """Return the error for a request outside a principal's streams. ``what`` must derive only from the request."""
     patterns = principal.streams.patterns
     noun = "stream" if principal.streams.only_name else "streams"
     names = ", ".join(patterns[:_SHOWN_PATTERNS])
@@ -167,25 +167,27 @@ def outside_of_streams(principal: Principal, what: str) -> Forbidden:
     return Forbidden(f"{principal.name} is limited to the {noun} {names}: {what}", variant=ErrorVariant.LIMITED)
 
 
-def id_refusal(principal: Principal) -> Forbidden:
-    """Return the error for an id that is in none of a limited principal's streams."""
+def forbidden_id_error(principal: Principal) -> Forbidden:
+    """Return the error for an ID outside a stream-limited principal's streams."""
     example = principal.streams.patterns[0].replace("*", "NAME")
-    why = f"the id has another stream or none; give the stream, or an id such as {example}:ID"
+    why = f"the ID is not in an allowed stream; specify the stream, or use an ID such as {example}:ID"
     return outside_of_streams(principal, why)
 
 
 def authorize_id(principal: Principal, record_id: str) -> None:
-    """Raise Forbidden if the id is in none of the principal's streams. Call it before the id is looked up."""
+    """Raise Forbidden if the ID is outside the principal's streams. Call this before looking up the ID."""
     if not principal.streams.includes_id(record_id):
-        raise id_refusal(principal)
+        raise forbidden_id_error(principal)
 
 
 def authorized_streams(principal: Principal, requested: Streams) -> Streams:
-    """Return the streams that a read covers: the requested ones, or else all of the principal's.
+    """Return the streams that a read covers: those requested, or by default all of the principal's streams.
 
-    Raises Forbidden if it asks for more. A part of the answer would look like the whole.
+    Raises Forbidden if any requested stream is not allowed, because a partial result would look complete.
     """
     for pattern in requested.patterns:
         if not principal.streams.includes(pattern):
-            raise outside_of_streams(principal, f"{pattern} is not included; ask for your own, or use another token")
+            raise outside_of_streams(
+                principal, f"{pattern} is not included; request an allowed stream, or use another token"
+            )
     return requested if requested.is_limited else principal.streams

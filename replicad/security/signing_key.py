@@ -1,10 +1,8 @@
-"""A node's signing key, and its private key file.
+"""A node's signing key and its private key file.
 
-The file has an Ed25519 key in PEM (PKCS8), which other tools can read, and only its owner may read it. The public line
-is before the PEM, as explanatory text (RFC 7468, section 2), because a key does not contain the node's name. Errors and
-logs never contain key bytes.
-
-The *public line* is the public key as NAME+ID+KEY, the form in which the config has it.
+The file contains an Ed25519 key in standard PEM (PKCS8) format and must be readable only by its owner. Because PKCS8
+does not store the node name, the public key precedes the PEM block as explanatory text (RFC 7468, section 2), in the
+NAME+ID+KEY form that the config uses. Errors and logs never contain key material.
 """
 
 from __future__ import annotations
@@ -48,7 +46,7 @@ class Signer:
 
     @property
     def key_id(self) -> str:
-        """The key id in hex."""
+        """The key ID in hex."""
         return self.verifier.key_id.hex()
 
     def sign(self, statement: bytes) -> bytes:
@@ -57,20 +55,23 @@ class Signer:
 
 
 def generate(name: str, path: str | Path, *, owner: tuple[int, int] | None = None, mode: int = 0o600) -> str:
-    """Create a key, write it atomically to a new file, and return its public line.
+    """Generate a key, write it atomically to a new file and return the public key as NAME+ID+KEY.
 
     Args:
-        name: The node's name.
-        path: The file. It is never overwritten, because the key in it would be lost.
-        owner: The file's user id and group id; by default those of the process.
+        name: The node name.
+        path: The file to create. An existing file is never overwritten, because its key would be lost.
+        owner: The file's UID and GID. Defaults to the process's own.
         mode: The file's permissions.
 
     Raises:
-        KeyFileError: The name is not valid, or the file exists or cannot be written.
+        KeyFileError: The name is invalid, or the file already exists or cannot be written.
     """
     path = Path(path)
     if not is_name(name):
-        raise KeyFileError(f"{name!r} is not a node name; use 1 to 64 of a-z 0-9 . _ -, a letter or digit first")
+        raise KeyFileError(
+            f"{name!r} is not a valid node name; use 1 to 64 characters from a-z 0-9 . _ -, starting with a letter or"
+            " digit"
+        )
     private = Ed25519PrivateKey.generate()
     pem = private.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
     line = Signer(name, private).verifier.line
@@ -79,9 +80,9 @@ def generate(name: str, path: str | Path, *, owner: tuple[int, int] | None = Non
 
 
 def load_signer(path: str | Path, name: str | None, *, env: Mapping[str, str] = os.environ) -> Signer:
-    """Return the signer of node ``name``, or of the node that the file names if it is None.
+    """Load the signing key of node ``name``. If ``name`` is None, it is read from the file.
 
-    Raises KeyFileError if the file is not valid, or if its group or others have permissions for it.
+    Raises KeyFileError if the file is invalid or accessible by group or others.
     """
     path = Path(path)
     create_command = f"replicad-cli keys generate {name or 'NODE'}"
@@ -91,36 +92,36 @@ def load_signer(path: str | Path, name: str | None, *, env: Mapping[str, str] = 
 
 
 def _name_in(path: Path, pem: bytes) -> str:
-    """Return the name in the public line before the PEM. Raises KeyFileError if the file has none."""
+    """Return the node name from the public key that precedes the PEM block. Raises KeyFileError if it is missing."""
     try:
         return parse_vkey(pem.partition(b"\n")[0].decode()).name
-    except (KeyFileError, UnicodeDecodeError) as exc:  # release 0.2 and openssl write none
+    except (KeyFileError, UnicodeDecodeError) as exc:  # release 0.2 and openssl do not write this line
         raise KeyFileError(f"{path}: does not contain the node's name; add --node NAME") from exc
 
 
 def check_matches(signer: Signer, public_keys: Sequence[str]) -> None:
-    """Raise KeyFileError if the signer's key is not in ``public_keys``, the keys that its node may sign with."""
+    """Raise KeyFileError unless the signer's key is among the node's allowed ``public_keys``."""
     if not _matches(signer, public_keys):
         raise KeyFileError(
-            f"the key file of {signer.name} has the public key {signer.verifier.line}, but the config has"
+            f"the key file of {signer.name} has public key {signer.verifier.line}, but the config lists"
             f" {' or '.join(line.strip() for line in public_keys)};"
-            " put the first one into the config of every node, or restore the right key file"
+            " add the file's public key to every node's config, or restore the correct key file"
         )
 
 
 def read_on_reload(signer: Signer, path: str | Path, public_keys: Sequence[str]) -> tuple[Signer, KeyFileError | None]:
-    """Choose the key with which a node signs after a reload.
+    """Choose the node's signing key after a reload.
 
     Args:
-        signer: The key that the node has used so far.
-        path: Its key file, which a key rotation may have replaced.
-        public_keys: The public lines that the new config allows for the node.
+        signer: The key currently in use.
+        path: The key file, which a key rotation may have replaced.
+        public_keys: The public keys that the new config allows for the node.
 
     Returns:
-        The key in the file, and None. If that key cannot be read or is not allowed: ``signer``, and the reason.
+        The key from the file and None, or ``signer`` and the error if the file's key is unreadable or not allowed.
 
     Raises:
-        KeyFileError: The node may sign with neither key.
+        KeyFileError: Neither key can be used.
     """
     try:
         signer_in_file = load_signer(path, signer.name)
@@ -137,17 +138,17 @@ def _matches(signer: Signer, public_keys: Sequence[str]) -> bool:
 
 
 def _parse_private(path: Path, pem: bytes, create_command: str) -> Ed25519PrivateKey:
-    """Return the key in the content of a key file. Raises KeyFileError; the other arguments are for its text."""
+    """Parse a private key. Raises KeyFileError; ``path`` and ``create_command`` are used only in the message."""
     remedy = f"move it away and create a new key: {create_command}"
     try:
         private = load_pem_private_key(pem, password=None)
     except TypeError as exc:
         raise KeyFileError(
-            f"{path}: is encrypted, and the daemon cannot ask for the passphrase;"
+            f"{path}: is encrypted, and the daemon cannot prompt for a passphrase;"
             f" decrypt it (openssl pkey), or {remedy}"
         ) from exc
-    except (ValueError, UnsupportedAlgorithm, InternalError) as exc:  # InternalError: an X448 key of 32 bytes
-        raise KeyFileError(f"{path}: is not a private key in PEM (PKCS8), or is damaged; {remedy}") from exc
+    except (ValueError, UnsupportedAlgorithm, InternalError) as exc:  # InternalError: a 32-byte X448 key
+        raise KeyFileError(f"{path}: is corrupt or not a PEM private key (PKCS8); {remedy}") from exc
     if not isinstance(private, Ed25519PrivateKey):
         raise KeyFileError(f"{path}: is not an Ed25519 key; {remedy}")
     return private

@@ -1,10 +1,10 @@
-"""Reads the tokens file for the daemon, and changes it for `replicad-cli tokens`.
+"""Load the tokens file for the daemon, and edit it for `replicad-cli tokens`.
 
-The file contains hashes of tokens and no secret, but a user who can write it can give access to the cluster.
+The file contains token hashes rather than secrets, but anyone who can write to it can grant access to the cluster.
 
-Operators also edit the file by hand, and a YAML library would drop their comments. So a change edits the text: it
-appends or deletes the lines of an entry. Then it parses the result. Only if that does not give the expected entries,
-because the layout is unusual, the whole file is rewritten.
+Operators also edit the file by hand, and a round trip through a YAML library would discard their comments. Edits are
+therefore textual: an entry's lines are appended or deleted, and the result is parsed as a check. The file is
+regenerated only if an unusual layout causes that check to fail.
 """
 
 from __future__ import annotations
@@ -31,23 +31,23 @@ MODE = 0o640  # root writes it, the daemon's group reads it
 _FORBIDDEN = stat.S_IWGRP | stat.S_IRWXO
 _CREATE = "create it: replicad-cli tokens create NAME --role ROLE --file FILE"
 _HEAD = """\
-# The principals that may call: names, roles, and hashes of tokens. Change this file with `replicad-cli tokens create`
-# and `revoke`, or by hand, and reload the daemon.
+# Authorized principals, with their roles and token hashes. Edit this file with `replicad-cli tokens create` and
+# `revoke`, or by hand, then reload the daemon.
 principals:
 """
 _NO_ENTRIES = "  []\n"
-_INDENT = 2  # of the entries in a new file
+_INDENT = 2  # entry indentation in new files
 
 
 def with_principals(config: Config) -> Config:
-    """Return the config with the principals of its tokens file. Raises ConfigError with all errors of that file."""
+    """Return the config with principals loaded from its tokens file. Raises ConfigError listing every error."""
     if not config.tokens_file:
         return config
     return replace(config, principals=load(Path(config.tokens_file), nodes=[node.name for node in config.nodes]))
 
 
 def load(path: Path, *, nodes: Sequence[str] = ()) -> tuple[Principal, ...]:
-    """Return the entries of the tokens file of a config with these nodes. Raises ConfigError with all errors."""
+    """Load a tokens file, given the configured node names. Raises ConfigError listing every error."""
     return _parse(path, _read(path), nodes)
 
 
@@ -56,7 +56,7 @@ def _parse(path: Path, text: str, nodes: Sequence[str]) -> tuple[Principal, ...]
 
 
 def _read(path: Path) -> str:
-    """Return the file's text after a check of its permissions."""
+    """Check the file's permissions and return its text."""
     try:
         status, content = read_file(
             path,
@@ -67,37 +67,35 @@ def _read(path: Path) -> str:
         )
     except KeyFileError as exc:
         raise ConfigError([str(exc)]) from exc
-    _check_rights(path, status)
+    _check_permissions(path, status)
     return text_of(path, content)
 
 
-def _check_rights(path: Path, status: os.stat_result) -> None:
-    """Raise ConfigError if a user other than root and ours could change the file, or if all users can read it."""
+def _check_permissions(path: Path, status: os.stat_result) -> None:
+    """Raise ConfigError if the file is world-readable, or writable by anyone but root and the current user."""
     if access_of_others(path, status) & _FORBIDDEN:
         mode = f"{stat.S_IMODE(status.st_mode):04o}"
-        raise ConfigError(
-            [f"{path}: its group can write it, or others have permissions for it (mode {mode}); chmod 640 {path}"]
-        )
+        raise ConfigError([f"{path}: is group-writable or accessible by others (mode {mode}); chmod 640 {path}"])
     if status.st_uid not in (ROOT_UID, os.geteuid()):
         raise ConfigError(
-            [f"{path}: belongs to user {status.st_uid}, who could give access to others; chown root {path}"]
+            [f"{path}: is owned by user {status.st_uid}, who could grant access to others; chown root {path}"]
         )
 
 
-# --- changing it --------------------------------------------------------------------------------------------------
+# --- editing ------------------------------------------------------------------------------------------------------
 
 
 def add(path: Path, principal: Principal) -> None:
-    """Add an entry, and create the file if it does not exist. Raises ConfigError if the result is not valid."""
+    """Add an entry, creating the file if necessary. Raises ConfigError if the result would be invalid."""
     with _locked(path):
         text = _read(path) if exists(path) else _HEAD + _NO_ENTRIES
         _replace(path, _text_with_entry(path, text, principal))
 
 
 def remove(path: Path, name: str, *, keep_newest: bool = False) -> int:
-    """Remove the entries with that name, and return their number.
+    """Remove the entries named ``name`` and return the number removed.
 
-    ``keep_newest`` keeps the last one, which ends the overlap of an old token with its replacement.
+    ``keep_newest`` preserves the last entry, which completes a token rotation.
     """
     with _locked(path):
         text = _read(path)
@@ -111,7 +109,7 @@ def remove(path: Path, name: str, *, keep_newest: bool = False) -> int:
 
 
 def _text_with_entry(path: Path, text: str, principal: Principal) -> str:
-    """Return the file's text with one more entry at its end. ``path`` is for error messages."""
+    """Return the file's text with an entry appended. ``path`` is used only in error messages."""
     entries = _parse(path, text, [])
     if entries:
         indent = _item_column(text)
@@ -124,11 +122,11 @@ def _text_with_entry(path: Path, text: str, principal: Principal) -> str:
 
 
 def _text_without_entries(path: Path, text: str, entries: Sequence[Principal], removed: Sequence[int]) -> str:
-    """Return the file's text without the entries whose indexes are in ``removed``, in ascending order."""
+    """Return the file's text without the entries at the ``removed`` indexes, which must be in ascending order."""
     expected = tuple(entry for index, entry in enumerate(entries) if index not in removed)
     lines = text.splitlines(keepends=True)
     items = _items(text)
-    for index in reversed(removed):  # from the end, so that the numbers of earlier lines stay valid
+    for index in reversed(removed):  # work backward so that earlier line numbers remain valid
         del lines[items[index].start_mark.line : _last_line(items[index]) + 1]
     edited = "".join(lines)
     if not expected:
@@ -137,7 +135,7 @@ def _text_without_entries(path: Path, text: str, entries: Sequence[Principal], r
 
 
 def _keep_edit_or_rewrite(path: Path, edited: str, expected: tuple[Principal, ...]) -> str:
-    """Return the edited text if it has the expected entries; otherwise a new text in the standard layout."""
+    """Return the edited text if it parses to the expected entries; otherwise regenerate it in the standard layout."""
     with contextlib.suppress(ConfigError):
         if _parse(path, edited, []) == expected:
             return edited
@@ -149,7 +147,7 @@ def _keep_edit_or_rewrite(path: Path, edited: str, expected: tuple[Principal, ..
 
 
 def _entry_text(principal: Principal, indent: int) -> str:
-    """Return an entry as an item of a YAML list, with ``indent`` spaces before its dash."""
+    """Format an entry as a YAML list item, indented by ``indent`` spaces."""
     lines = [
         f"name: {_yaml_text(principal.name)}",
         f"roles: [{', '.join(role for role in Role if role in principal.roles)}]",
@@ -169,12 +167,12 @@ def _entry_text(principal: Principal, indent: int) -> str:
 
 
 def _yaml_text(name: str) -> str:
-    """Return a name as YAML, in quotes if it would otherwise not be read as text, like 007 or no."""
+    """Format a name as YAML, quoting values such as 007 or no that would not parse as strings."""
     return yaml.safe_dump(name).removesuffix("...\n").strip()  # PyYAML ends a bare value with the line "..."
 
 
 def _items(text: str) -> list[yaml.Node]:
-    """Return the YAML node of each entry, which knows its position in the text."""
+    """Return the YAML node of each entry, including its source position."""
     root = yaml.compose(text, Loader=yaml.SafeLoader)
     if not isinstance(root, yaml.MappingNode):
         return []
@@ -202,7 +200,7 @@ def _last_line(node: yaml.Node) -> int:
 
 @contextlib.contextmanager
 def _locked(path: Path) -> Iterator[None]:
-    """Lock a file beside ``path``, because a change replaces ``path`` itself."""
+    """Lock a sibling file rather than ``path``, which is replaced on every edit."""
     lock = path.with_name(f".{path.name}.lock")
     try:
         descriptor = take_lock(lock)
@@ -219,7 +217,7 @@ def _locked(path: Path) -> Iterator[None]:
 
 
 def _replace(path: Path, text: str) -> None:
-    """Replace the file's text, and keep its owner, group and mode. A new file gets the group of its directory."""
+    """Replace the file's content, preserving owner, group and mode. A new file inherits its directory's group."""
     try:
         if exists(path):
             status = path.stat()

@@ -45,7 +45,6 @@ from replicad.wire.v1 import replication_pb2 as pb
 from replicad.wire.v1.log_pb2 import StatusResponse
 
 MAX_FETCH_BYTES = 256 << 20  # fetched batches are held in memory until verified
-END_WAIT_S = 4.0  # timeout for each of the two waits in End; their sum is less than PEER_TIMEOUT_S
 
 
 class RepairService(Service):

@@ -35,7 +35,7 @@ class ReplicationService(Service):
         Metric("epoch", "The highest epoch that this node has promised."),
         Metric("elections_total", "Campaigns started by this node, including switchovers and promotions.", "counter"),
         Metric("master_changes_total", "New epochs since this node started.", "counter"),
-        Metric("log_records", "Records on this node's disk."),
+        Metric("log_records", "This node's log size, including records that retention has deleted."),
         Metric("committed_records", "Records that this node knows to be committed."),
         Metric("voters", "Number of voting nodes."),
         Metric(

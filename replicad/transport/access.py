@@ -14,7 +14,14 @@ from replicad.config.live import LiveConfig
 from replicad.config.principals import Principal
 from replicad.config.role import Role
 from replicad.security.certificates import names_in
-from replicad.security.roles import ANONYMOUS, NO_CREDENTIAL, NODE_REFUSAL, NODES, LoginRejected, Principals
+from replicad.security.roles import (
+    ANONYMOUS,
+    NO_CREDENTIAL,
+    NODE_CERTIFICATE_REQUIRED,
+    NODES,
+    LoginRejected,
+    Principals,
+)
 
 Context = Any  # grpc.aio.ServicerContext; its type arguments add nothing here
 
@@ -100,7 +107,7 @@ class Access:
         principal = self.principals.by_certificate(names_in(certificate, of_server=True))
         if principal is None:
             reason = "unknown" if certificate else "missing"
-            raise LoginRejected(reason, _names_text(names_in(certificate)), text=NODE_REFUSAL)
+            raise LoginRejected(reason, _names_text(names_in(certificate)), text=NODE_CERTIFICATE_REQUIRED)
         return principal
 
     def recheck(self, caller: Caller, roles: tuple[Role, ...]) -> None:

@@ -1,4 +1,4 @@
-"""Search hints and their codes, which are documented in docs/use/search.md."""
+"""Search hints and their codes, which are documented in docs/reference/search.md."""
 
 from __future__ import annotations
 

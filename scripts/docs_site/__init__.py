@@ -1,11 +1,11 @@
-"""Build the documentation as a site: ``make docs``.
+"""Build the documentation site (``make docs``).
 
-The pages are written for GitHub, and know nothing of Sphinx. So the build has four steps:
+The pages are written as plain GitHub Markdown, so the build has to adapt them for Sphinx:
 
-1. :mod:`.references` generates further pages from the code.
-2. :mod:`.sources` copies all pages to build/docs-source, adapts their links, and adds the navigation.
-3. Sphinx turns them into build/docs, with the settings of conf.py. Any warning is an error.
-4. :mod:`.checks` follows the links of the result.
+1. :mod:`.references` generates reference pages from the code.
+2. :mod:`.sources` copies all pages to build/docs-source, rewrites their links and adds navigation.
+3. Sphinx renders them into build/docs using conf.py. Warnings are treated as errors.
+4. :mod:`.checks` validates the links in the output.
 
-Each build starts from nothing: an incremental one would not repeat the warnings of unchanged pages.
+Every build starts from scratch, because an incremental build would not report warnings for unchanged pages.
 """

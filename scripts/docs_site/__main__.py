@@ -1,4 +1,4 @@
-"""Run the steps of the build, up to the first that fails."""
+"""Run the build steps, stopping at the first failure."""
 
 from __future__ import annotations
 
@@ -26,12 +26,12 @@ def main() -> None:
 
 
 def run_sphinx() -> list[str]:
-    """Build the HTML, and return a problem if Sphinx has printed any."""
+    """Build the HTML and return a list of problems, which is empty if Sphinx succeeded."""
     sphinx = [sys.executable, "-m", "sphinx", "--quiet", "--fail-on-warning", "--nitpicky"]
     directories = [f"--conf-dir={HERE}", f"--doctree-dir={SOURCE / '.doctrees'}", str(SOURCE), str(SITE)]
     if subprocess.run([*sphinx, *directories], cwd=ROOT, check=False).returncode == 0:
         return []
-    return ["Sphinx failed; correct the originals of the files above, where index.md is README.md"]
+    return ["Sphinx failed; fix the errors above in the original files (index.md is a copy of README.md)"]
 
 
 def exit_on(problems: list[str]) -> None:

@@ -1,4 +1,4 @@
-"""Check the built site. Sphinx does not look at raw HTML, at the theme, or at pictures from other hosts."""
+"""Check the built site, including raw HTML, theme files and remote images, which Sphinx does not check."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ _REMOTE_URL_IN_CSS = re.compile(r"""(?:url\(|@import)\s*["']?((?:https?:)?//[^"'
 
 
 class _Page(HTMLParser):
-    """The anchors and URLs of an HTML file."""
+    """Collects the anchors and URLs in an HTML file."""
 
     def __init__(self, file: Path) -> None:
         super().__init__()
         self.anchors: set[str] = set()
-        self.links: set[str] = set()  # which the reader can follow
-        self.resources: set[str] = set()  # which the browser loads by itself
+        self.links: set[str] = set()  # URLs that the reader can click
+        self.resources: set[str] = set()  # URLs that the browser loads automatically
         self.feed(file.read_text(encoding="utf-8"))
 
     def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
@@ -32,7 +32,7 @@ class _Page(HTMLParser):
 
 
 def problems(site: Path, *, required_anchors: Iterable[str] = ()) -> list[str]:
-    """Return the broken links, the requests to other hosts, and the required anchors that no page has."""
+    """Return a message for each broken link, remote resource and missing required anchor."""
     pages = {file: _Page(file) for file in sorted(site.rglob("*.html"))}
     anchors = {anchor for page in pages.values() for anchor in page.anchors}
     messages = [f"no page describes {anchor}" for anchor in required_anchors if anchor not in anchors]

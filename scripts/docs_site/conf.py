@@ -1,4 +1,4 @@
-"""The settings of Sphinx. Its types are Any here, because it is not in the environment of mypy."""
+"""Sphinx configuration. Sphinx objects are typed as Any because Sphinx is not installed where mypy runs."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ project = "replicad"
 release = __version__
 extensions = ["myst_parser", "sphinx.ext.autodoc", "sphinx.ext.napoleon", "sphinx_copybutton"]
 
-myst_heading_anchors = 6  # GitHub's anchors, for all levels of headings
+myst_heading_anchors = 6  # GitHub-style anchors for all heading levels
 myst_enable_extensions = ["deflist", "fieldlist"]  # for the generated pages
-smartquotes = False  # they would turn the two hyphens of an option into a dash
+smartquotes = False  # would turn the "--" in options into a dash
 
-autoclass_content = "both"  # the arguments of a class are in the docstring of __init__
+autoclass_content = "both"  # constructor arguments are documented in __init__
 autodoc_default_options = {"members": True}
 autodoc_member_order = "bysource"
 autodoc_inherit_docstrings = False
 autodoc_preserve_defaults = True
-napoleon_use_ivar = True  # attributes as a short list
+napoleon_use_ivar = True  # render attributes as a compact list
 python_maximum_signature_line_length = 88
 toc_object_entries_show_parents = "hide"
 
@@ -35,7 +35,7 @@ html_search_scorer = str(Path(__file__).with_name("search.js"))
 html_copy_source = False
 html_show_copyright = False
 html_domain_indices = False
-copybutton_exclude = ".gp, .go"  # the prompts and the output of Python examples
+copybutton_exclude = ".gp, .go"  # do not copy prompts and output from Python examples
 
 
 def setup(app: Any) -> None:
@@ -43,11 +43,11 @@ def setup(app: Any) -> None:
     app.connect("autodoc-process-bases", _public_bases)
     app.connect("autodoc-skip-member", _skip_tuple_field)
     app.connect("autodoc-process-docstring", _drop_tuple_docstring)
-    app.connect("missing-reference", _unlinked_type, priority=900)  # after the handlers of Sphinx
+    app.connect("missing-reference", _unlinked_type, priority=900)  # run after Sphinx's own handlers
 
 
 def _blocking_signature(_app: Any, _kind: str, name: str, *details: Any) -> tuple[str, str] | None:
-    """Correct the result of a method of Client, which has the annotations of the async method that it wraps."""
+    """Fix the return type of a Client method, which inherits its annotations from the async method that it wraps."""
     *_, arguments, result = details
     if not (name.startswith("replicad.client.Client.") and result):
         return None
@@ -57,7 +57,7 @@ def _blocking_signature(_app: Any, _kind: str, name: str, *details: Any) -> tupl
 
 
 def _public_bases(_app: Any, _name: str, described: type, _options: Any, bases: list[type]) -> None:
-    """Replace each base of an error with its nearest ancestor that a program can import."""
+    """Replace each base class of an exception with its nearest public ancestor."""
     if not issubclass(described, Exception):
         return
     importable = [*public_names().values(), *vars(builtins).values()]
@@ -66,21 +66,21 @@ def _public_bases(_app: Any, _name: str, described: type, _options: Any, bases: 
 
 
 def _skip_tuple_field(_app: Any, _kind: str, _name: str, member: object, *_details: Any) -> bool | None:
-    """Skip the fields of a named tuple, which the docstring of its class describes. None leaves it to Sphinx."""
+    """Skip named tuple fields, which the class docstring already covers. Returning None defers to Sphinx."""
     return True if (member.__doc__ or "").startswith("Alias for field number") else None
 
 
 def _drop_tuple_docstring(*details: Any) -> None:
-    """Drop the docstring that Python generates for the constructor of a named tuple."""
+    """Remove the auto-generated docstring of a named tuple's constructor."""
     *_, lines = details
     if lines and lines[0].startswith("Create new instance of"):
         lines.clear()
 
 
 def _unlinked_type(_app: Any, _environment: Any, reference: Any, text: Any) -> Any:
-    """Return the text of a reference that needs no target. For any other, return None, so that Sphinx warns.
+    """Render an unresolved type reference as plain text. Return None for other references so that Sphinx warns.
 
-    Signatures also have types of Python, of libraries and of our private modules, which the site does not describe.
+    Signatures mention standard library, third-party and private types that the site does not document.
     """
     if reference.get("refdomain") != "py":
         return None

@@ -1,6 +1,6 @@
-"""Generate the pages about commands, configuration keys, log events and the Python API.
+"""Generate the reference pages for commands, configuration keys, log events and the Python API.
 
-The pages are in MyST, the Markdown of Sphinx. Most functions yield the blocks of a page.
+The output is MyST, a Markdown dialect for Sphinx. Most functions yield a page's content block by block.
 """
 
 from __future__ import annotations
@@ -34,22 +34,22 @@ Blocks = Iterator[str]
 DIRECTORY = Path("docs/reference")
 MARKER = "<!-- make docs lists the generated references here -->"
 _TABLE = """\
-| subject | page |
+| Subject | Page |
 |---|---|
-| the commands that post, read, prove and operate | [replicad-cli](reference/replicad-cli/README.md) |
-| the options of the daemon, and of a cluster for development | [replicad](reference/replicad.md) |
-| the options of the HTTP gateway | [replicad-gateway](reference/replicad-gateway.md) |
-| the commands of the archiver | [replicad-archive](reference/replicad-archive.md) |
-| the keys of a node, with their defaults | [Configuration keys](reference/configuration.md) |
-| the tokens file, and the settings of the other services | [Other configuration files](reference/other-files.md) |
-| what the programs write to the journal | [Log events](reference/events.md) |
-| the classes, functions and errors of the library | [Python API](reference/python/README.md) |
+| Commands for posting, reading, proofs and administration | [replicad-cli](reference/replicad-cli/README.md) |
+| Daemon and development cluster options | [replicad](reference/replicad.md) |
+| HTTP gateway options | [replicad-gateway](reference/replicad-gateway.md) |
+| Archiver commands | [replicad-archive](reference/replicad-archive.md) |
+| Node settings and their defaults | [Configuration keys](reference/configuration.md) |
+| The tokens file and settings for other services | [Other configuration files](reference/other-files.md) |
+| Diagnostic messages written to the journal | [Log events](reference/events.md) |
+| Client library classes, functions and exceptions | [Python API](reference/python/README.md) |
 """
 _SYSTEMD = Path(__file__).resolve().parents[2] / "packaging/systemd"
 
 
 def add_to(written: Pages) -> Pages:
-    """Return the written and the generated pages. The index lists the generated ones in place of MARKER."""
+    """Return the hand-written and generated pages, replacing MARKER in the index with links to the latter."""
     blocks_by_name = {
         **_cli_pages(),
         "replicad.md": _program_page(daemon.command, dev.dev, dev.start),
@@ -86,7 +86,7 @@ def _cli_overview(root: click.Context) -> Blocks:
 
 
 def _program_page(program: click.Command, *further_commands: click.Command) -> Blocks:
-    """Describe a program. ``further_commands`` are those that it calls without a group of click."""
+    """Yield a program's page. ``further_commands`` are subcommands that it dispatches without a click group."""
     yield from _command_page(reference.program_context(program))
     for command in further_commands:
         yield from _command(reference.program_context(command), heading="##")
@@ -124,12 +124,12 @@ def _options_and_notes(context: click.Context) -> Blocks:
 
 def _configuration_page() -> Blocks:
     yield "# Configuration keys"
-    yield f"A node reads `{DEFAULT_CONFIG}`. Here is [an example](../../packaging/examples/replicad.yaml)."
+    yield f"Nodes are configured in `{DEFAULT_CONFIG}`; see the [example](../../packaging/examples/replicad.yaml)."
     yield from map(prose, reference.CONFIG_INTRODUCTION)
     groups: dict[str, list[str]] = {"General keys": []}
     for path, key in walk_keys(Config):
         is_general = len(path) == 1 and not isinstance(key.kind, Section | Sections)
-        title = "General keys" if is_general else f"Keys of `{path[0]}`"
+        title = "General keys" if is_general else f"Keys in `{path[0]}`"
         groups.setdefault(title, []).append(_key(reference.key_name(path), key.kind.doc, reference.key_facts(key)))
     for title, keys in groups.items():
         yield f"## {title}"
@@ -142,11 +142,11 @@ def _other_files_page() -> Blocks:
     yield "# Other configuration files"
     yield "## The tokens file"
     yield (
-        "[`replicad-cli tokens`](replicad-cli/tokens.md) edits this YAML file, and a reload applies all its keys."
-        " See [Access](../operate/access.md), and [an example](../../packaging/examples/tokens.yaml)."
+        "Use [`replicad-cli tokens`](replicad-cli/tokens.md) to edit this YAML file. All changes take effect on reload."
+        " See [Access](../operate/access.md) and the [example](../../packaging/examples/tokens.yaml)."
     )
     for path, key in walk_keys(TokensFile):
-        # In the code, these defaults only stand for "not set". The descriptions say what that means.
+        # Omit the defaults, which merely represent "not set". Each key's description explains that case.
         facts = {"Value": key.kind.form(), "Required": "yes" if key.required else "no"}
         yield _key(reference.key_name(path), key.kind.doc, facts)
     for file in sorted(_SYSTEMD.glob("*.default")):
@@ -172,7 +172,7 @@ def _events_page() -> Blocks:
 
 
 def public_names() -> dict[str, object]:
-    """Return the classes and functions of the public API by their full names."""
+    """Return the public classes and functions, keyed by qualified name."""
     modules = (replicad.client, replicad.logging)
     return {f"{module.__name__}.{name}": getattr(module, name) for module in modules for name in module.__all__}
 
@@ -180,7 +180,7 @@ def public_names() -> dict[str, object]:
 def _python_pages() -> dict[str, Blocks]:
     titles = {
         "client.md": "The blocking client",
-        "asyncio.md": "The client for asyncio",
+        "asyncio.md": "The asyncio client",
         "types.md": "Records, results and proofs",
         "errors.md": "Errors",
         "logging.md": "The logging handler",
@@ -202,7 +202,7 @@ def _python_page(file: str, title: str) -> Blocks:
     yield f"# {title}"
     for name, value in _names_on(file).items():
         if _is_error(value):
-            # "()" hides the arguments: programs catch errors, and do not create them.
+            # "()" hides the constructor arguments, because applications only catch these exceptions.
             directive = f".. autoexception:: {name}()\n   :show-inheritance:"
         elif inspect.isclass(value):
             directive = f".. autoclass:: {name}"
@@ -239,7 +239,7 @@ def _is_error(value: object) -> bool:
 
 
 def prose(plain: str) -> str:
-    """Return a text of the help as Markdown. `Code` stays code, an --option becomes code, and the rest is escaped."""
+    """Convert help text to Markdown: preserve `code` spans, format each --option as code, and escape the rest."""
 
     def replace(match: re.Match[str]) -> str:
         if match["option"]:
@@ -255,10 +255,10 @@ def _definitions(meanings: Mapping[str, str]) -> Blocks:
 
 
 def _search_entry(name: str) -> str:
-    """Return a main entry for the index, which makes the next heading the first result of a search for ``name``."""
+    """Return a main index entry, which ranks the following heading first in searches for ``name``."""
     return _fenced(f"{{index}} ! {name}", "")
 
 
 def _fenced(kind: str, content: str) -> str:
-    """Return code in the language ``kind``, or a directive of Sphinx if ``kind`` begins with its name in braces."""
+    """Return a fenced block. ``kind`` is either a language or a Sphinx directive such as ``{confval} NAME``."""
     return f"```{kind}\n{content.rstrip()}\n```"

@@ -1,10 +1,11 @@
-"""Turn the Markdown of the repository into sources for Sphinx.
+"""Convert the repository's Markdown pages into Sphinx sources.
 
-All paths are relative to the top of the repository, and the site has the same directories.
+All paths are relative to the repository root, and the site mirrors the repository's directory layout.
 
-The navigation comes from links. Each heading of docs/README.md is a group with the pages that are linked below it.
-A README.md among these pages gets the remaining pages that it links to in and below its own directory.
-Decision records are historical, so they are built and can be linked to, but are omitted from the navigation.
+Navigation is derived from links. Each section of docs/README.md becomes a sidebar group containing the pages that it
+links to. If one of those pages is a README.md, any unlisted pages that it links to within its own directory tree are
+nested under it. Decision records are historical, so they are built and can be linked to, but are omitted from the
+navigation.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-Pages = dict[Path, str]  # the Markdown of each page
+Pages = dict[Path, str]  # Markdown source by path
 
 HOME = Path("README.md")
 INDEX = Path("docs/README.md")
@@ -26,14 +27,14 @@ _PATTERNS = ("*.md", "docs/**/*.md", "benchmarks/*.md", "ansible/*.md", "ansible
 _PICTURES = (".png", ".svg")
 _LANGUAGES = {".json": "json", ".proto": "protobuf", ".py": "python", ".sh": "sh", ".yaml": "yaml", ".yml": "yaml"}
 
-# The first alternative consumes code, in which `table[name](argument)` is no link. A target with a colon is a URL.
+# The first alternative skips code, where `table[name](argument)` is not a link. Targets containing a colon are URLs.
 _CODE_OR_LINK = re.compile(
     r"(?P<ticks>`+).*?(?P=ticks)|\[(?P<text>[^\[\]]*)\]\((?P<target>[^):#\s]+)(?P<anchor>#[^)]*)?\)", re.DOTALL
 )
 
 
 class Link(NamedTuple):
-    """A link to a file of the repository."""
+    """A link to a file in the repository."""
 
     text: str
     file: Path
@@ -41,14 +42,14 @@ class Link(NamedTuple):
 
 
 def written_pages(root: Path) -> Pages:
-    """Return the pages of the repository."""
+    """Return the repository's hand-written pages."""
     files = sorted(file for pattern in _PATTERNS for file in root.glob(pattern) if not file.is_symlink())
     return {file.relative_to(root): file.read_text(encoding="utf-8") for file in files}
 
 
 def write(pages: Pages, *, root: Path, out: Path) -> list[str]:
-    """Write the pages to ``out``, with the files below ``root`` that they link to. Return the problems."""
-    navigation = Navigation({page: markdown for page, markdown in pages.items() if page.parent != DECISIONS})
+    """Write the pages to ``out``, copy the files that they link to from ``root``, and return any problems."""
+    navigation = Navigation(pages)
     problems = [f"{page} is not in the navigation; link to it in {INDEX}" for page in sorted(navigation.unlisted)]
     for page, markdown in pages.items():
         front_matter = _ORPHAN if page.parent == DECISIONS else ""
@@ -63,14 +64,15 @@ def write(pages: Pages, *, root: Path, out: Path) -> list[str]:
 
 
 class Navigation:
-    """Gives each page one place in the sidebar.
+    """Assigns each page a single position in the sidebar.
 
     Attributes:
-        toctrees: The directives of Sphinx to append to a page, which list the pages below it.
-        unlisted: The pages that have no place.
+        toctrees: For each parent page, the Sphinx directives to append in order to list its children.
+        unlisted: The pages that are missing from the sidebar.
     """
 
     def __init__(self, pages: Pages) -> None:
+        pages = {page: markdown for page, markdown in pages.items() if page.parent != DECISIONS}
         self._pages = pages
         self.unlisted = pages.keys() - {HOME, INDEX}
         self.toctrees = {HOME: _toctree(["Overview <self>", f"All pages by task </{_site_path(INDEX)}>"])}
@@ -85,7 +87,7 @@ class Navigation:
         for section in re.split(r"^(?=## )", index, flags=re.MULTILINE):
             entries = []
             for link in _links(INDEX, section):
-                # A link to a part of a page, such as the glossary, does not decide the page's name and place.
+                # Prefer a link to the whole page over a section link when choosing the page's title and position.
                 is_shortcut = link.has_anchor and link.file in whole_pages
                 if link.file in self.unlisted and not is_shortcut:
                     self.unlisted.remove(link.file)
@@ -121,7 +123,7 @@ def _resolve(page: Path, target: str) -> Path:
 
 
 def _site_path(file: Path) -> Path:
-    """Return the page or picture that stands for a file of the repository."""
+    """Return the path of the page or image that represents a repository file on the site."""
     if file.name == "README.md":
         return file.with_name("index.md")
     if file.suffix in (".md", *_PICTURES):
@@ -141,7 +143,7 @@ def _with_site_links(page: Path, markdown: str) -> str:
 
 
 def _add_file(file: Path, *, root: Path, out: Path) -> None:
-    """Copy a linked file. Unless it is a picture, also write a page that shows it and offers it for download."""
+    """Copy a linked file. Unless it is an image, also generate a page that displays it with a download link."""
     (out / file).parent.mkdir(parents=True, exist_ok=True)
     shutil.copyfile(root / file, out / file)
     if _site_path(file) == file:

@@ -1,5 +1,7 @@
-"""A client that posts while a cluster is attacked, and the checks afterwards: every post succeeded and is in the log,
-the nodes run, use little memory and have logged no internal error, and their logs can be verified.
+"""Run a well-behaved client against a cluster whose ports are being fuzzed.
+
+Every post must succeed and appear in the log. The nodes must stay up, keep their memory growth bounded and report no
+internal errors, and their logs must pass verification afterward.
 """
 
 from __future__ import annotations
@@ -12,11 +14,11 @@ from pathlib import Path
 from replicad.client import AsyncClient
 from replicad.dev import DevCluster
 from tests.fuzz.port import PortFuzz
-from tests.support.nodes import TOKEN, raw_logs, running_cluster, same_records, verified, wait_in_sync
+from tests.support.nodes import TOKEN, raw_logs, running_cluster, same_records, verify_node, wait_in_sync
 from tests.support.rawlog import new_id
 
 SETTINGS = {"limits": {"payload": "64KiB"}, "tuning": {"frame_bytes": 128 << 10}}
-GROWTH_BYTES = 96 << 20  # of a node: gRPC keeps what a connection needed for the next one
+GROWTH_BYTES = 96 << 20  # allowed per node; gRPC keeps a connection's memory for reuse
 POST_S = 10.0
 TRIES = 20
 PAUSE_S = 0.01
@@ -32,7 +34,7 @@ def attacked_cluster(
         assert {node.name: cluster.pid(node.name) for node in cluster.nodes} == pids, f"seed {seed}: a node has died"
         cluster.stop()
         for node in cluster.nodes:
-            verified(cluster, node)
+            verify_node(cluster, node)
     return told
 
 
@@ -41,7 +43,7 @@ async def _attack(cluster: DevCluster, seed: int, attacks: int, seconds: float) 
     posted: dict[str, tuple[int, bytes]] = {}
     addresses = [node.address for node in cluster.nodes]
     async with raw_logs(cluster) as logs, AsyncClient(addresses, token=TOKEN) as client:
-        await fuzz.run(attacks=20)  # what is made once per process is made now
+        await fuzz.run(attacks=20)  # warm up, so that one-time allocations do not count as growth
         before = {name: (await log.status()).rss_bytes for name, log in logs.items()}
         honest = asyncio.create_task(_post_on(client, posted))
         try:
@@ -50,7 +52,7 @@ async def _attack(cluster: DevCluster, seed: int, attacks: int, seconds: float) 
             if not honest.done():
                 honest.cancel()
             with suppress(asyncio.CancelledError):
-                await honest  # a post that failed is raised here
+                await honest  # re-raises the error of a failed post
         await wait_in_sync(logs)
         for name, log in logs.items():
             growth = (await log.status()).rss_bytes - before[name]
@@ -63,7 +65,7 @@ async def _attack(cluster: DevCluster, seed: int, attacks: int, seconds: float) 
 
 
 async def _post_on(client: AsyncClient, posted: dict[str, tuple[int, bytes]]) -> None:
-    """Post with the client library, which finds the current master."""
+    """Post continuously through the client library, which locates the current master."""
     while True:
         message_id = new_id()
         payload = message_id.encode() * 10

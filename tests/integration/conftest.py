@@ -1,6 +1,6 @@
-"""The cluster of a test: three real processes over loopback, shared by all tests with the same settings.
+"""Fixtures that provide a cluster of three real processes on loopback, shared between tests.
 
-tests/support/shared_clusters.py describes what a test may do to it, and how it is reset for the next one.
+See tests/support/shared_clusters.py for what a test may do to the cluster and how it is reset afterward.
 """
 
 from __future__ import annotations
@@ -20,31 +20,31 @@ from tests.support.shared_clusters import SharedClusters
 @pytest.fixture(scope="session")
 def clusters(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SharedClusters]:
     """The running clusters of this test process."""
-    with SharedClusters(lambda: tmp_path_factory.mktemp("cluster")) as made:
-        yield made
+    with SharedClusters(lambda: tmp_path_factory.mktemp("cluster")) as shared_clusters:
+        yield shared_clusters
 
 
 @pytest.fixture(scope="module")
 def settings() -> Mapping[str, object]:
-    """More keys for every node's config; a module that wants others overrides this."""
+    """Additional configuration for every node. Modules can override this fixture."""
     return PATIENT
 
 
 @pytest.fixture(scope="module")
 def tls() -> bool:
-    """Whether the nodes use TLS; a module overrides this."""
+    """Whether the nodes use TLS. Modules can override this fixture."""
     return False
 
 
 @pytest.fixture
 def cluster(clusters: SharedClusters, settings: Mapping[str, object], tls: bool) -> DevCluster:
-    """Three nodes in sync, with node-1 as the master. Earlier tests have left records in their log."""
+    """Three in-sync nodes with node-1 as master. The log may contain records from earlier tests."""
     return clusters.take(settings=settings, tls=tls)
 
 
 @pytest.fixture
 async def logs(cluster: DevCluster) -> AsyncIterator[dict[str, RawLog]]:
-    """A connection to every node of the cluster; all of them run when the test begins, also those of a module's own."""
+    """A connection to each node. Paused or stopped nodes are brought back first, even in a module's private cluster."""
     for name in cluster.running():
         cluster.send_signal(name, signal.SIGCONT)
     if stopped := [node.name for node in cluster.nodes if cluster.pid(node.name) is None]:

@@ -45,18 +45,18 @@ class RandomUse:
         draw = rng.random()
         if draw < 0.4:
             self.post()
-        elif draw < 0.6 and stage.asked:
-            rng.shuffle(stage.asked)
+        elif draw < 0.6 and stage.lookups:
+            rng.shuffle(stage.lookups)
             stage.disk()
         elif draw < 0.7 and stage.posts.queued:
             stage.seal(max_records=rng.choice((1, 5, 100)))
         elif draw < 0.8:
-            stage.out(stage.posts.stored(self.sync()))
+            stage.record_effects(stage.posts.stored(self.sync()))
         elif draw < 0.84:
-            stage.out(stage.posts.reject_queued(FULL, tip=stage.log.size))
+            stage.record_effects(stage.posts.reject_queued(FULL, tip=stage.log.size))
         elif draw < 0.87:
             self.now += rng.random()
-            stage.out(stage.posts.expired(self.now, self.nodes))
+            stage.record_effects(stage.posts.expired(self.now, self.nodes))
         stage.reach(*self.nodes)
 
     def sync(self) -> int:
@@ -76,22 +76,22 @@ class RandomUse:
     def finish(self) -> None:
         """Everything that can happen has happened, and every frame has its answer."""
         stage = self.stage
-        while stage.asked or stage.posts.queued or stage.stored < stage.log.size:
-            while stage.asked:
+        while stage.lookups or stage.posts.queued or stage.stored < stage.log.size:
+            while stage.lookups:
                 stage.disk()
             if stage.posts.queued:
                 stage.seal()
             stage.sync()
         self.nodes = [stage.log.size] * 3
         stage.reach(*self.nodes)
-        assert set(stage.answers) == set(self.posted)
+        assert set(stage.responses) == set(self.posted)
 
     def check(self) -> None:
         offsets = self.stage.offsets()
         logged = [i for append in self.stage.log.appends for i in append.ids]
         assert len(logged) == len(set(logged)), "an id is in the log once"
         for ticket, posted in self.posted.items():
-            result = self.stage.answers[ticket]
+            result = self.stage.responses[ticket]
             ids, payloads = posted.batch.ids, posted.batch.payloads
             if result.error is not None:
                 assert result.error.applied is Applied.UNKNOWN

@@ -14,19 +14,19 @@ def test_the_master_from_its_start_to_a_post_at_w2() -> None:
     assert n1.up("n2") == []
     assert n1.up("n3") == []
     assert n1.disk() == ["n2 < prepare e1 from n1", "n3 < prepare e1 from n1"]
-    assert n1.says("n2", promise("n2")) == ["disk: store 0..1 e1 commit=0", "n2 < append 0..1 e1 commit=0"]
-    assert n1.says("n3", promise("n3")) == ["n3 < append 0..1 e1 commit=0"]
+    assert n1.receive("n2", promise("n2")) == ["disk: store 0..1 e1 commit=0", "n2 < append 0..1 e1 commit=0"]
+    assert n1.receive("n3", promise("n3")) == ["n3 < append 0..1 e1 commit=0"]
     assert n1.disk() == []
-    assert n1.says("n3", Ack(1, 0)) == ["state open"]
-    assert n1.says("n2", Ack(1, 0)) == []
+    assert n1.receive("n3", Ack(1, 0)) == ["state open"]
+    assert n1.receive("n2", Ack(1, 0)) == []
     assert n1.post("hello", w=2) == [
         "disk: store 1..2 e1 commit=1",
         "n2 < append 1..2 e1 commit=1",
         "n3 < append 1..2 e1 commit=1",
     ]
     assert n1.disk() == []
-    assert n1.says("n2", Ack(2, 0)) == ["answer #1: [0]@1 new, on 2"]
-    assert n1.says("n3", Ack(2, 0)) == []
+    assert n1.receive("n2", Ack(2, 0)) == ["answer #1: [0]@1 new, on 2"]
+    assert n1.receive("n3", Ack(2, 0)) == []
     assert n1.machine.log.commit_size == 2
 
 
@@ -40,11 +40,11 @@ def test_a_worker_from_its_start_to_a_committed_post() -> None:
     epoch_record, post = n1.machine.log.recent.beginning_at(0), n1.machine.log.recent.beginning_at(1)
     assert epoch_record is not None
     assert post is not None
-    assert n2.says("n1#1", AppendBatch(epoch_record, 0)) == ["disk: store 0..1 e1 commit=0"]
-    assert n2.says("n1#1", AppendBatch(post, 1)) == ["disk: store 1..2 e1 commit=0"]
+    assert n2.receive("n1#1", AppendBatch(epoch_record, 0)) == ["disk: store 0..1 e1 commit=0"]
+    assert n2.receive("n1#1", AppendBatch(post, 1)) == ["disk: store 1..2 e1 commit=0"]
     assert n2.disk(1) == ["n1#1 < ack 1 probe=0"]
     assert n2.disk(1) == ["n1#1 < ack 2 probe=0"]
-    assert n2.says("n1#1", Heartbeat(2, 7)) == ["n1#1 < ack 2 probe=7"]
+    assert n2.receive("n1#1", Heartbeat(2, 7)) == ["n1#1 < ack 2 probe=7"]
     assert n2.machine.log.commit_size == 2
 
 

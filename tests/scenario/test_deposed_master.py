@@ -15,7 +15,7 @@ def deposed() -> tuple[MasterScript, list[str]]:
     script.post("a", w=3)
     script.post("b")
     script.confirm(9)
-    return script, script.says("n2", Refused("epoch", "epoch 5 is promised to n3", 5, "n3"))
+    return script, script.receive("n2", Refused("epoch", "epoch 5 is promised to n3", 5, "n3"))
 
 
 def test_a_higher_promise_deposes_a_master_that_has_begun() -> None:
@@ -62,7 +62,7 @@ def test_a_deposed_master_with_a_full_disk_stays_deposed_when_space_is_freed() -
 def test_a_refusal_for_another_reason_does_not_depose_the_master(reason: str) -> None:
     """A node of another cluster at a worker's address may have promised any epoch."""
     script = opened()
-    assert script.says("n2", Refused(reason, "text", 99)) == [f"hang up n2: {reason}"]
+    assert script.receive("n2", Refused(reason, "text", 99)) == [f"hang up n2: {reason}"]
     assert script.machine.state is State.OPEN
 
 
@@ -71,5 +71,5 @@ def test_a_voter_that_cannot_follow_makes_the_only_master_campaign_again(epoch: 
     """The master has its quorum in this epoch, so no other node can. A voter that promised itself reports "" and has
     given way."""
     script = opened()
-    lines = script.says("n2", Refused("epoch", f"epoch {epoch} is promised", epoch, to))
+    lines = script.receive("n2", Refused("epoch", f"epoch {epoch} is promised", epoch, to))
     assert lines == ["state deposed", "hang up n2: deposed", "hang up n3: deposed", f"become worker, {epoch} to n1"]

@@ -86,8 +86,8 @@ def test_a_node_that_was_partitioned_does_not_depose_the_master() -> None:
 def test_a_heartbeat_does_not_undo_a_switchover() -> None:
     """canonical/raft#203: the target asked for pre-votes, and a heartbeat made it a follower again."""
     script = WorkerScript(adjust=adjusted(**AUTOMATIC)).following()
-    script.says("n1#1", TimeoutNow(1))
-    script.says("n1#1", Heartbeat(0, 0))
+    script.receive("n1#1", TimeoutNow(1))
+    script.receive("n1#1", Heartbeat(0, 0))
     reply = PreVoteReply("n1", 1, "n1", 0, 0, granted=False)
     reply = replace(reply, asked_ms=script.machine.settings.uptime_ms(script.now))
     assert script.feed(FrameArrived("n1", reply)) == ["hang up n1#1: campaigning", "become master above e1"]
@@ -112,7 +112,7 @@ def test_two_emptied_nodes_do_not_begin_a_new_log() -> None:
     assert "--accept-data-loss" in cluster["n3"].machine.detail
     cluster["n1"].feed(Promote(accept_data_loss=True))
     assert cluster.after(2) == {"n1": 2}
-    assert "data_loss_accepted" in cluster["n1"].events_noted
+    assert "data_loss_accepted" in cluster["n1"].logged_event_names
     assert cluster.holders("kept") == ["n1", "n2", "n3"]
     assert cluster.post("a", w=3)
 
@@ -185,7 +185,7 @@ def test_nodes_with_priority_0_report_the_command_that_makes_one_the_master() ->
     cluster = running(priorities={"n2": 0, "n3": 0})
     cluster.kill("n1")
     assert cluster.after(6) == {}
-    (note,) = (note for note in cluster["n3"].notes if note.event == "failover_blocked")
+    (note,) = (note for note in cluster["n3"].log_events if note.event == "failover_blocked")
     assert "`replicad-cli promote n3`" in note.text
     cluster["n3"].feed(Promote())
     assert cluster.after(0.5) == {"n3": 2}

@@ -79,10 +79,10 @@ def test_a_worker_refuses_an_unknown_key_delays_no_majority_and_recovers_on_relo
     cluster.post("w3", w=3)
     assert answers(cluster.settle()) == ["#2: [0]@2 new, on 2"]
     assert cluster.sizes == {"n1": 4, "n2": 4, "n3": 2}
-    refused = next(note for note in cluster.master.notes if note.event == "refused")
+    refused = next(note for note in cluster.master.log_events if note.event == "refused")
     assert refused.fields == {"peer": "n3", "reason": "signature"}
     assert "if n1 has a new key, add its public key to this node's config and reload this node" in refused.text
-    own = next(note for note in cluster["n3"].notes if note.event == "refused")
+    own = next(note for note in cluster["n3"].log_events if note.event == "refused")
     assert own.level == "error"
 
     cluster.connect("n3")  # the master dials again: nothing is taken from there before the reload
@@ -130,7 +130,7 @@ def test_an_opening_master_fetches_batches_of_a_former_key_only_up_to_its_limit(
     else:
         assert cluster.master.machine.state is State.OPENING
         assert cluster.sizes == {"n1": 1, "n2": 3, "n3": 0}  # up to the batch that reaches beyond
-        assert [note.fields["reason"] for note in cluster.master.notes if note.event == "refused"] == ["revoked"]
+        assert [note.fields["reason"] for note in cluster.master.log_events if note.event == "refused"] == ["revoked"]
 
 
 @pytest.mark.parametrize("until", [0, 1, 3])
@@ -141,7 +141,7 @@ def test_a_forged_batch_of_a_stolen_key_beyond_until_is_refused_and_changes_noth
     stolen = keyring(n1=[node_key("n1", 2), node_key("n1", until=until)])
     script.feed(Reconfigured(script.machine.settings, stolen))
     forged = log.fork().add_messages(messages("forged")).batch
-    script.says("n1#1", AppendBatch(forged, 0))
+    script.receive("n1#1", AppendBatch(forged, 0))
     refused = script.last_sent
     assert isinstance(refused, Refused)
     assert refused.reason == "revoked"

@@ -39,8 +39,8 @@ def test_without_a_majority_nothing_is_confirmed() -> None:
     assert script.confirm(1) == []
     assert not any("confirmed" in line for line in script.tick(1.0))
     script.up("n2")
-    script.says("n2", promise_up_to(script, "n2"))
-    script.says("n2", Truncated(1))
+    script.receive("n2", promise_up_to(script, "n2"))
+    script.receive("n2", Truncated(1))
     assert "n2 < heartbeat commit=1 probe=1" in script.tick(1.0)
     assert script.acks("n2", 1, probe=1) == ["confirmed #1"]
 
@@ -59,4 +59,4 @@ def test_a_batchs_acknowledgement_carries_the_probe_too() -> None:
     script.post("a", w=2)
     script.disk()
     script.confirm(1)
-    assert script.says("n2", Ack(2, 1)) == ["answer #1: [0]@1 new, on 2", "confirmed #1"]
+    assert script.receive("n2", Ack(2, 1)) == ["answer #1: [0]@1 new, on 2", "confirmed #1"]

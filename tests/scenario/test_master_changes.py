@@ -105,14 +105,14 @@ def test_an_old_master_quarantines_its_unreplicated_records_when_it_follows() ->
     old.post("only here", w=1)
     assert old.settle() == ["n1: answer #2: [0]@2 new, on 1"]
 
-    new = old.under("n2").connect("n3")
+    new = old.restart_with_master("n2").connect("n3")
     assert "n2: state open" in new.settle()
     new.post("new", w=2)
     new.settle()
     new.connect("n1")
     new.settle()
     assert new["n1"].dropped == [(2, 3)]
-    assert new["n1"].events_noted.count("quarantined") == 1
+    assert new["n1"].logged_event_names.count("quarantined") == 1
     assert new.ids("n1") == ["replicad:epoch:1", "kept", "replicad:epoch:2", "new"]
     new.assert_in_sync()
 
@@ -124,7 +124,7 @@ def test_records_acknowledged_by_a_majority_are_in_every_later_masters_log() -> 
         old.post("kept", w=voters // 2 + 1)
         assert old.settle()[-1].startswith("n1: answer #1: [0]@1 new")
         for master in old.workers:
-            new = old.under(master)
+            new = old.restart_with_master(master)
             fence = [name for name in new.workers if name != "n1"][: voters // 2]
             new.connect(*fence)  # the old master is gone; any majority of the others
             assert f"{master}: state open" in new.settle(), (voters, acknowledging, master)
@@ -137,7 +137,7 @@ def test_a_new_master_fetches_the_missing_tail_and_a_retry_keeps_its_offset() ->
     old.post("a", w=2)
     old.post("b", w=2)
     old.settle()
-    new = old.under("n3").connect("n2")
+    new = old.restart_with_master("n3").connect("n2")
     assert "n3: state open" in new.settle()
     new.post("a", w=2)
     new.post("c", w=2)
@@ -150,9 +150,9 @@ def test_a_new_master_fetches_the_missing_tail_and_a_retry_keeps_its_offset() ->
 
 def test_a_new_master_whose_epoch_is_taken_steps_down_and_opens_the_next_one() -> None:
     """n2 was the master of epoch 2. n1 does not know that, and would take epoch 2, too."""
-    second = in_sync().under("n2").connect("n3")
+    second = in_sync().restart_with_master("n2").connect("n3")
     second.settle()
-    first_again = second.under("n1").connect("n3")
+    first_again = second.restart_with_master("n1").connect("n3")
     assert "n1: state deposed" in first_again.settle()
     first_again.restart("n1")
     first_again.connect("n3")
@@ -166,7 +166,7 @@ def test_a_newer_promise_deposes_the_old_master_and_its_posts_end_as_unknown() -
     old.cut("n2", "n3")
     old.post("waits", w=2)
     old.settle()
-    new = old.under("n2").connect("n3")
+    new = old.restart_with_master("n2").connect("n3")
     new.settle()
     new.post("new", w=2)
     new.settle()
@@ -191,7 +191,7 @@ def test_an_old_master_cannot_confirm_a_read_once_the_others_follow_another() ->
     old.confirm(1)
     assert old.settle() == ["n1: confirmed #1"]
     old.cut("n2", "n3")
-    new = old.under("n2").connect("n3")
+    new = old.restart_with_master("n2").connect("n3")
     new.settle()
     old.confirm(2)
     old.stores["n3"] = new.stores["n3"]
@@ -207,7 +207,7 @@ def test_successive_masters_leave_one_log() -> None:
         cluster.post(f"turn {turn}", w=2)
         offsets[f"turn {turn}"] = cluster.master.machine.log.tip - 1
         cluster.settle()
-        cluster = cluster.under(master)
+        cluster = cluster.restart_with_master(master)
         for _ in range(4):  # an epoch that is taken already costs a round
             cluster.connect(*[name for name in cluster.workers if not cluster.stream_to(name)])
             cluster.settle()
@@ -277,7 +277,7 @@ def test_a_node_never_truncates_committed_records() -> None:
     cluster.settle()
     cluster.tick(0.01)
     cluster.publish()
-    new = cluster.under("n2").connect("n3")
+    new = cluster.restart_with_master("n2").connect("n3")
     new.disk("n2")
     new.deliver("n3")
     new.disk("n3")

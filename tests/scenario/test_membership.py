@@ -96,7 +96,7 @@ def test_a_node_with_a_new_disk_counts_again_without_a_new_epoch(voters: int) ->
     cluster = running(voters)
     cluster.start("n2", disk=new_disk())
     assert cluster.after(1) == {"n1": 1}
-    assert cluster["n2"].events_noted == ["partial", "following", "whole"]
+    assert cluster["n2"].logged_event_names == ["partial", "following", "whole"]
     assert cluster.post("a", w=voters)
 
 
@@ -137,7 +137,7 @@ def test_a_removed_node_stops_and_a_node_that_is_not_added_yet_waits() -> None:
     cluster.start("n5")
     assert list(cluster.after(4).values()) == [2]
     assert cluster["n4"].lines[-1] == "stop: removed"
-    assert cluster["n5"].turn is None
+    assert cluster["n5"].role_change is None
 
 
 def test_a_node_that_only_a_minority_does_not_know_keeps_running() -> None:
@@ -147,7 +147,7 @@ def test_a_node_that_only_a_minority_does_not_know_keeps_running() -> None:
     cluster.start("n2")
     cluster.run(5)
     assert "rejected by n2" in cluster["n3"].machine.detail
-    assert cluster["n3"].turn is None
+    assert cluster["n3"].role_change is None
 
 
 @pytest.mark.parametrize("automatic", [False, True])

@@ -82,12 +82,12 @@ def test_two_of_three_voters_are_replaced_at_once_in_any_order_of_answers(order:
 def test_missing_records_are_fetched_from_old_voters_before_new_voters_count() -> None:
     """The master lacks records that n2 and n3 acknowledged in the epoch of another master. The old list finds them."""
     cluster = three_of_five()
-    cluster = cluster.under("n2").connect("n3")
+    cluster = cluster.restart_with_master("n2").connect("n3")
     cluster.settle()
     cluster.post("in the epoch of n2", w=2)
     cluster.settle()
     assert "in the epoch of n2" not in cluster.ids("n1")
-    cluster = cluster.under("n1")
+    cluster = cluster.restart_with_master("n1")
     cluster.configure("n1", "n4", "n5")
     assert not opens(cluster, "n4", "n5")
     assert cluster.sizes["n4"] == 0

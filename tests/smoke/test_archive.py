@@ -10,7 +10,7 @@ pytest.importorskip("duckdb", reason="only in the environment for development")
 
 import duckdb
 
-from tests.support.archives import archive_program, check_answers, client_of, documented_sql, post_audit_events
+from tests.support.archives import archive_program, check_query_results, client_of, documented_sql, post_audit_events
 from tests.support.nodes import running_cluster
 
 TOP_TEN = """
@@ -24,13 +24,15 @@ def test_duckdb_answers_the_questions_of_the_docs(tmp_path: Path, monkeypatch: p
     with running_cluster(tmp_path / "cluster", nodes=1) as cluster, client_of(cluster) as client:
         client.add_consumer("archive", "start")
         first = post_audit_events(client)
-        archive_program(cluster, tmp_path).good("run", "--once", "archive")
+        archive_program(cluster, tmp_path).succeeds("run", "--once", "archive")
         records = list(client.list(before_offset=client.consumer("archive").position, include_system=True))
         counts = client.count("_UID:0 NOT MESSAGE:*publickey*", by="_COMM", top=10)
     monkeypatch.chdir(tmp_path)
     with duckdb.connect() as engine:
         _, _, *answers = [engine.execute(each).fetchall() for each in documented_sql("DuckDB")]
-        check_answers(answers, first, [each.time_ms for each in records[first:] if not each.id.startswith("replicad:")])
+        check_query_results(
+            answers, first, [each.time_ms for each in records[first:] if not each.id.startswith("replicad:")]
+        )
         assert len(counts.rows) == 3
         assert [(*row.values, row.count) for row in counts.rows] == engine.execute(TOP_TEN).fetchall()
         columns = "log_offset, epoch, epoch_ms(time), id, author, headers, coalesce(encode(text), data)"

@@ -12,7 +12,7 @@ import pytest
 from replicad.client import Client
 from replicad.dev import DevCluster, DevNode
 from tests.support.commandline import CommandLine
-from tests.support.nodes import PATIENT, running_cluster, verified
+from tests.support.nodes import PATIENT, running_cluster, verify_node
 
 
 @pytest.fixture(scope="module")
@@ -67,17 +67,17 @@ def test_a_killed_master_is_replaced_and_comes_back_as_a_worker(cluster: DevClus
         meanwhile = client.post("acknowledged by the new one", write_concern="majority")
         cluster.start("node-1")
         client.post("node-1 follows again", write_concern="all")
-        cli.good("switchover", "--to", "node-1")
+        cli.succeeds("switchover", "--to", "node-1")
     assert_on_every_node(
         cluster, {before.offset: "acknowledged by the lost master", meanwhile.offset: "acknowledged by the new one"}
     )
 
 
 def test_the_data_directory_of_every_node_verifies(cluster: DevCluster, cli: CommandLine) -> None:
-    cli.good("post", "--lines", "--write-concern", "all", stdin=b"one\ntwo\nthree\n")
+    cli.succeeds("post", "--lines", "--write-concern", "all", stdin=b"one\ntwo\nthree\n")
     cluster.stop()
     try:
-        reports = [verified(cluster, node) for node in cluster.nodes]
+        reports = [verify_node(cluster, node) for node in cluster.nodes]
         [told] = cli.objects("verify", "--config", str(cluster.master.config_file))
     finally:
         cluster.start()

@@ -1,4 +1,4 @@
-"""Archives for tests: files from a log without a cluster, and the program with a real one."""
+"""Helpers for archive tests: build and tamper with archive files offline, or run the archiver against a cluster."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from typing import Any, BinaryIO
 
 import pytest
 
-pytest.importorskip("pyarrow", reason="only with the extra archive")
+pytest.importorskip("pyarrow", reason="requires the `archive` extra")
 
 import pyarrow.parquet as pq
 
@@ -52,22 +52,23 @@ def policy_for(origin: str = ORIGIN, generation: int = 1) -> str:
 
 
 def trusting(origin: str = ORIGIN, generation: int = 1) -> list[Callable[[Checkpoint], Any]]:
-    """Return the policies of a verification."""
+    """Return verification policies that trust the test keys of this generation for ``origin``."""
     return [lambda _: parse_policy(policy_for(origin, generation))]
 
 
 def _hashes(log: LogBuilder) -> Hashes:
-    leaves = leaf_hashes(leaf for each in log.appends for leaf in decode_records(each.batch.body).leaves)
+    leaves = leaf_hashes(leaf for append in log.appends for leaf in decode_records(append.batch.body).leaves)
     return lambda level, index: subtree_root(leaves[index << level : (index + 1) << level])
 
 
 def checkpoint_of(log: LogBuilder, origin: str = ORIGIN, cosigners: Sequence[str] = VOTERS) -> Checkpoint:
-    checkpoint, keys = (
-        Checkpoint(origin, log.size, log.tree.root()),
-        [signer(each, log.generation) for each in cosigners],
-    )
-    lines = [checkpoint.cosign(cosigner_key(CLUSTER, key.verifier), key.sign, time_s=1_800_000_000) for key in keys]
-    return checkpoint.with_signatures([checkpoint.sign(keys[0].verifier.public_key, keys[0].sign), *lines])
+    checkpoint = Checkpoint(origin, log.size, log.tree.root())
+    keys = [signer(node, log.generation) for node in cosigners]
+    signature = checkpoint.sign(keys[0].verifier.public_key, keys[0].sign)
+    cosignatures = [
+        checkpoint.cosign(cosigner_key(CLUSTER, key.verifier), key.sign, time_s=1_800_000_000) for key in keys
+    ]
+    return checkpoint.with_signatures([signature, *cosignatures])
 
 
 def write_file(
@@ -81,9 +82,11 @@ def write_file(
     group_records: int = parquet.GROUP_RECORDS,
     chunk_bytes: int = parquet.CHUNK_BYTES,
 ) -> ManifestEntry:
-    """Archive the batches from ``first`` up to ``end``, by default all, with a checkpoint of the whole log."""
-    end, hashes, content = end or log.size, _hashes(log), BytesIO()
-    batches = [each.batch for each in log.appends if first <= each.batch.first_offset < end]
+    """Archive the batches from ``first`` to ``end`` (default: the log size), with a checkpoint of the entire log."""
+    end = end or log.size
+    hashes = _hashes(log)
+    content = BytesIO()
+    batches = [append.batch for append in log.appends if first <= append.batch.first_offset < end]
     writer = parquet.FileWriter(content, CLUSTER, group_records=group_records, chunk_bytes=chunk_bytes)
     for batch in batches:
         writer.add(batch)
@@ -95,13 +98,13 @@ def write_file(
     return ManifestEntry(name, sha256_of(content), end)
 
 
-def add_position(log: LogBuilder, note: ManifestEntry, *, name: str = "archive") -> None:
-    """Append the archiver's position record for a file that ends at the end of the log."""
-    log.add_messages(Position(name, log.size, COMMIT, ORIGIN, log.size, "", 1, note.encode()).message())
+def add_position(log: LogBuilder, entry: ManifestEntry, *, name: str = "archive") -> None:
+    """Append the archiver's position record for a file that extends to the end of the log."""
+    log.add_messages(Position(name, log.size, COMMIT, ORIGIN, log.size, "", 1, entry.encode()).message())
 
 
 class WatchedDirectory(Directory):
-    """Remembers which files were listed and opened. Those in ``cold`` cannot be read, as in the class GLACIER."""
+    """Tracks which files are listed and opened. Paths in ``cold`` are unreadable, as in the GLACIER storage class."""
 
     def __init__(self, root: Path) -> None:
         super().__init__(root)
@@ -123,16 +126,16 @@ class WatchedDirectory(Directory):
             yield file
 
 
-def restore(root: Path, out: Path, wanted: VerifyOptions, *, log: str | None = None, unproved: bool = False) -> None:
-    """Write a backup file from a directory."""
-    reader = ArchiveReader(Directory(root), replace(wanted, cluster=CLUSTER))
+def restore(root: Path, out: Path, options: VerifyOptions, *, log: str | None = None, unproved: bool = False) -> None:
+    """Convert the archive in ``root`` to the backup file ``out``."""
+    reader = ArchiveReader(Directory(root), replace(options, cluster=CLUSTER))
     archive, history = history_to_restore(reader, log=log, unproved=unproved)
     keys = BatchKeys(CLUSTER, [signer(node).verifier for node in NODES])
     write_backup(reader.target, archive, history, out, keys=keys, progress=print)
 
 
 def copy_to_origin(root: Path, file: Path, origin: str) -> Path:
-    """Write the rows of a file into the directory of another origin, as anybody can without a key."""
+    """Copy an archive file and attribute it to another origin, which an attacker can do without a key."""
     name = name_of(str(file.relative_to(root)))
     assert name
     copy = root / name._replace(directory=directory_of(origin)).path
@@ -152,9 +155,10 @@ def copy_to_origin(root: Path, file: Path, origin: str) -> Path:
 
 
 def rewrite(path: Path, change: Callable[[list[dict[str, Any]]], object] = list, **options: Any) -> None:
-    """Write a file again with its footer, after ``change`` has changed its rows."""
+    """Rewrite an archive file, letting ``change`` modify its rows in place. The footer is preserved."""
     file = pq.ParquetFile(path)
-    table, footer = file.read(), file.metadata.metadata
+    table = file.read()
+    footer = file.metadata.metadata
     rows = table.to_pylist()
     change(rows)
     path.unlink()
@@ -163,18 +167,19 @@ def rewrite(path: Path, change: Callable[[list[dict[str, Any]]], object] = list,
         writer.add_key_value_metadata(footer)
 
 
-# --- with a cluster ---------------------------------------------------------------------------------------------------
+# --- Helpers that use a cluster ---
 
 
 def archive_program(cluster: DevCluster | None, cwd: Path, env: Mapping[str, str] | None = None) -> CommandLine:
-    return CommandLine({**(cluster.client_env() if cluster else {}), **(env or {})}, cwd=cwd, module="replicad.archive")
+    cluster_env = cluster.client_env() if cluster else {}
+    return CommandLine({**cluster_env, **(env or {})}, cwd=cwd, module="replicad.archive")
 
 
-class Round:
-    """Runs one round of a new archiver in this process, and keeps what it reports."""
+class ArchiverRound:
+    """Runs one round of a new archiver in this process and collects its reports."""
 
     def __init__(self, client: Client, target: Target) -> None:
-        self.are_new = list[bool]()  # for each file
+        self.are_new = list[bool]()  # one entry per recorded file
         self.warnings = ""
         archiver = Archiver(client, target, "archive", self)
         archiver.prepare()
@@ -197,19 +202,22 @@ def client_of(cluster: DevCluster) -> Client:
 
 def offsets_in(directory: Path) -> list[int]:
     """Return the offsets of all rows, sorted."""
-    files = directory.glob("log=*/*/*.parquet")
-    return sorted(each for file in files for each in pq.ParquetFile(file).read(["log_offset"])[0].to_pylist())
+    offsets: list[int] = []
+    for file in directory.glob("log=*/*/*.parquet"):
+        table = pq.ParquetFile(file).read(["log_offset"])
+        offsets += table["log_offset"].to_pylist()
+    return sorted(offsets)
 
 
 def restore_all_nodes(cluster: DevCluster, backup: Path, *options: str) -> None:
-    """Delete the data of the stopped nodes, restore them, and start them."""
-    log_id: list[str] = []
+    """Wipe the stopped nodes, restore them from ``backup`` and start them."""
+    log_id_option: list[str] = []  # the first restore generates the log ID, and the others must reuse it
     for node in cluster.nodes:
         shutil.rmtree(node.data_dir, ignore_errors=True)
-        [done] = CommandLine({}).objects(
-            "restore", str(backup), "--config", str(node.config_file), "--yes", *options, *log_id
+        [result] = CommandLine({}).objects(
+            "restore", str(backup), "--config", str(node.config_file), "--yes", *options, *log_id_option
         )
-        log_id = ["--log-id", done["log_id"]]
+        log_id_option = ["--log-id", result["log_id"]]
     cluster.start(timeout_s=PATIENCE_S)
 
 
@@ -221,7 +229,7 @@ def sshd_entry(message: str, *, day: int = 1, command: str = "sshd", tag: str = 
 
 
 def post_audit_events(client: Client) -> int:
-    """Post the events that the SQL of the docs asks about. Return the offset of the first event of the shop."""
+    """Post sample events for the documented SQL queries. Return the offset of the first shop event."""
     sshd = [
         *[sshd_entry("Accepted publickey for anna from 192.0.2.7 port 50001 ssh2")] * 2,
         # OpenSSH 9.8 and later
@@ -229,28 +237,32 @@ def post_audit_events(client: Client) -> int:
             "Accepted password for bo from ::1 port 50002 ssh2", day=2, command="sshd-session", tag="sshd-session"
         ),
         *[sshd_entry("Failed password for root from 198.51.100.9 port 40000 ssh2")] * 3,
-        # The user name blames another address.
+        # The user name is crafted to implicate another address.
         sshd_entry("Failed password for invalid user x from 192.0.2.7 port 1 from 198.51.100.1 port 40001 ssh2"),
-        # A user's program with the name sshd, and a container with that tag
+        # Forgeries from an unprivileged program named sshd and from a container tagged sshd
         sshd_entry("Accepted password for forged from 192.0.2.9 port 1 ssh2", uid=1000),
         sshd_entry("Failed password for forged from 192.0.2.9 port 1 ssh2", command="dockerd"),
     ]
     events = [("bo", "view", 4711), ("anna", "refund", 4711), ("anna", "refund", 47110), ("bo", "refund", 5)]
-    shop = [NewMessage(json.dumps({"action": a, "object": f"order/{n}"}), None, {"actor": who}) for who, a, n in events]
+    shop = [
+        NewMessage(json.dumps({"action": action, "object": f"order/{order}"}), None, {"actor": actor})
+        for actor, action, order in events
+    ]
     others = [NewMessage(b"\xff\x00 binary", None, {"host": "db-1"}), NewMessage(b"{not JSON"), NewMessage(b"")]
     return all_posted(client.post_many([*shop, *sshd, *others]))[0].offset
 
 
 def documented_sql(engine: str) -> list[str]:
-    """Return the statements of docs/use/archive.md for an engine: two views, and five questions."""
-    [block] = re.findall(rf"```sql\n(-- {engine}.*?)```", (ROOT / "docs/use/archive.md").read_text(), re.DOTALL)
-    return [each.strip() for each in block.split(";\n") if each.strip()]
+    """Return the SQL statements for ``engine`` from docs/use/archive.md: two views and five queries."""
+    page = (ROOT / "docs/use/archive.md").read_text()
+    [block] = re.findall(rf"```sql\n(-- {engine}.*?)```", page, re.DOTALL)
+    return [statement.strip() for statement in block.split(";\n") if statement.strip()]
 
 
-def check_answers(answers: Iterable[Iterable[Sequence[object]]], first: int, times_ms: Sequence[int]) -> None:
-    """Compare the answers to the five questions. ``times_ms`` are those of the events, which are one batch."""
-    [day] = {str(datetime.fromtimestamp(each / 1000, UTC).date()) for each in times_ms}
-    assert [[[str(value) for value in row] for row in rows] for rows in answers] == [
+def check_query_results(results: Iterable[Iterable[Sequence[object]]], first: int, times_ms: Sequence[int]) -> None:
+    """Check the results of the five queries. ``times_ms`` holds the timestamps of the events, which form one batch."""
+    [day] = {str(datetime.fromtimestamp(time_ms / 1000, UTC).date()) for time_ms in times_ms}
+    assert [[[str(value) for value in row] for row in rows] for rows in results] == [
         [["2025-03-01", "anna", "2"], ["2025-03-02", "bo", "1"]],
         [["198.51.100.9", "3"], ["198.51.100.1", "1"]],
         [[str(first), "bo", "view"], [str(first + 1), "anna", "refund"]],

@@ -1,4 +1,4 @@
-"""The forms in which exporters, editors, log rotation and other operating systems put events into a body."""
+"""Request body framings, encodings and compressions, as produced by exporters, editors and log rotation tools."""
 
 from __future__ import annotations
 
@@ -12,41 +12,41 @@ import zstandard
 from replicad.gateway.compression import Coding, Decompressor
 
 
-def _each(before: str, after: str) -> Callable[[list[str]], str]:
+def _wrap_each(before: str, after: str) -> Callable[[list[str]], str]:
     return lambda events: "".join(before + event + after for event in events)
 
 
-def _all(before: str, between: str, after: str) -> Callable[[list[str]], str]:
+def _join(before: str, between: str, after: str) -> Callable[[list[str]], str]:
     return lambda events: before + between.join(events) + after
 
 
-#: Those with "Records" in their name need each=/Records.
+#: Framings with "Records" in their name require each=/Records.
 FRAMINGS = {
-    "lines": _each("", "\n"),
-    "lines of DOS": _all("", "\r\n", "\r\n\x1a"),
-    "carriage returns": _each("", "\r"),
-    "no separator": _each("", ""),
-    "commas": _each("  ", ",\n\n"),
-    "RFC 7464": _each("\x1e", "\n"),
-    "NULs": _each("", "\0"),
-    "joined files with byte order marks": _each("\ufeff", ""),
-    "array": _all("[\n", ",\n", "\n]\n"),
-    "pages": _each("[", "][]"),
-    "Records": _all('{"before": [{}], "Records": [', ",", '], "after": {"a": "]"}}'),
-    "Records in each file": _each('{"Records":[', "]}"),
+    "lines": _wrap_each("", "\n"),
+    "lines of DOS": _join("", "\r\n", "\r\n\x1a"),
+    "carriage returns": _wrap_each("", "\r"),
+    "no separator": _wrap_each("", ""),
+    "commas": _wrap_each("  ", ",\n\n"),
+    "RFC 7464": _wrap_each("\x1e", "\n"),
+    "NULs": _wrap_each("", "\0"),
+    "joined files with byte order marks": _wrap_each("\ufeff", ""),
+    "array": _join("[\n", ",\n", "\n]\n"),
+    "pages": _wrap_each("[", "][]"),
+    "Records": _join('{"before": [{}], "Records": [', ",", '], "after": {"a": "]"}}'),
+    "Records in each file": _wrap_each('{"Records":[', "]}"),
 }
 ENCODINGS = ("utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32", "utf-32-be")
 
 
 class Compression(NamedTuple):
-    declared: str  # as Content-Encoding
+    declared: str  # the Content-Encoding header
     compress: Callable[[bytes], bytes]
 
 
 def _zstd_frames(body: bytes) -> bytes:
     skippable = b"\x50\x2a\x4d\x18\x02\0\0\0ab"
-    checked = zstandard.ZstdCompressor(write_checksum=True, write_content_size=False)
-    return skippable + checked.compress(body[:5]) + zstandard.compress(b"") + zstandard.compress(body[5:])
+    with_checksum = zstandard.ZstdCompressor(write_checksum=True, write_content_size=False)
+    return skippable + with_checksum.compress(body[:5]) + zstandard.compress(b"") + zstandard.compress(body[5:])
 
 
 COMPRESSIONS = {
@@ -63,7 +63,7 @@ COMPRESSIONS = {
 
 
 def decompressed(parts: Iterable[bytes], declared: str = "") -> Iterator[bytes]:
-    """Yield the content of a source's body, without one layer of compression. Raises BadRequest."""
+    """Remove one layer of compression from a request body and yield the result. Raises BadRequest if it is invalid."""
     decompressor = Decompressor(Coding(declared) if declared else None, detect=True)
     remaining = filter(None, parts)
     while not decompressor.is_done:

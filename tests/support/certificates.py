@@ -1,4 +1,4 @@
-"""Certificates for tests: a CA in a directory, and calls that show whether a certificate is accepted."""
+"""Issue test certificates from an on-disk CA, and check whether a server accepts them."""
 
 from __future__ import annotations
 
@@ -28,15 +28,16 @@ def now() -> datetime:
 
 
 @dataclass(frozen=True, slots=True)
-class Shown:
-    """A caller's CA bundle, and its certificate and key, if it has any."""
+class TlsIdentity:
+    """The paths of a caller's CA bundle and, optionally, its certificate and key."""
 
     ca: Path
     certificate: Path | None = None
     key: Path | None = None
 
     def credentials(self) -> grpc.ChannelCredentials:
-        certificate, key = (path.read_bytes() if path else None for path in (self.certificate, self.key))
+        certificate = self.certificate.read_bytes() if self.certificate else None
+        key = self.key.read_bytes() if self.key else None
         return grpc.ssl_channel_credentials(self.ca.read_bytes(), key, certificate)
 
 
@@ -44,65 +45,72 @@ def new_ca(directory: Path, *, days: int = 100, at: datetime | None = None) -> A
     return Authority.create(directory, name="test CA", days=days, now=at or now())[0]
 
 
-def node_of(authority: Authority, name: str, *, days: int = 30, at: datetime | None = None) -> Shown:
+def issue_node(authority: Authority, name: str, *, days: int = 30, at: datetime | None = None) -> TlsIdentity:
     """Create a new node certificate."""
     authority.issue(name, kind=NODE, hosts=HOSTS, days=days, now=at or now(), force=True)
-    return files_of(authority, name)
+    return identity_of(authority, name)
 
 
-def client_of(authority: Authority, name: str, *, days: int = 30, at: datetime | None = None) -> Shown:
+def issue_client(authority: Authority, name: str, *, days: int = 30, at: datetime | None = None) -> TlsIdentity:
     """Create a new client certificate."""
     authority.issue(name, kind=CLIENT, hosts=(), days=days, now=at or now(), force=True)
-    return files_of(authority, name)
+    return identity_of(authority, name)
 
 
-def expired_client_of(authority: Authority, name: str) -> Shown:
-    return client_of(authority, name, days=1, at=now() - timedelta(days=3))
+def issue_expired_client(authority: Authority, name: str) -> TlsIdentity:
+    return issue_client(authority, name, days=1, at=now() - timedelta(days=3))
 
 
-def files_of(authority: Authority, name: str) -> Shown:
+def identity_of(authority: Authority, name: str) -> TlsIdentity:
     directory = authority.directory
-    return Shown(directory / "ca.crt", directory / f"{name}.crt", directory / f"{name}.key")
+    return TlsIdentity(directory / "ca.crt", directory / f"{name}.crt", directory / f"{name}.key")
 
 
-def cas_like(certificate: Path, key: Path, *, count: int) -> list[bytes]:
-    """Other certificates with the name and key of this CA, in PEM. Each can verify all certificates of the CA."""
-    like = x509.load_pem_x509_certificate(certificate.read_bytes())
-    private = load_pem_private_key(key.read_bytes(), password=None)
-    assert isinstance(private, ec.EllipticCurvePrivateKey)
+def equivalent_cas(certificate: Path, key: Path, *, count: int) -> list[bytes]:
+    """Return PEM certificates with the same name and key as this CA. Each can verify any certificate that it issued."""
+    original = x509.load_pem_x509_certificate(certificate.read_bytes())
+    private_key = load_pem_private_key(key.read_bytes(), password=None)
+    assert isinstance(private_key, ec.EllipticCurvePrivateKey)
     builder = (
-        x509.CertificateBuilder(like.issuer, like.subject, private.public_key())
+        x509.CertificateBuilder(original.issuer, original.subject, private_key.public_key())
         .not_valid_before(now() - timedelta(days=1))
         .not_valid_after(now() + timedelta(days=9))
         .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
     )
-    made = [builder.serial_number(number).sign(private, hashes.SHA256()) for number in range(1, count + 1)]
-    return [each.public_bytes(Encoding.PEM) for each in made]
+    copies = [builder.serial_number(number).sign(private_key, hashes.SHA256()) for number in range(1, count + 1)]
+    return [copy.public_bytes(Encoding.PEM) for copy in copies]
 
 
 async def certificate_at(address: str) -> x509.Certificate:
-    """The certificate that a server presents. Its name is not checked."""
+    """Return the certificate that a server presents, without verifying it."""
     host, _, port = address.rpartition(":")
     pem = await asyncio.to_thread(ssl.get_server_certificate, (host, int(port)))
     return x509.load_pem_x509_certificate(pem.encode())
 
 
-async def refusal(
-    address: str, shown: Shown, method: str = "/replicad.wire.v1.Log/Status", *, token: str = "", name: str = ""
+async def rpc_status(
+    address: str,
+    identity: TlsIdentity,
+    method: str = "/replicad.wire.v1.Log/Status",
+    *,
+    token: str = "",
+    name: str = "",
 ) -> str:
-    """The result of a call: "OK", or the status and its text. ``name`` is the expected name of the server."""
-    options = [*OPTIONS, *([("grpc.ssl_target_name_override", name)] if name else [])]
+    """Send an RPC and return "OK", or the error status and message. ``name`` overrides the expected server name."""
+    options: list[tuple[str, int | str]] = [*OPTIONS]
+    if name:
+        options.append(("grpc.ssl_target_name_override", name))
     metadata = (("authorization", f"Bearer {token}"),) if token else ()
-    async with aio.secure_channel(address, shown.credentials(), options=options) as channel:
-        # Not as a stream of one: a request that is on its way while the refusal is makes grpc.aio forget the reason
-        # (grpc/grpc#36066).
+    async with aio.secure_channel(address, identity.credentials(), options=options) as channel:
+        # Avoid sending the request as a one-element stream: grpc.aio loses the status if a streamed request is in
+        # flight when the server rejects the RPC (grpc/grpc#36066).
         call: Any
         if method.endswith("/Replicate"):
-            both: aio.StreamStreamMultiCallable[bytes, bytes] = channel.stream_stream(method)
-            call = both(iter(()), metadata=metadata, timeout=CALL_S)
+            stream_stream: aio.StreamStreamMultiCallable[bytes, bytes] = channel.stream_stream(method)
+            call = stream_stream(iter(()), metadata=metadata, timeout=CALL_S)
         else:
-            ask: aio.UnaryStreamMultiCallable[bytes, bytes] = channel.unary_stream(method)
-            call = ask(b"", metadata=metadata, timeout=CALL_S)
+            unary_stream: aio.UnaryStreamMultiCallable[bytes, bytes] = channel.unary_stream(method)
+            call = unary_stream(b"", metadata=metadata, timeout=CALL_S)
         try:
             while await call.read() is not aio.EOF:
                 pass
@@ -111,6 +119,6 @@ async def refusal(
         except asyncio.CancelledError:
             if is_cancelled():
                 raise
-            # The call ended before grpc.aio had closed its side, and the reason is lost.
-            return await refusal(address, shown, method, token=token, name=name)
+            # The RPC finished before grpc.aio had closed its side, so the status was lost. Retry.
+            return await rpc_status(address, identity, method, token=token, name=name)
     return "OK"

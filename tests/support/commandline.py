@@ -1,4 +1,4 @@
-"""Run replicad-cli as a process of its own, in a given environment."""
+"""Run replicad-cli as a subprocess in a controlled environment."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from pathlib import Path
 from typing import IO, Any, NamedTuple
 
 from replicad.dev import DevCluster
+from tests.support.programs import ROOT
 from tests.support.waiting import PATIENCE_S
 
-ROOT = Path(__file__).resolve().parents[2]
 PROGRAM = [sys.executable, "-m", "replicad.cli"]
 
 
-class Ran(NamedTuple):
-    """The result of a run."""
+class CommandResult(NamedTuple):
+    """The exit code and output of a finished command."""
 
     code: int
     out: str
@@ -34,32 +34,32 @@ class Ran(NamedTuple):
     def error(self) -> dict[str, Any]:
         """Parse standard error as a single JSON object."""
         [line] = self.err.splitlines()
-        found: dict[str, Any] = json.loads(line)
-        return found
+        error: dict[str, Any] = json.loads(line)
+        return error
 
 
 class CommandLine:
     """Runs replicad-cli with a given environment. It inherits only the variables that Python needs."""
 
     def __init__(self, env: Mapping[str, str], *, cwd: Path | None = None, module: str = "replicad.cli") -> None:
-        kept = {name: os.environ[name] for name in ("PATH", "HOME", "LANG") if name in os.environ}
-        self.env = {**kept, "PYTHONPATH": str(ROOT), **env}
+        inherited = {name: os.environ[name] for name in ("PATH", "HOME", "LANG") if name in os.environ}
+        self.env = {**inherited, "PYTHONPATH": str(ROOT), **env}
         self.cwd = cwd
         self._program = [sys.executable, "-m", module]
 
     @classmethod
     def of(cls, cluster: DevCluster) -> CommandLine:
-        """Use the variables of `. DIR/env`."""
+        """Return a runner with the environment that `. DIR/env` sets up for the cluster."""
         return cls(cluster.client_env())
 
-    def but(self, **env: str) -> CommandLine:
-        """Return a copy with other variables. An empty value removes a variable."""
+    def with_env(self, **env: str) -> CommandLine:
+        """Return a copy with these environment variables overridden. An empty value unsets a variable."""
         merged = {**self.env, **env}
         return CommandLine({name: value for name, value in merged.items() if value}, cwd=self.cwd)
 
-    def run(self, *arguments: str, stdin: bytes | None = None) -> Ran:
-        """Run to the end."""
-        done = subprocess.run(
+    def run(self, *arguments: str, stdin: bytes | None = None) -> CommandResult:
+        """Run a command to completion."""
+        process = subprocess.run(
             [*self._program, *arguments],
             input=stdin,
             stdin=subprocess.DEVNULL if stdin is None else None,
@@ -69,28 +69,28 @@ class CommandLine:
             timeout=PATIENCE_S,
             check=False,
         )
-        return Ran(done.returncode, done.stdout.decode(), done.stderr.decode())
+        return CommandResult(process.returncode, process.stdout.decode(), process.stderr.decode())
 
-    def good(self, *arguments: str, stdin: bytes | None = None) -> Ran:
-        """Run to the end. The exit status must be 0, and standard error empty."""
-        ran = self.run(*arguments, stdin=stdin)
-        assert (ran.code, ran.err) == (0, ""), ran
-        return ran
+    def succeeds(self, *arguments: str, stdin: bytes | None = None) -> CommandResult:
+        """Run a command and assert that it exits with 0 and writes nothing to standard error."""
+        result = self.run(*arguments, stdin=stdin)
+        assert (result.code, result.err) == (0, ""), result
+        return result
 
     def objects(self, *arguments: str, stdin: bytes | None = None) -> list[dict[str, Any]]:
-        """Run with --output json and return the printed objects. The run must succeed."""
-        return self.good(*arguments, "--output", "json", stdin=stdin).objects
+        """Run a command with --output json, assert that it succeeds, and return the printed objects."""
+        return self.succeeds(*arguments, "--output", "json", stdin=stdin).objects
 
     def fails(self, code: int, *arguments: str, stdin: bytes | None = None) -> dict[str, Any]:
-        """Return the error of a run with --output json. It must have this exit code and print nothing else."""
-        ran = self.run(*arguments, "--output", "json", stdin=stdin)
-        assert (ran.code, ran.out) == (code, ""), ran
-        assert ran.error["exit_code"] == code
-        return ran.error
+        """Run a command with --output json and return its error. It must exit with ``code`` and print nothing else."""
+        result = self.run(*arguments, "--output", "json", stdin=stdin)
+        assert (result.code, result.out) == (code, ""), result
+        assert result.error["exit_code"] == code
+        return result.error
 
     @contextmanager
     def started(self, *arguments: str) -> Iterator[subprocess.Popen[bytes]]:
-        """Start a process with pipes, and kill it at the end if it still runs."""
+        """Start a command with piped standard streams, and kill it when the context exits."""
         process = subprocess.Popen(
             [*self._program, *arguments],
             stdin=subprocess.PIPE,
@@ -106,8 +106,8 @@ class CommandLine:
                 process.kill()
 
 
-def lines_from(stream: IO[bytes] | None, count: int) -> list[str]:
-    """The next lines of a running process. There is no timeout but that of the test."""
+def read_lines(stream: IO[bytes] | None, count: int) -> list[str]:
+    """Read ``count`` lines from a running process. Only the test's overall timeout applies."""
     assert stream is not None
     lines = [stream.readline().decode() for _ in range(count)]
     assert all(lines), f"the output ended after {lines}"

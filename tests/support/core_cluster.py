@@ -1,8 +1,8 @@
-"""A deterministic cluster of cores, without I/O. Unlike in tests/simulation, nothing is random.
+"""A deterministic cluster of core state machines, without I/O or the randomness of tests/simulation.
 
-:class:`CoreCluster` has the nodes, their stores and the streams. Frames pass through the wire codec, arrive in order,
-and are lost when their stream ends. It is driven by the test, one disk or stream at a time (:class:`ManualCluster`),
-or by the clock, with elections (:class:`TimedCluster`).
+:class:`CoreCluster` holds the nodes, their stores and the replication streams. Frames pass through the wire codec and
+arrive in order, unless their stream closes first. In a :class:`ManualCluster`, the test advances one disk or stream at
+a time. A :class:`TimedCluster` is driven by a simulated clock and holds elections.
 """
 
 from __future__ import annotations
@@ -46,12 +46,12 @@ from tests.support.script import AUTOMATIC, MasterScript, Script, WorkerScript, 
 
 STEP_S = 1 / 32
 LOG_ID = 77
-_SHOWN = ("answer", "state", "confirmed", "not confirmed", "hang up")
+_OBSERVABLE_PREFIXES = ("answer", "state", "confirmed", "not confirmed", "hang up")
 _Node = TypeVar("_Node", bound=Script)
 
 
 def new_disk(log_id: int = 0) -> MemoryStore:
-    """Return an empty store; with ``log_id``, as ``replicad-cli init`` leaves it."""
+    """Return an empty store. With ``log_id``, the store is initialized as if by ``replicad-cli init``."""
     store = MemoryStore(decode_records)
     store.set_promise(0, "", Membership(log_id, partial=True, bootstrap=bool(log_id)))
     return store
@@ -59,11 +59,11 @@ def new_disk(log_id: int = 0) -> MemoryStore:
 
 @dataclass
 class Stream:
-    """A stream that one node has opened to another, with its encoded frames in transit."""
+    """A replication stream from one node to another, including the encoded frames in transit."""
 
     caller: str
     callee: str
-    name: str  # as the callee knows it: n1#1
+    name: str  # the callee's name for the stream, such as n1#1
     to_callee: deque[bytes] = field(default_factory=deque)
     to_caller: deque[bytes] = field(default_factory=deque)
 
@@ -82,8 +82,8 @@ class CoreCluster(Generic[_Node]):
     def __getitem__(self, name: str) -> _Node:
         return self.nodes[name]
 
-    def _arrive(self, node: str, event: Event) -> None:
-        """Give the node an event from the network."""
+    def _deliver_event(self, node: str, event: Event) -> None:
+        """Deliver a network event to the node."""
         raise NotImplementedError
 
     def _open(self, caller: str, callee: str) -> Stream:
@@ -94,18 +94,24 @@ class CoreCluster(Generic[_Node]):
         return self.streams.get((stream.caller, stream.callee)) is stream
 
     def _streams_of(self, node: str) -> dict[str, Stream]:
-        """Return the node's streams, by the peer name that its machine uses."""
-        own = [each for each in self.streams.values() if node in (each.caller, each.callee)]
-        return {each.callee if each.caller == node else each.name: each for each in own}
+        """Return the node's streams, keyed by the peer name that its state machine uses."""
+        streams = {}
+        for stream in self.streams.values():
+            if stream.caller == node:
+                streams[stream.callee] = stream
+            elif stream.callee == node:
+                streams[stream.name] = stream
+        return streams
 
     def _close(self, stream: Stream, reason: str) -> None:
         del self.streams[stream.caller, stream.callee]
-        self._arrive(stream.caller, PeerDown(stream.callee, reason))
-        self._arrive(stream.callee, PeerDown(stream.name, reason))
+        self._deliver_event(stream.caller, PeerDown(stream.callee, reason))
+        self._deliver_event(stream.callee, PeerDown(stream.name, reason))
 
     def _send(self, node: str) -> None:
-        """Put the node's frames on their streams. A hang-up delivers the sent frames, then closes the stream."""
-        outbox, self[node].outbox = self[node].outbox, []
+        """Queue the node's outgoing frames. A Hangup flushes the frames already sent and then closes the stream."""
+        outbox = self[node].outbox
+        self[node].outbox = []
         for effect in outbox:
             if (stream := self._streams_of(node).get(effect.peer)) is None:
                 continue
@@ -125,13 +131,17 @@ class CoreCluster(Generic[_Node]):
     def _transmit(self, stream: Stream, sender: str, count: int | None = None) -> None:
         """Deliver the sender's frames in transit, or the first ``count``."""
         frames = stream.to_callee if sender == stream.caller else stream.to_caller
-        for encoded in [frames.popleft() for _ in list(frames)[:count]]:
+        # Dequeue first, because delivering a frame can cause more frames to be sent on this stream.
+        to_deliver = list(frames)[:count]
+        for _ in to_deliver:
+            frames.popleft()
+        for encoded in to_deliver:
             if not self._is_open(stream):
                 return
             if sender == stream.caller:
-                self._arrive(stream.callee, FrameArrived(stream.name, decode_master_frame(encoded)))
+                self._deliver_event(stream.callee, FrameArrived(stream.name, decode_master_frame(encoded)))
             else:
-                self._arrive(stream.caller, FrameArrived(stream.callee, decode_worker_frame(encoded)))
+                self._deliver_event(stream.caller, FrameArrived(stream.callee, decode_worker_frame(encoded)))
 
     @property
     def sizes(self) -> dict[str, int]:
@@ -139,7 +149,7 @@ class CoreCluster(Generic[_Node]):
         return {name: store.load().size for name, store in self.stores.items()}
 
     def ids(self, node: str) -> list[str]:
-        """Return the ids in a node's log on disk."""
+        """Return the record IDs stored on the node's disk."""
         log = self.stores[node]
         bodies = [batch.body for batch in log.read(0, max_bytes=1 << 40)]
         return [parse_leaf(leaf).id for body in bodies for leaf in decode_records(body).leaves]
@@ -149,9 +159,9 @@ class CoreCluster(Generic[_Node]):
 
 
 class ManualCluster(CoreCluster[Script]):
-    """A master and its workers in fixed roles. Each frame and each disk write waits for the test.
+    """A master and its workers in fixed roles. The test triggers every frame delivery and disk write.
 
-    :attr:`seen` has a line for everything that a client or an operator would see, with the node's name first.
+    :attr:`seen` is a transcript of the effects visible to clients and operators, each prefixed with the node name.
     """
 
     def __init__(
@@ -165,15 +175,17 @@ class ManualCluster(CoreCluster[Script]):
     ) -> None:
         self.names = NODES[:voters]
         self.master_name = master
-        self._adjust, self._generation, self._voters = adjust, generation, voters
+        self._adjust = adjust
+        self._generation = generation
+        self._voters = voters
         super().__init__(stores or {name: stored() for name in self.names})
         self.seen: list[str] = []
         self.workers = [name for name in self.names if name != master]
         for name in self.names:
             self.restart(name)
 
-    def under(self, master: str) -> ManualCluster:
-        """Restart all nodes from their disks with ``master`` as the master."""
+    def restart_with_master(self, master: str) -> ManualCluster:
+        """Return a new cluster that starts from copies of these disks, led by ``master``."""
         return ManualCluster(
             voters=self._voters,
             master=master,
@@ -183,12 +195,12 @@ class ManualCluster(CoreCluster[Script]):
         )
 
     def configure(self, *nodes: str, without_vote: Iterable[str] = ()) -> None:
-        """Set the list of nodes and voters that applies after each node's next restart."""
-        lost = frozenset(without_vote)
+        """Set the membership configuration, which takes effect when each node next restarts."""
+        non_voters = frozenset(without_vote)
 
         def adjust(settings: CoreSettings) -> CoreSettings:
             others = tuple(name for name in nodes if name != settings.node)
-            return replace(settings, workers=others, non_voters=lost)
+            return replace(settings, workers=others, non_voters=non_voters)
 
         self._adjust = adjust
 
@@ -198,17 +210,18 @@ class ManualCluster(CoreCluster[Script]):
         return self.streams.get((self.master_name, worker))
 
     def connect(self, *workers: str) -> ManualCluster:
-        """Open a stream from the master to each of these workers, by default all."""
+        """Open a stream from the master to each of these workers (default: all)."""
         for worker in workers or tuple(self.master.machine.workers):
-            old, stream = self.stream_to(worker), self._open(self.master_name, worker)
+            old = self.stream_to(worker)
+            stream = self._open(self.master_name, worker)
             if old is not None:
-                self._arrive(worker, PeerDown(old.name, "replaced"))
-            self._arrive(worker, PeerUp(stream.name))
-            self._arrive(self.master_name, PeerUp(worker))
+                self._deliver_event(worker, PeerDown(old.name, "replaced"))
+            self._deliver_event(worker, PeerUp(stream.name))
+            self._deliver_event(self.master_name, PeerUp(worker))
         return self
 
     def cut(self, *workers: str) -> ManualCluster:
-        """Close these streams and drop their frames."""
+        """Close the streams to these workers, discarding any frames in transit."""
         for worker in workers:
             self._close(self.streams[self.master_name, worker], "connection lost")
         return self
@@ -227,55 +240,56 @@ class ManualCluster(CoreCluster[Script]):
 
     def disk(self, node: str) -> None:
         """Complete the node's pending disk jobs."""
-        self._out(node, self[node].disk())
+        self._record_effects(node, self[node].disk())
 
     def tick(self, seconds: float) -> list[str]:
-        """Advance all clocks, then run until everything is idle. Returns the observed effects."""
+        """Advance all clocks, run until the cluster is idle, and return the observed effects."""
         before = len(self.seen)
         for name in self.names:
-            self._out(name, self[name].tick(seconds))
+            self._record_effects(name, self[name].tick(seconds))
         self.settle()
         return self.seen[before:]
 
     def restart(self, node: str) -> None:
-        """Crash the node and restart it from its disk, without its streams."""
+        """Crash the node and restart it from its disk. Its streams are not reconnected."""
         self.cut(*(stream.callee for stream in self._streams_of(node).values()))
-        store, voters, adjust = self.stores[node], self._voters, self._adjust
+        store = self.stores[node]
         if node == self.master_name:
-            self._generation += 1  # the seed of the salts: no two runs of a master make the same ones
-            # A real new cluster waits for the promises of all voters, which report their format.
-            self.master = MasterScript(node=node, voters=voters, store=store, adjust=adjust, seed=self._generation)
+            self._generation += 1  # seeds the salts, so that each run of a master generates different ones
+            self.master = MasterScript(
+                node=node, voters=self._voters, store=store, adjust=self._adjust, seed=self._generation
+            )
             self.nodes[node] = self.master
-            self._out(node, self.master.start())
+            self._record_effects(node, self.master.start())
         else:
-            self.nodes[node] = WorkerScript(node=node, voters=voters, store=store, adjust=adjust)
+            self.nodes[node] = WorkerScript(node=node, voters=self._voters, store=store, adjust=self._adjust)
 
     def settle(self, *, but: Iterable[str] = ()) -> list[str]:
-        """Run until all disks and streams are idle, except for the nodes in ``but``. Returns the observed effects."""
+        """Run until all disks and streams are idle, skipping the nodes in ``but``. Return the observed effects."""
         before = len(self.seen)
         live = [name for name in self.names if name not in but]
-        while any(self._busy(name) for name in live):
+        while any(self._is_busy(name) for name in live):
             for name in live:
                 self.disk(name)
                 self.deliver(name)
                 self.collect(name)
         return self.seen[before:]
 
-    def _busy(self, name: str) -> bool:
+    def _is_busy(self, name: str) -> bool:
         stream = self.stream_to(name)
         return bool(self[name].pending or (stream and (stream.to_callee or stream.to_caller)))
 
     def reconfigure(self, node: str, keyring: Keyring, sealer: Sealer | None = None) -> None:
-        """Reload the node's configuration and key. A restart uses the original ones."""
-        self._arrive(node, Reconfigured(self[node].machine.settings, keyring, sealer))
+        """Reload the node with a new keyring and signing key. A restart reverts to the original keys."""
+        self._deliver_event(node, Reconfigured(self[node].machine.settings, keyring, sealer))
 
-    # --- clients, and what there is to see ---------------------------------------------------------
+    # --- client requests and inspection ------------------------------------------------------------
 
     def post(self, *ids: str, w: int = 1, timeout_s: float = 1e6) -> None:
-        self._out(self.master_name, self.master.post(*ids, w=w, timeout_s=timeout_s))
+        self._record_effects(self.master_name, self.master.post(*ids, w=w, timeout_s=timeout_s))
 
     def confirm(self, ticket: int) -> None:
-        self._out(self.master_name, self.master.confirm(ticket))
+        self._record_effects(self.master_name, self.master.confirm(ticket))
 
     @property
     def commit_sizes(self) -> dict[str, int]:
@@ -283,12 +297,12 @@ class ManualCluster(CoreCluster[Script]):
         return {name: self[name].machine.log.commit_size for name in self.names}
 
     def publish(self) -> None:
-        """Store each node's commit size; readers see it only after that."""
+        """Persist each node's commit size, which makes it visible to readers."""
         for name, commit_size in self.commit_sizes.items():
             self.stores[name].set_commit_size(commit_size)
 
     def assert_in_sync(self, *nodes: str) -> None:
-        """Assert that these nodes, by default all, have the same log."""
+        """Assert that these nodes (default: all) store identical logs."""
         first, *others = nodes or self.names
         reference = self.stores[first]
         for other in others:
@@ -296,61 +310,64 @@ class ManualCluster(CoreCluster[Script]):
             assert store.load().tree.root() == reference.load().tree.root(), f"{other} differs from {first}"
             assert store.read(0, max_bytes=1 << 40) == reference.read(0, max_bytes=1 << 40)
 
-    def _arrive(self, node: str, event: Event) -> None:
-        self._out(node, self[node].feed(event))
+    def _deliver_event(self, node: str, event: Event) -> None:
+        self._record_effects(node, self[node].feed(event))
 
-    def _out(self, node: str, lines: list[str]) -> None:
-        self.seen += [f"{node}: {line}" for line in lines if line.startswith(_SHOWN)]
+    def _record_effects(self, node: str, lines: list[str]) -> None:
+        self.seen += [f"{node}: {line}" for line in lines if line.startswith(_OBSERVABLE_PREFIXES)]
         self._send(node)
 
 
 class Process(Script):
-    """One node from its start to its end, with one machine after the other."""
+    """A single run of a node. Its state machine is replaced on every role change."""
 
-    def __init__(self, own: CoreSettings, store: MemoryStore) -> None:
-        super().__init__(Worker(own, store.load(), keyring=keyring()), store)
-        self.settings, self.now = own, own.started_at
+    def __init__(self, node_settings: CoreSettings, store: MemoryStore) -> None:
+        super().__init__(Worker(node_settings, store.load(), keyring=keyring()), store)
+        self.settings = node_settings
+        self.now = node_settings.started_at
         self.inbox: list[Event] = []
         self.lines: list[str] = []
         self.disk_hangs = False
-        self.turn: Lead | Follow | Stop | None = None
+        self.role_change: Lead | Follow | Stop | None = None
         self._unfit = Unfit("")
 
     def feed(self, event: Event) -> list[str]:
-        self._unfit = event if isinstance(event, Unfit) else self._unfit
-        if self.turn is None:
+        if isinstance(event, Unfit):
+            self._unfit = event  # replayed to the next state machine
+        if self.role_change is None:
             return super().feed(event)
         if waits_for_next_machine(event, self.machine):
             self.inbox.append(event)
         return []
 
-    def _out(self, effects: Sequence[Effect]) -> list[str]:
-        self.turn = next((each for each in effects if isinstance(each, Lead | Follow | Stop)), None)
-        lines = super()._out(effects)
+    def _record_effects(self, effects: Sequence[Effect]) -> list[str]:
+        self.role_change = next((effect for effect in effects if isinstance(effect, Lead | Follow | Stop)), None)
+        lines = super()._record_effects(effects)
         self.lines += lines
         return lines
 
     def step(self, peers: Iterable[str]) -> None:
         if not self.disk_hangs:
             self.disk()
-            if isinstance(self.turn, Lead | Follow) and not self.pending and not self.outbox:
-                self._become(self.turn, peers)
-        inbox, self.inbox = self.inbox, []
+            if isinstance(self.role_change, Lead | Follow) and not self.pending and not self.outbox:
+                self._become(self.role_change, peers)
+        inbox = self.inbox
+        self.inbox = []
         for event in inbox:
             self.feed(event)
         if self.now >= self.machine.wake_at():
             self.feed(Tick())
 
-    def _become(self, turn: Lead | Follow, peers: Iterable[str]) -> None:
+    def _become(self, change: Lead | Follow, peers: Iterable[str]) -> None:
         if isinstance(self.machine, Master):
             self.inbox = [event for event in self.inbox if waits_for_next_machine(event, self.machine)]
-        if isinstance(turn, Follow) and turn.epoch > self.store.load().promised_epoch:
-            self.store.set_promise(turn.epoch, turn.master)
-        own, state = self.settings, self.store.load()
-        if isinstance(turn, Lead):
-            self.machine = Master(own, state, turn, sealer=sealer(own.node), keyring=keyring())
+        if isinstance(change, Follow) and change.epoch > self.store.load().promised_epoch:
+            self.store.set_promise(change.epoch, change.master)
+        state = self.store.load()
+        if isinstance(change, Lead):
+            self.machine = Master(self.settings, state, change, sealer=sealer(self.settings.node), keyring=keyring())
         else:
-            self.machine = Worker(own, state, keyring=keyring(), follow=turn)
+            self.machine = Worker(self.settings, state, keyring=keyring(), follow=change)
         self.start()
         self.feed(self._unfit)
         for peer in peers:
@@ -358,14 +375,16 @@ class Process(Script):
 
 
 class TimedCluster(CoreCluster[Process]):
-    """Nodes that connect and change roles by themselves. A frame and a disk write take one step of the clock each.
+    """A cluster whose nodes connect and change roles automatically.
 
-    The cluster is new, and n1 is marked to begin the log. ``changes`` are fields of CoreSettings.
+    Each frame delivery and disk write takes one clock step. The cluster starts empty, with n1 initialized to bootstrap
+    the log. ``changes`` overrides fields of CoreSettings.
     """
 
     def __init__(self, voters: int = 3, **changes: Any) -> None:
         super().__init__({name: new_disk(LOG_ID if name == "n1" else 0) for name in NODES})
-        self.voters, self.changes = voters, AUTOMATIC | changes
+        self.voters = voters
+        self.changes = AUTOMATIC | changes
         self.now = 100.0
         self.start(*NODES[:voters])
 
@@ -373,9 +392,10 @@ class TimedCluster(CoreCluster[Process]):
         """Start or restart these nodes, with their own disks or with copies of ``disk``."""
         self.kill(*(name for name in names if name in self.nodes))
         for name in names:
-            self.stores[name] = disk.copy() if disk else self.stores[name]
-            own = replace(settings(name, voters=self.voters), started_at=self.now, **self.changes)
-            self.nodes[name] = Process(own, self.stores[name])
+            if disk is not None:
+                self.stores[name] = disk.copy()
+            node_settings = replace(settings(name, voters=self.voters), started_at=self.now, **self.changes)
+            self.nodes[name] = Process(node_settings, self.stores[name])
             self.nodes[name].start()
 
     def kill(self, *names: str) -> None:
@@ -386,11 +406,13 @@ class TimedCluster(CoreCluster[Process]):
 
     def partition(self, name: str, *others: str) -> None:
         """Silently drop all frames between this node and the others."""
-        self._partitioned |= {pair for other in others for pair in ((name, other), (other, name))}
+        for other in others:
+            self._partitioned.add((name, other))
+            self._partitioned.add((other, name))
 
     def heal(self) -> None:
         for pair in sorted(self._partitioned & self.streams.keys()):
-            self._close(self.streams[pair], "ended")  # it has lost frames
+            self._close(self.streams[pair], "ended")  # a stream cannot resume after losing frames
         self._partitioned.clear()
 
     def run(self, seconds: float) -> None:
@@ -406,37 +428,38 @@ class TimedCluster(CoreCluster[Process]):
             for name, node in self.nodes.items():
                 self._dial(name, node)
 
-    def _arrive(self, node: str, event: Event) -> None:
+    def _deliver_event(self, node: str, event: Event) -> None:
         self[node].inbox.append(event)
 
     def _dial(self, name: str, node: Process) -> None:
-        ending = {event.peer for event in node.inbox if isinstance(event, PeerDown)}
+        disconnecting = {event.peer for event in node.inbox if isinstance(event, PeerDown)}
         for peer in node.settings.workers:
             is_reachable = peer in self.nodes and (name, peer) not in self._partitioned
-            if is_reachable and (name, peer) not in self.streams and peer not in ending and not node.turn:
+            if is_reachable and (name, peer) not in self.streams and peer not in disconnecting and not node.role_change:
                 self._open(name, peer)
                 node.feed(PeerUp(peer))
 
     @property
     def masters(self) -> dict[str, int]:
-        """The epochs of the open masters."""
+        """The epoch of each active master, keyed by node name."""
         return {name: node.machine.epoch for name, node in self.nodes.items() if node.machine.state is State.OPEN}
 
     def after(self, seconds: float) -> dict[str, int]:
-        """Let time pass, and return :attr:`masters`."""
+        """Run for ``seconds`` and return :attr:`masters`."""
         self.run(seconds)
         return self.masters
 
     def post(self, message_id: str, *, w: int = 2) -> bool:
-        """Post to the only open master, and return whether it has acknowledged the message."""
-        (master,), ticket = self.masters, next(self._numbers)
+        """Post to the only active master and return whether it acknowledged the message."""
+        [master] = self.masters
+        ticket = next(self._numbers)
         self[master].feed(Submit(ticket, messages(message_id), "anonymous", w, self.now + 0.25))
         self.run(0.25)
         return any(line.startswith(f"answer #{ticket}:") and " new, " in line for line in self[master].lines)
 
 
 def running(voters: int = 3, **changes: Any) -> TimedCluster:
-    """Return a cluster of whole nodes, in which n1 is the master of epoch 1."""
+    """Return a cluster of recovered nodes with n1 as the master of epoch 1."""
     cluster = TimedCluster(voters, **changes)
     assert cluster.after(1.5) == {"n1": 1}
     return cluster

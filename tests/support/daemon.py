@@ -1,6 +1,6 @@
-"""Run one daemon as a service manager does: with an environment, signals and notifications by sd_notify(3).
+"""Run a single daemon as a service manager would, using environment variables, signals and sd_notify(3).
 
-For clusters see tests/support/nodes.py.
+For clusters, see tests/support/nodes.py.
 """
 
 from __future__ import annotations
@@ -25,8 +25,8 @@ DATAGRAM_BYTES = 4096
 
 
 def run(*arguments: str, env: Mapping[str, str] | None = None, cwd: Path | None = None) -> tuple[int, str, str]:
-    """Run ``replicad`` to the end. Returns exit status, standard output and standard error."""
-    done = subprocess.run(
+    """Run ``replicad`` to completion and return its exit code, standard output and standard error."""
+    process = subprocess.run(
         [*node_command(), *arguments],
         env=_environment(env or {}),
         cwd=cwd,
@@ -35,11 +35,11 @@ def run(*arguments: str, env: Mapping[str, str] | None = None, cwd: Path | None 
         timeout=PATIENCE_S,
         check=False,
     )
-    return done.returncode, done.stdout, done.stderr
+    return process.returncode, process.stdout, process.stderr
 
 
 class Daemon:
-    """A running ``replicad --config FILE``. Killed at the end of the context."""
+    """A running ``replicad --config FILE`` process, which is killed when the context exits."""
 
     def __init__(
         self,
@@ -49,11 +49,11 @@ class Daemon:
         watchdog_s: float = 0.0,
         command: Sequence[str] | None = None,
     ) -> None:
-        """``command`` is run instead of ``replicad``, with the same arguments."""
+        """Start the daemon. If specified, ``command`` replaces ``replicad`` and receives the same arguments."""
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
         address = f"replicad-test-{secrets.token_hex(16)}"
         self._socket.bind(f"\0{address}")
-        self.told: list[tuple[str, str]] = []  # all that it has said, in order: NAME and VALUE
+        self.notifications: list[tuple[str, str]] = []  # (name, value) pairs, in the order received
         self.log_file = config_file.with_name(f"log-{secrets.token_hex(4)}")
         variables = {"NOTIFY_SOCKET": f"@{address}", **(env or {})}
         if watchdog_s:
@@ -85,81 +85,90 @@ class Daemon:
         return self.log_file.read_text()
 
     def wait_for(
-        self, is_it: Callable[[str, str], bool], *, within_s: float = PATIENCE_S, what: str
+        self, matches: Callable[[str, str], bool], *, within_s: float = PATIENCE_S, what: str
     ) -> tuple[str, str]:
-        """Return the next notification that matches. AssertionError if none comes."""
+        """Return the next matching notification. Raises AssertionError on timeout or if the daemon exits."""
         deadline = time.monotonic() + within_s
-        while (left_s := deadline - time.monotonic()) > 0:
-            said = readable([self._socket.fileno(), self._pidfd], timeout_s=left_s)
-            if self._socket.fileno() not in said:
-                break  # the time is over, or the process is
-            lines = self._socket.recv(DATAGRAM_BYTES).decode().splitlines()
-            found = None
-            for line in lines:
-                name, _, value = line.partition("=")
-                self.told.append((name, value))
-                if found is None and is_it(name, value):
-                    found = (name, value)
-            if found:
-                return found
-        ended = self.process.poll()
-        how = f"not told within {within_s:g} s" if ended is None else f"ended with {ended} before"
-        raise AssertionError(f"{what}: {how}; told: {self.told[-5:]}; log:\n{self.log}")
+        while (remaining_s := deadline - time.monotonic()) > 0:
+            ready_fds = readable([self._socket.fileno(), self._pidfd], timeout_s=remaining_s)
+            if self._socket.fileno() not in ready_fds:
+                break  # timed out, or the process exited
+            for name, value in self._receive():
+                if matches(name, value):
+                    return name, value
+        exit_code = self.process.poll()
+        reason = f"no notification within {within_s:g} s" if exit_code is None else f"daemon exited with {exit_code}"
+        raise AssertionError(f"{what}: {reason}; last notifications: {self.notifications[-5:]}; log:\n{self.log}")
+
+    def _receive(self) -> list[tuple[str, str]]:
+        """Read one datagram, then record and return the notifications in it."""
+        received = []
+        for line in self._socket.recv(DATAGRAM_BYTES).decode().splitlines():
+            name, _, value = line.partition("=")
+            received.append((name, value))
+        self.notifications += received
+        return received
 
     def wait_ready(self) -> None:
         self.wait_for(lambda name, value: (name, value) == ("READY", "1"), what="ready")
 
     def wait_hung(self, watchdog_s: float) -> None:
-        """Wait until the watchdog's limit passes without a notification."""
+        """Wait until ``watchdog_s`` elapses without a watchdog ping."""
         deadline = time.monotonic() + PATIENCE_S
         while time.monotonic() < deadline:
             try:
-                self.wait_for(lambda name, _: name == "WATCHDOG", within_s=watchdog_s, what="a sign of life")
+                self.wait_for(lambda name, _: name == "WATCHDOG", within_s=watchdog_s, what="a watchdog ping")
             except AssertionError:
-                assert self.process.poll() is None, f"it has ended; log:\n{self.log}"
+                assert self.process.poll() is None, f"daemon exited instead of hanging; log:\n{self.log}"
                 return
-        raise AssertionError(f"it goes on saying that it is well; told: {self.told[-5:]}")
+        raise AssertionError(f"daemon is still pinging the watchdog; last notifications: {self.notifications[-5:]}")
 
     def wait_status(self, *parts: str) -> str:
         """Return the next status line that contains all these parts."""
-        has = lambda name, value: name == "STATUS" and all(part in value for part in parts)  # noqa: E731
-        return self.wait_for(has, what=f"a status with {parts}")[1]
+
+        def matches(name: str, value: str) -> bool:
+            return name == "STATUS" and all(part in value for part in parts)
+
+        _, status = self.wait_for(matches, what=f"a status containing {parts}")
+        return status
 
     def names(self) -> list[str]:
         """Return the names of all notifications so far."""
+        self._receive_pending()
+        return [name for name, _ in self.notifications]
+
+    def _receive_pending(self) -> None:
         self._socket.settimeout(0)
         while True:
             try:
-                data = self._socket.recv(DATAGRAM_BYTES)
+                self._receive()
             except BlockingIOError:
-                return [name for name, _ in self.told]
-            self.told += [
-                (name, value) for name, _, value in (line.partition("=") for line in data.decode().splitlines())
-            ]
+                return
 
     def reload(self) -> None:
-        """Reload the daemon and wait until it is done. Raises AssertionError after a timeout."""
+        """Trigger a reload and wait for it to finish. Raises AssertionError on timeout."""
         self.process.send_signal(signal.SIGHUP)
-        self.wait_for(lambda name, _: name == "RELOADING", what="that a reload has begun")
+        self.wait_for(lambda name, _: name == "RELOADING", what="the start of the reload")
         self.wait_ready()
 
-    def wait_end(self) -> tuple[int, str]:
-        """Wait for the daemon's end. Returns its exit status and last status line."""
+    def wait_for_exit(self) -> tuple[int, str]:
+        """Wait for the daemon to exit, and return its exit code and last status line."""
         self.process.wait(PATIENCE_S)
-        self.names()
-        return self.process.returncode, [value for name, value in self.told if name == "STATUS"][-1]
+        self._receive_pending()
+        statuses = [value for name, value in self.notifications if name == "STATUS"]
+        return self.process.returncode, statuses[-1]
 
     def terminate(self, number: signal.Signals = signal.SIGTERM) -> None:
-        """Send a signal and wait for the end. Raises AssertionError after a timeout."""
+        """Send a signal and wait for the daemon to exit. Raises AssertionError on timeout."""
         self.process.send_signal(number)
         try:
             self.process.wait(PATIENCE_S)
         except subprocess.TimeoutExpired:
-            raise AssertionError(f"still there {PATIENCE_S:g} s after {number.name}; log:\n{self.log}") from None
+            raise AssertionError(f"still running {PATIENCE_S:g} s after {number.name}; log:\n{self.log}") from None
 
 
 def _environment(variables: Mapping[str, str]) -> dict[str, str]:
-    """Return our environment without the daemon's variables, and with these."""
+    """Return the current environment with inherited daemon settings removed and ``variables`` added."""
     package = str(Path(replicad.__file__).resolve().parent.parent)
     inherited = {name: value for name, value in os.environ.items() if name not in NOT_INHERITED}
     return inherited | {"PYTHONPATH": package} | dict(variables)

@@ -1,7 +1,7 @@
-"""A gRPC call that ends at the same moment as the task that waits for it is cancelled.
+"""A fake RPC that finishes just as the task awaiting it is canceled.
 
-gRPC then reports the result of the call, or nothing, instead of the cancellation. tests/unit/net/test_calls.py
-reproduces this with real calls.
+In this race, gRPC swallows the cancellation and reports either the RPC's result or nothing at all.
+tests/unit/net/test_calls.py reproduces the behavior with real RPCs.
 """
 
 from __future__ import annotations
@@ -14,15 +14,16 @@ from grpc import StatusCode, aio
 from tests.support.scripted_server import forever
 
 
-def broken() -> Exception:
+def socket_closed_error() -> Exception:
     return aio.AioRpcError(StatusCode.UNAVAILABLE, aio.Metadata(), aio.Metadata(), details="Socket closed")
 
 
 class EndingCall:
-    """The exception that ``end`` returns is raised in the waiting task, once. None raises nothing."""
+    """Replaces the first cancellation with the exception from ``make_error``, or swallows it if that is None."""
 
-    def __init__(self, end: Callable[[], Exception] | None) -> None:
-        self._end, self._over = end, False
+    def __init__(self, make_error: Callable[[], Exception] | None) -> None:
+        self._make_error = make_error
+        self._is_finished = False
         self.waited_for = asyncio.Event()
 
     async def read(self) -> bytes:
@@ -38,11 +39,11 @@ class EndingCall:
         try:
             await forever()
         except asyncio.CancelledError:
-            if self._over:
+            if self._is_finished:
                 raise
-            self._over = True
-            if self._end is not None:
-                raise self._end() from None
+            self._is_finished = True
+            if self._make_error is not None:
+                raise self._make_error() from None
 
     def cancel(self) -> bool:
         return False

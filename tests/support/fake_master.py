@@ -1,4 +1,4 @@
-"""A master that sends whatever a test wants. It has a valid token and, if the test gives it, the real node's key."""
+"""A fake master that sends arbitrary frames to a real worker, using a valid token and optionally a real node's key."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from replicad.wire.frames import decode_worker_frame, encode_master_frame
 from tests.support.rawlog import CALL_S, OPTIONS
 
 REPLICATE = "/replicad.wire.v1.Replication/Replicate"
-CLUSTER = "dev"  # as DevCluster names it
+CLUSTER = "dev"  # the cluster name that DevCluster uses
 
 
 def signer_of(node: DevNode) -> Signer:
@@ -36,35 +36,38 @@ def signer_of(node: DevNode) -> Signer:
 
 
 def log_id_of(cluster: DevCluster) -> int:
-    """Return the log id of a cluster whose first node runs."""
+    """Return the cluster's log ID. The first node must be running."""
     return int(status_of(cluster.layout, cluster.master).log_id, 16)
 
 
-class History:
-    """The master's log. ``tree`` covers all of it."""
+class MasterLog:
+    """Builds the fake master's log. ``tree`` covers all batches created so far."""
 
     def __init__(self, signer: Signer, *, epoch: int = 1, cluster: str = CLUSTER) -> None:
-        self.epoch, self.tree = epoch, Tree()
-        self.signer, self._cluster = signer, cluster
+        self.epoch = epoch
+        self.tree = Tree()
+        self.signer = signer
+        self._cluster = cluster
         self._time_ms = 1_700_000_000_000
 
     def batch(self, *ids: str, payloads: Sequence[bytes] | None = None, epoch: int | None = None) -> Batch:
-        """Return the next valid batch. The default payload is the id."""
+        """Return the next valid batch. Each payload defaults to the message ID."""
         return self.append(*ids, payloads=payloads, epoch=epoch).batch
 
     def append(self, *ids: str, payloads: Sequence[bytes] | None = None, epoch: int | None = None) -> Append:
-        bodies = [each.encode() for each in ids] if payloads is None else list(payloads)
+        bodies = [message_id.encode() for message_id in ids] if payloads is None else list(payloads)
         sealer = Sealer(self._cluster, self.signer.name, self.signer.sign, os.urandom)
         self._time_ms += 1
         messages = Messages(list(ids), bodies, [], sum(map(len, bodies)))
         part = Part(messages, "token")
         return sealer.seal([part], tree=self.tree, epoch=epoch or self.epoch, time_ms=self._time_ms)
 
-    def copy(self, *, signer: Signer | None = None) -> History:
-        """Return a copy of the log that can continue differently."""
-        twin = History(signer or self.signer, epoch=self.epoch, cluster=self._cluster)
-        twin.tree, twin._time_ms = self.tree.copy(), self._time_ms
-        return twin
+    def copy(self, *, signer: Signer | None = None) -> MasterLog:
+        """Return an independent copy that can diverge from this log."""
+        clone = MasterLog(signer or self.signer, epoch=self.epoch, cluster=self._cluster)
+        clone.tree = self.tree.copy()
+        clone._time_ms = self._time_ms
+        return clone
 
 
 def tree_of(node: DevNode) -> Tree:
@@ -76,8 +79,8 @@ def tree_of(node: DevNode) -> Tree:
     return tree
 
 
-def sign_anew(batch: Batch, signer: Signer, *, cluster: str = CLUSTER) -> bytes:
-    """Sign the batch's content with ``signer`` in the name of the batch's signer."""
+def forge_signature(batch: Batch, signer: Signer, *, cluster: str = CLUSTER) -> bytes:
+    """Return a signature by ``signer`` over the batch, which still names its original signer."""
     return signer.sign(signed_bytes(batch, cluster=cluster))
 
 
@@ -87,14 +90,19 @@ class FakeMaster:
     def __init__(
         self, address: str, *, token: str = "", credentials: grpc.ChannelCredentials | None = None, log_id: int = 0
     ) -> None:
-        """``credentials``: for a worker with TLS, at its mutual address. A worker with records needs its ``log_id``."""
+        """Open the stream.
+
+        For a TLS worker, pass ``credentials`` and its mutual TLS address. If the worker already stores records, pass
+        its ``log_id``.
+        """
         self._log_id = log_id
         if credentials is None:
             self._channel = aio.insecure_channel(address, options=OPTIONS)
         else:
             self._channel = aio.secure_channel(address, credentials, options=OPTIONS)
         replicate: aio.StreamStreamMultiCallable[bytes, bytes] = self._channel.stream_stream(REPLICATE)
-        self.call = replicate(metadata=(("authorization", f"Bearer {token}"),) if token else (), wait_for_ready=True)
+        metadata = (("authorization", f"Bearer {token}"),) if token else ()
+        self.call = replicate(metadata=metadata, wait_for_ready=True)
 
     async def __aenter__(self) -> Self:
         return self
@@ -111,35 +119,35 @@ class FakeMaster:
             await self.call.write(frame if isinstance(frame, bytes) else encode_master_frame(frame))
 
     async def receive(self) -> WorkerFrame | None:
-        """Return the worker's next frame, None at a normal end. Raises AioRpcError on errors."""
+        """Return the worker's next frame, or None if the stream closed normally. Raises AioRpcError if it failed."""
         async with asyncio.timeout(CALL_S):
             data = await next_message(self.call)
         return None if data is aio.EOF else decode_worker_frame(cast(bytes, data))
 
     async def prepare(self, epoch: int, *, master: str = "node-1", cluster: str = CLUSTER) -> WorkerFrame | None:
-        """Send Prepare and return the worker's answer."""
+        """Send Prepare and return the worker's response."""
         await self.send(Prepare(cluster, master, epoch, self._log_id))
         return await self.receive()
 
     async def promised(self, epoch: int, *, master: str = "node-1") -> Promise:
-        answer = await self.prepare(epoch, master=master)
-        assert isinstance(answer, Promise), answer
-        return answer
+        response = await self.prepare(epoch, master=master)
+        assert isinstance(response, Promise), response
+        return response
 
     async def append(self, *batches: Batch, commit_size: int = 0) -> None:
         """Send batches and wait until the worker has stored them."""
         await self.send(*(AppendBatch(batch, commit_size) for batch in batches))
         while True:
-            answer = await self.receive()
-            assert isinstance(answer, Ack), answer
-            if answer.size == batches[-1].end:
+            response = await self.receive()
+            assert isinstance(response, Ack), response
+            if response.size == batches[-1].end:
                 return
 
-    async def refused(self) -> Refused:
-        """Return the worker's refusal, which must be its last frame."""
-        answer = await self.receive()
-        while isinstance(answer, Ack):  # of what it had taken before
-            answer = await self.receive()
-        assert isinstance(answer, Refused), answer
+    async def rejection(self) -> Refused:
+        """Return the worker's Refused frame and assert that the stream closes after it."""
+        response = await self.receive()
+        while isinstance(response, Ack):  # skip acknowledgments of earlier batches
+            response = await self.receive()
+        assert isinstance(response, Refused), response
         assert await self.receive() is None
-        return answer
+        return response

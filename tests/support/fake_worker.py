@@ -1,4 +1,4 @@
-"""A worker that answers a master with whatever a test wants."""
+"""A fake worker that sends arbitrary responses to a real master."""
 
 from __future__ import annotations
 
@@ -11,25 +11,25 @@ from grpc import aio
 
 from replicad.wire.frames import decode_master_frame, encode_worker_frame
 
-#: What a fake worker does with a stream: it is given ways to hear a frame and to say one.
-Behaviour = Callable[[Callable[[], Awaitable[Any]], Callable[[Any], Awaitable[None]]], Awaitable[None]]
+#: Handles one replication stream, given functions to receive and to send a frame.
+Behavior = Callable[[Callable[[], Awaitable[Any]], Callable[[Any], Awaitable[None]]], Awaitable[None]]
 
 
 @asynccontextmanager
 async def fake_worker(
-    address: str, behave: Behaviour, *, credentials: grpc.ServerCredentials | None = None
+    address: str, behavior: Behavior, *, credentials: grpc.ServerCredentials | None = None
 ) -> AsyncIterator[None]:
-    """Behaves so in every stream that the master opens at ``address``; ``credentials``: with TLS."""
+    """Listen at ``address`` and run ``behavior`` on every stream. Pass ``credentials`` to enable TLS."""
 
     async def replicate(_: object, context: Any) -> None:
-        async def hear() -> Any:
+        async def receive() -> Any:
             data = await context.read()
             return None if data is aio.EOF else decode_master_frame(data)
 
-        async def say(frame: Any) -> None:
+        async def send(frame: Any) -> None:
             await context.write(frame if isinstance(frame, bytes) else encode_worker_frame(frame))
 
-        await behave(hear, say)
+        await behavior(receive, send)
 
     server = aio.server()
     methods: dict[str, Any] = {"Replicate": grpc.stream_stream_rpc_method_handler(replicate)}

@@ -1,4 +1,4 @@
-"""An application for gunicorn and Celery. It posts when it is imported, so before the server forks."""
+"""A sample application for gunicorn and Celery. It posts at import time, before the server forks."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ client = Client(timeout_s=PATIENCE_S)
 
 
 def work(text: str) -> None:
-    """Post the text with the client and with the handler."""
+    """Post ``text`` through both the client and the logging handler."""
     client.post(f"posted {text}", headers={"pid": str(os.getpid())})
     audit.warning("logged %s", text)
 

@@ -1,7 +1,7 @@
-"""Programs that fork, for tests/integration/clients/test_forking.py: ``python -m tests.support.forking_programs NAME``.
+"""Programs that fork while using a client: ``python -m tests.support.forking_programs NAME``.
 
-They run in processes of their own, because pytest has imported and used gRPC. Each prints the id of every message that
-it has posted, and fails with a traceback.
+tests/integration/clients/test_forking.py runs them as separate processes because the pytest process has already used
+gRPC. Each program prints the ID of every message that it posts, and exits with a traceback on failure.
 """
 
 from __future__ import annotations
@@ -30,67 +30,74 @@ FERNET_KEY = "A" * 43 + "="
 client = Client(timeout_s=PATIENCE_S)
 
 
-def say(posted: Posted) -> None:
+def print_id(posted: Posted) -> None:
     os.write(1, f"{posted.id}\n".encode())
 
 
 def in_child(work: Callable[[], object], *, exit_code: int = 0) -> None:
-    """Run ``work`` in a forked child that ends like any Python program, with all destructors."""
+    """Run ``work`` in a forked child that goes through normal interpreter shutdown, including destructors."""
     if (pid := os.fork()) == 0:
         work()
         sys.exit()
-    assert os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]) == exit_code
+    _, wait_status = os.waitpid(pid, 0)
+    assert os.waitstatus_to_exitcode(wait_status) == exit_code
 
 
 @contextmanager
-def posting(through: Client) -> Iterator[None]:
-    """Keep posting in a thread. A post that needed a second attempt shows that a child harmed the connection."""
-    stop, process = threading.Event(), os.getpid()
-    results = [through.post("parent")]
+def posting(sender: Client) -> Iterator[None]:
+    """Post continuously from a thread. A retried post indicates that a child disrupted the connection."""
+    stop = threading.Event()
+    parent_pid = os.getpid()
+    results = [sender.post("parent")]
 
     def work() -> None:
         while not stop.wait(0.01):
-            results.append(through.post("parent"))
+            results.append(sender.post("parent"))
 
     thread = threading.Thread(target=work, daemon=True)
     thread.start()
     yield
-    assert os.getpid() == process
+    assert os.getpid() == parent_pid
     assert thread.is_alive()
     stop.set()
     thread.join()
     assert not any(posted.duplicate for posted in results)
     for posted in results:
-        say(posted)
+        print_id(posted)
 
 
-def helpers() -> list[int]:
-    """Return the processes that this one has started."""
-    found = []
+def read_stat(file: Path) -> tuple[str, int]:
+    """Return the process state and parent PID from a /proc/PID/stat file."""
+    # These fields follow the parenthesized command name, which may itself contain spaces and parentheses.
+    _, _, fields = file.read_text().rpartition(")")
+    state, parent_pid, *_ = fields.split()
+    return state, int(parent_pid)
+
+
+def child_pids() -> list[int]:
+    """Return the PIDs of this process's children, which include any helper that a client has started."""
+    pids = []
     for stat in Path("/proc").glob("[0-9]*/stat"):
         with suppress(OSError):
-            if int(stat.read_text().rpartition(")")[2].split()[1]) == os.getpid():
-                found.append(int(stat.parent.name))
-    return found
+            _, parent_pid = read_stat(stat)
+            if parent_pid == os.getpid():
+                pids.append(int(stat.parent.name))
+    return pids
 
 
 def error_of(call: Callable[[], object]) -> tuple[object, ...]:
     try:
         call()
     except ServiceError as error:
-        return (
-            type(error),
-            error.applied,
-            error.offset,
-            error.message.removesuffix(" (111)"),
-        )  # of one of gRPC's pollers
-    raise AssertionError("no error")
+        message = error.message.removesuffix(" (111)")  # one of gRPC's pollers appends the errno
+        return type(error), error.applied, error.offset, message
+    raise AssertionError("expected a ServiceError")
 
 
 def children() -> None:
-    """Children of a parent that keeps posting use its client, and new ones."""
+    """Use both inherited and new clients in child processes while the parent keeps posting."""
     first = client.post("first")
-    say(first)
+    print_id(first)
     failing: list[Callable[[], object]] = [
         lambda: client.post("another", id=first.id),
         lambda: client.post(bytes(2 << 20)),
@@ -101,28 +108,32 @@ def children() -> None:
     errors = list(map(error_of, failing))
     assert errors[0][:2] == (IdConflict, Applied.NO)
     assert errors[-1][:2] == (Unavailable, Applied.NO)
-    parents_tail = client.tail_batches(first.offset)
-    next(parents_tail)
+    parent_tail = client.tail_batches(first.offset)
+    next(parent_tail)
 
     def with_the_old_client() -> None:
         posted = client.post(bytes(1 << 20))
-        say(posted)
+        print_id(posted)
         assert client.outcome(posted.id).offset == posted.offset
         assert next(client.tail(posted.offset)).payload == bytes(1 << 20)
-        list(map(say, all_posted(client.post_many(["bulk"] * 200))))
-        assert (here := list(map(error_of, failing))) == errors, (here, errors)
+        for result in all_posted(client.post_many(["bulk"] * 200)):
+            print_id(result)
+        child_errors = list(map(error_of, failing))
+        assert child_errors == errors, (child_errors, errors)
         with suppress(RuntimeError):
-            next(parents_tail)
-            raise AssertionError("the child has read from the parent's stream")
-        in_child(lambda: say(client.post("grandchild")))
-        say(client.post("child"))
+            next(parent_tail)
+            raise AssertionError("the child was able to read from the parent's stream")
+        in_child(lambda: print_id(client.post("grandchild")))
+        print_id(client.post("child"))
 
     def with_a_new_client() -> None:
-        with Client(timeout_s=PATIENCE_S, encryption=Encryption(FERNET_KEY)) as new:
-            posted = new.post("secret")
-            say(posted)
-            assert [record.text for record in new.list(posted.offset, limit=1, min_offset=posted.offset)] == ["secret"]
-        assert helpers() == []
+        with Client(timeout_s=PATIENCE_S, encryption=Encryption(FERNET_KEY)) as new_client:
+            posted = new_client.post("secret")
+            print_id(posted)
+            assert [record.text for record in new_client.list(posted.offset, limit=1, min_offset=posted.offset)] == [
+                "secret"
+            ]
+        assert child_pids() == []
 
     with posting(client):
         for _ in range(10):  # with gRPC's fork handlers, about one in six would crash
@@ -131,9 +142,10 @@ def children() -> None:
         in_child(with_the_old_client)
         in_child(with_a_new_client)
         with multiprocessing.get_context("fork").Pool(2) as pool:
-            list(map(say, pool.map(post_one, range(20))))
-    assert next(parents_tail)
-    assert helpers() == []
+            for posted in pool.map(post_one, range(20)):
+                print_id(posted)
+    assert next(parent_tail)
+    assert child_pids() == []
 
 
 def post_one(number: int) -> Posted:
@@ -141,11 +153,13 @@ def post_one(number: int) -> Posted:
 
 
 def with_asyncio() -> None:
-    """A child uses the AsyncClient of its parent in an event loop of its own."""
+    """Use the parent's AsyncClient from a new event loop in a child process."""
     shared = AsyncClient(timeout_s=PATIENCE_S)
 
     async def post() -> None:
-        list(map(say, await asyncio.gather(*(shared.post("async") for _ in range(10)))))
+        results = await asyncio.gather(*(shared.post("async") for _ in range(10)))
+        for posted in results:
+            print_id(posted)
 
     async def post_and_close() -> None:
         async with shared:
@@ -161,35 +175,39 @@ def with_asyncio() -> None:
 
 
 def garbage() -> None:
-    """A child that freed the channels of failed attempts would remove gRPC's socket from the parent's event loop."""
+    """Check that garbage collection in a child does not break the parent.
+
+    If the child freed the channels left over from failed attempts, it would unregister gRPC's socket from the parent's
+    event loop.
+    """
     gc.disable()
     loop = asyncio.new_event_loop()
     with suppress(Unavailable):
         loop.run_until_complete(AsyncClient(timeout_s=PATIENCE_S).status("127.0.0.1:1"))
     in_child(gc.collect)
-    new = AsyncClient(timeout_s=PATIENCE_S)
-    say(loop.run_until_complete(new.post("parent")))
-    loop.run_until_complete(new.close())
+    new_client = AsyncClient(timeout_s=PATIENCE_S)
+    print_id(loop.run_until_complete(new_client.post("parent")))
+    loop.run_until_complete(new_client.close())
 
 
 def unused_parent() -> None:
-    """If the parent has only created the client, the child needs no helper."""
+    """Check that a child does not start a helper if the parent created the client but never used it."""
 
     def post() -> None:
-        say(client.post("direct"))
-        assert helpers() == []
+        print_id(client.post("direct"))
+        assert child_pids() == []
 
     in_child(post)
 
 
 def killed_helper() -> None:
-    """The helper is killed while posts are under way; then its parent is."""
-    say(client.post("parent"))
+    """Kill the helper while posts are in flight, then kill the process that owns its replacement."""
+    print_id(client.post("parent"))
     reader, writer = os.pipe()
 
     def child() -> None:
-        say(client.post("child"))
-        (helper,) = helpers()
+        print_id(client.post("child"))
+        (helper,) = child_pids()
         assert os.environ["AUTH_TOKEN"] not in Path(f"/proc/{helper}/cmdline").read_text()
 
         os.kill(helper, signal.SIGSTOP)
@@ -198,75 +216,78 @@ def killed_helper() -> None:
 
         with ThreadPoolExecutor(8) as threads:
             for number, posted in enumerate(threads.map(post_one, range(200))):
-                say(posted)
+                print_id(posted)
                 if number == 20:
                     os.kill(helper, signal.SIGKILL)
-        say(client.post("child"))
-        (successor,) = helpers()
+        print_id(client.post("child"))
+        (successor,) = child_pids()
         assert successor != helper
         os.write(writer, str(successor).encode())
         copies = unix_sockets()  # they keep the helper's socket open, as a fork in C code would
         if copies and os.fork() == 0:
-            eventually_true(lambda: has_ended(successor), what="the helper has ended")
+            eventually_true(lambda: has_exited(successor), what="the helper has exited")
             os._exit(0)
         os.kill(os.getpid(), signal.SIGKILL)
 
     in_child(child, exit_code=-signal.SIGKILL)
-    last = int(os.read(reader, 20))
-    eventually_true(lambda: has_ended(last), what="the helper has ended")
+    helper_pid = int(os.read(reader, 20))
+    eventually_true(lambda: has_exited(helper_pid), what="the helper has exited")
 
 
 def unix_sockets() -> list[socket.socket]:
-    """Return copies of all Unix sockets of this process."""
-    found = []
-    for number in [int(path.name) for path in Path("/proc/self/fd").iterdir()]:
-        with suppress(OSError):  # the directory itself, closed by now
-            if S_ISSOCK(os.fstat(number).st_mode):
-                found.append(socket.socket(fileno=os.dup(number)))
-    return [each for each in found if each.family == socket.AF_UNIX]
+    """Return duplicates of all Unix sockets open in this process."""
+    sockets = []
+    for fd in [int(path.name) for path in Path("/proc/self/fd").iterdir()]:
+        with suppress(OSError):  # the descriptor used to list the directory is already closed
+            if S_ISSOCK(os.fstat(fd).st_mode):
+                sockets.append(socket.socket(fileno=os.dup(fd)))
+    return [sock for sock in sockets if sock.family == socket.AF_UNIX]
 
 
 def hostile_child() -> None:
-    """A child may drop its privileges, so it must not reach its parent's helper, which unpickles its input."""
-    say(client.post("parent"))
-    proof = Path("created by the helper")
+    """Check that a child, which may have dropped privileges, cannot send pickles to its parent's helper."""
+    print_id(client.post("parent"))
+    marker = Path("created by the helper")
 
     class Attack:
         def __reduce__(self) -> tuple[object, ...]:
-            return os.mkdir, (str(proof),)
+            return os.mkdir, (str(marker),)
 
     def attack() -> None:
         request = pickle.dumps((0, "cancel", Attack()))
-        for each in unix_sockets():
+        for sock in unix_sockets():
             with suppress(OSError):
-                each.send(len(request).to_bytes(4, "big") + request)
+                sock.send(len(request).to_bytes(4, "big") + request)
 
     def child() -> None:
-        say(client.post("child"))
-        before = helpers()
+        print_id(client.post("child"))
+        before = child_pids()
         in_child(attack)
-        say(client.post("child"))  # the helper reads its requests in order
-        assert not proof.exists()
-        assert helpers() == before != []
+        print_id(client.post("child"))  # the helper reads its requests in order
+        assert not marker.exists()
+        assert before
+        assert child_pids() == before
 
     in_child(child)
 
 
-def has_ended(pid: int) -> bool:
+def has_exited(pid: int) -> bool:
     try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] == "Z"
+        state, _ = read_stat(Path(f"/proc/{pid}/stat"))
     except OSError:
         return True
+    return state == "Z"  # a zombie
 
 
 def no_python() -> None:
-    """A helper that can't run is an error that names it."""
-    say(client.post("parent"))
+    """Check that the error names the executable if the helper cannot start."""
+    print_id(client.post("parent"))
 
     def child() -> None:
-        for sys.executable in ("/nonexistent", "/bin/false"):
-            with Client() as new:
-                kind, applied, _, text = error_of(lambda: new.status("127.0.0.1:1"))
+        for executable in ("/nonexistent", "/bin/false"):
+            sys.executable = executable
+            with Client() as new_client:
+                kind, applied, _, text = error_of(lambda: new_client.status("127.0.0.1:1"))
             assert (kind, applied) == (Unavailable, Applied.NO)
             assert sys.executable in str(text), text
 
@@ -274,4 +295,5 @@ def no_python() -> None:
 
 
 if __name__ == "__main__":
-    globals()[sys.argv[1]]()
+    program = globals()[sys.argv[1]]
+    program()

@@ -1,4 +1,4 @@
-"""A TCP forwarder: a server sees a client with another source address, or over a slow connection."""
+"""A TCP forwarder that simulates a different client address or a slow connection."""
 
 from __future__ import annotations
 
@@ -8,31 +8,32 @@ from contextlib import asynccontextmanager, suppress
 
 
 @asynccontextmanager
-async def coming_from(source: str, address: str, *, late_s: float = 0.0) -> AsyncIterator[str]:
-    """Return an address that forwards to ``address``, with the source address ``source`` and a delay of ``late_s``."""
+async def forwarding_from(source: str, address: str, *, delay_s: float = 0.0) -> AsyncIterator[str]:
+    """Yield an address that forwards to ``address`` from the IP address ``source``, adding ``delay_s`` each way."""
     host, _, port = address.rpartition(":")
-    passing: set[asyncio.Task[None]] = set()
+    tasks: set[asyncio.Task[None]] = set()
 
-    async def taken(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        onward = await asyncio.open_connection(host, int(port), local_addr=(source, 0))
-        for way in (_pass(reader, onward[1], late_s), _pass(onward[0], writer, late_s)):
-            passing.add(asyncio.create_task(way))
+    async def on_connection(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        upstream_reader, upstream_writer = await asyncio.open_connection(host, int(port), local_addr=(source, 0))
+        tasks.add(asyncio.create_task(_relay(reader, upstream_writer, delay_s)))
+        tasks.add(asyncio.create_task(_relay(upstream_reader, writer, delay_s)))
 
-    server = await asyncio.start_server(taken, "127.0.0.1", 0)
+    server = await asyncio.start_server(on_connection, "127.0.0.1", 0)
     try:
-        yield "{}:{}".format(*server.sockets[0].getsockname())
+        listen_host, listen_port = server.sockets[0].getsockname()
+        yield f"{listen_host}:{listen_port}"
     finally:
         server.close()
-        for task in passing:
+        for task in tasks:
             task.cancel()
-        await asyncio.gather(*passing, return_exceptions=True)
+        await asyncio.gather(*tasks, return_exceptions=True)
 
 
-async def _pass(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, late_s: float) -> None:
+async def _relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, delay_s: float) -> None:
     try:
         with suppress(ConnectionError):
             while data := await reader.read(1 << 16):
-                await asyncio.sleep(late_s)
+                await asyncio.sleep(delay_s)
                 writer.write(data)
                 await writer.drain()
     finally:

@@ -1,4 +1,7 @@
-"""A real gateway process for tests, and a client of it. As a program: the gateway with the tuning of a test."""
+"""Run a real gateway process and send HTTP requests to it.
+
+When executed as a script, this module runs the gateway with the tuning passed as JSON in the first argument.
+"""
 
 from __future__ import annotations
 
@@ -26,59 +29,62 @@ from replicad.security.roles import hash_of, new_token
 from tests.support.ports import free_ports
 from tests.support.waiting import PATIENCE_S, eventually
 
-TOKEN = "integration-token-c0ffee"  # that of tests/support/nodes.py, which would import gRPC too early
+TOKEN = "integration-token-c0ffee"  # duplicated from nodes.py, which would import gRPC too early
 
 
-class Answer(NamedTuple):
+class HttpResponse(NamedTuple):
     status: int
     json: Any
     headers: Mapping[str, str]
 
     @property
     def verdict(self) -> str:
-        """The status, the name and ``applied`` of an error."""
+        """A summary of an error response: its status, name and ``applied`` value."""
         assert self.headers["Content-Type"] == "application/problem+json"
         assert self.json["status"] == self.status
         return f"{self.status} {self.json['name']} {self.json.get('applied', '-')}"
 
 
-class Http:
-    """Calls a gateway without retries."""
+class HttpClient:
+    """An HTTP client for the gateway that never retries."""
 
     def __init__(self, session: aiohttp.ClientSession) -> None:
         self.session = session
 
-    async def call(self, method: str, path: str | URL, *, token: str = TOKEN, **options: Any) -> Answer:
-        headers = ({"Authorization": f"Bearer {token}"} if token else {}) | options.pop("headers", {})
+    async def call(self, method: str, path: str | URL, *, token: str = TOKEN, **options: Any) -> HttpResponse:
+        headers = {"Authorization": f"Bearer {token}"} if token else {}
+        headers |= options.pop("headers", {})
         async with self.session.request(method, path, headers=headers, **options) as response:
-            return Answer(response.status, json.loads(await response.read()), response.headers)
+            return HttpResponse(response.status, json.loads(await response.read()), response.headers)
 
-    async def get(self, path: str | URL, **options: Any) -> Answer:
+    async def get(self, path: str | URL, **options: Any) -> HttpResponse:
         return await self.call("GET", path, **options)
 
-    async def post(self, data: Any = b"", headers: Mapping[str, str] | None = None, **options: Any) -> Answer:
+    async def post(self, data: Any = b"", headers: Mapping[str, str] | None = None, **options: Any) -> HttpResponse:
         return await self.call("POST", "/v1/messages", data=data, headers=dict(headers or {}), **options)
 
     @asynccontextmanager
-    async def stream(self, query: str = "", *, token: str = TOKEN, **headers: str) -> AsyncIterator[Events]:
+    async def stream(self, query: str = "", *, token: str = TOKEN, **headers: str) -> AsyncIterator[EventStream]:
         headers = {name.replace("_", "-"): value for name, value in headers.items()}
         headers["Authorization"] = f"Bearer {token}"
         async with self.session.get(f"/v1/stream?{query}", headers=headers) as response:
             assert (response.status, response.content_type) == (200, "text/event-stream")
-            yield Events(response.content)
+            yield EventStream(response.content)
 
 
-class Events:
+class EventStream:
     """Reads server-sent events."""
 
     def __init__(self, content: aiohttp.StreamReader) -> None:
         self._content = content
 
     async def next(self) -> dict[str, str]:
-        """Return the fields of the next event; none at the end of the stream."""
+        """Return the fields of the next event, or an empty dict at the end of the stream."""
         fields: dict[str, str] = {}
-        while (line := (await self._content.readline()).decode()) and (line != "\n" or not fields):
-            name, _, value = line.strip().partition(": ")
+        while line := await self._content.readline():
+            if line == b"\n" and fields:  # a blank line terminates the event
+                break
+            name, _, value = line.decode().strip().partition(": ")
             if value:
                 fields[name] = value
         return fields
@@ -101,26 +107,26 @@ class Gateway:
         return f"http://127.0.0.1:{self.port}"
 
     async def connected(self, nodes: int) -> None:
-        """Wait for this many connections: then the gateway uses its nodes in the order of ``--address``."""
+        """Wait until the gateway is connected to ``nodes`` nodes, after which it uses them in ``--address`` order."""
 
-        async def look() -> bool:
+        async def is_connected() -> bool:
             return self.log_file.read_text().count("event=gateway_connected") >= nodes
 
-        await eventually(look, what="the gateway has connected")
+        await eventually(is_connected, what="the gateway has connected")
 
     @asynccontextmanager
-    async def client(self, source: str = "127.0.0.1") -> AsyncIterator[Http]:
-        """Return a client with this source address."""
+    async def client(self, source: str = "127.0.0.1") -> AsyncIterator[HttpClient]:
+        """Yield a client that connects from the IP address ``source``."""
         connector = aiohttp.TCPConnector(local_addr=(source, 0), limit=0)
         timeout = aiohttp.ClientTimeout(total=PATIENCE_S)
         async with aiohttp.ClientSession(self.url, connector=connector, timeout=timeout) as session:
-            yield Http(session)
+            yield HttpClient(session)
 
     @asynccontextmanager
     async def raw(
         self, data: str = "", *, source: str = "127.0.0.1"
     ) -> AsyncIterator[tuple[asyncio.StreamReader, asyncio.StreamWriter]]:
-        """Connect, and send this text."""
+        """Open a plain TCP connection to the gateway and send ``data``."""
         reader, writer = await asyncio.open_connection("127.0.0.1", self.port, local_addr=(source, 0))
         try:
             writer.write(data.encode())
@@ -131,16 +137,17 @@ class Gateway:
 
 
 def add_token(file: Path, name: str, *roles: Role, rate: int = 0) -> str:
-    """Add a principal to a tokens file, and return its token."""
+    """Add a principal to a tokens file and return its token."""
     token = new_token()
     tokens_file.add(file, Principal(name, frozenset(roles), hash=hash_of(token), rate=rate))
     return token
 
 
 def set_streams(file: Path, token: str, *patterns: str) -> None:
-    """Limit a token of a tokens file to these streams."""
+    """Restrict an existing token to the streams that match ``patterns``."""
     entries = tokens_file.load(file)
     [changed] = [entry for entry in entries if entry.hash == hash_of(token)]
+    # Removing a principal removes all of its tokens, so the others must be added back.
     tokens_file.remove(file, changed.name)
     for entry in entries:
         if entry.name == changed.name:
@@ -155,25 +162,28 @@ def running_gateway(
     tuning: GatewayTuning | None = None,
     program: Sequence[str] = (),
 ) -> Iterator[Gateway]:
-    """Run a gateway for the cluster of ``env``. It must stop with 0, and log neither a token nor a bug."""
+    """Run a gateway for the cluster in ``env``. It must exit with 0 and must not log tokens or exceptions."""
     [port] = free_ports(1)
-    place = DevNode("the gateway", "", f"127.0.0.1:{port}", directory)
-    nodes = ("--address", env["REPLICAD_ADDRESS"], "--ca", env.get("REPLICAD_CA", ""))
-    program = program or (sys.executable, "-m", __name__, json.dumps(asdict(tuning or GatewayTuning())))
-    starting = process.launch(place, [*program, "--listen", place.address, *nodes, *options])
+    gateway_node = DevNode("the gateway", "", f"127.0.0.1:{port}", directory)
+    cluster_options = ("--address", env["REPLICAD_ADDRESS"], "--ca", env.get("REPLICAD_CA", ""))
+    if not program:
+        tuning_json = json.dumps(asdict(tuning or GatewayTuning()))
+        program = (sys.executable, "-m", __name__, tuning_json)
+    starting = process.launch(gateway_node, [*program, "--listen", gateway_node.address, *cluster_options, *options])
     with starting.notifications, starting.child as child:
         try:
             process.wait_ready([starting], timeout_s=PATIENCE_S, say=print)
             starting.notifications.close()
-            yield Gateway(child, port, place.log_file)
+            yield Gateway(child, port, gateway_node.log_file)
             child.terminate()
             assert child.wait(PATIENCE_S) == 0
         finally:
             child.kill()
-            print(log := place.log_file.read_text())
+            log = gateway_node.log_file.read_text()
+            print(log)  # pytest shows this if the test fails
     for line in log.splitlines():
         assert line.startswith("time="), line
-        assert not any(bad in line for bad in (TOKEN, TOKEN_PREFIX, "event=library", "exception=")), line
+        assert not any(forbidden in line for forbidden in (TOKEN, TOKEN_PREFIX, "event=library", "exception=")), line
 
 
 if __name__ == "__main__":

@@ -1,7 +1,8 @@
-"""One batch in format version 1, byte by byte. A change of the format needs a new version, not a change here.
+"""The exact bytes of a reference batch in format version 1. Never edit them: a format change needs a new version.
 
-Checked by hand against docs/understand/formats.md: three records, the first with headers, from two authors, with salts
-that count up from 00, signed by :func:`tests.support.builders.signer` of "n1".
+The values were checked by hand against docs/understand/formats.md. The batch contains three records from two authors,
+and only the first has headers. The salt bytes count up from 00, and the signing key is the one that
+:func:`tests.support.builders.signer` returns for "n1".
 """
 
 from __future__ import annotations
@@ -43,8 +44,9 @@ GOLDEN_VKEY = "n1+bf6e6f74+Af3TLD8v4tUcv2mWK86PwYvWSZN5bbcTUfuwOnMv23RS"
 
 
 def _fields(number: int, *values: bytes) -> bytes:
-    """Length-delimited protobuf fields, each shorter than 128 bytes."""
-    return b"".join(bytes((number << 3 | 2, len(value))) + value for value in values)
+    """Encode values of fewer than 128 bytes each as length-delimited protobuf fields."""
+    tag = number << 3 | 2  # wire type 2 is length-delimited
+    return b"".join(bytes((tag, len(value))) + value for value in values)
 
 
 GOLDEN_HEADERS = bytes.fromhex("01 61 0001 78  03 746167 0008 6dc3bc6e6368656e")  # a: x, tag: münchen

@@ -1,4 +1,4 @@
-"""All answers that clients got, and the check at the end that the log agrees with them."""
+"""Track the responses that clients receive during a test, and check the final logs against them."""
 
 from __future__ import annotations
 
@@ -11,54 +11,69 @@ from replicad.wire.records import Record
 
 @dataclass
 class Ledger:
-    """The answers that clients got.
+    """The outcomes reported to clients.
 
-    Every posted id is in exactly one of ``at``, ``unknown`` and ``refused``. A later result replaces only ``unknown``.
+    Every posted ID is in exactly one of ``offsets``, ``unknown`` and ``rejected``. Only an unknown outcome can be
+    superseded by a later one.
     """
 
-    at: dict[str, int] = field(default_factory=dict)  # acknowledged, or said to be in the log: id and offset
+    offsets: dict[str, int] = field(default_factory=dict)  # by ID, for posts reported to be in the log
     unknown: set[str] = field(default_factory=set)
-    refused: set[str] = field(default_factory=set)  # said not to be in the log, now and for ever
-    seen: dict[int, str] = field(default_factory=dict)  # read as committed: offset and id
+    rejected: set[str] = field(default_factory=set)  # IDs reported as definitely not applied
+    seen: dict[int, str] = field(default_factory=dict)  # IDs read as committed, by offset
     commit_sizes: dict[str, int] = field(default_factory=dict)  # the highest that each node has reported
 
     def acknowledged(self, message_id: str, offset: int) -> None:
-        assert self.at.setdefault(message_id, offset) == offset, f"{message_id} has two offsets"
-        assert message_id not in self.refused, f"{message_id} was refused, and is at {offset}"
+        first_offset = self.offsets.setdefault(message_id, offset)
+        assert first_offset == offset, f"{message_id} was acknowledged at two offsets"
+        assert message_id not in self.rejected, f"{message_id} was rejected but is stored at offset {offset}"
         self.unknown.discard(message_id)
 
     def failed(self, message_id: str, error: ServiceError | None) -> None:
-        """Record a post that failed with a service error, or with None."""
+        """Record a failed post. ``error`` is None if the failure was not a ServiceError."""
         if isinstance(error, WriteConcernTimeout):
             assert error.offset is not None
             self.acknowledged(message_id, error.offset)
         elif error is not None and error.applied is Applied.NO:
-            # Of this try; an earlier one, whose answer was lost, may have been applied.
-            if message_id not in self.unknown and message_id not in self.at:
-                self.refused.add(message_id)
-        elif message_id not in self.at:
+            # The error covers only this attempt. An earlier attempt whose response was lost may have been applied.
+            if message_id not in self.unknown and message_id not in self.offsets:
+                self.rejected.add(message_id)
+        elif message_id not in self.offsets:
             self.unknown.add(message_id)
 
     def read(self, node: str, commit_size: int, records: Sequence[Record]) -> None:
-        """Record a read at level committed."""
-        known = self.commit_sizes.get(node, 0)
-        assert commit_size >= known, f"the commit size of {node} fell from {known} to {commit_size}"
+        """Record the result of a read at the ``committed`` level."""
+        previous = self.commit_sizes.get(node, 0)
+        assert commit_size >= previous, f"the commit size of {node} fell from {previous} to {commit_size}"
         self.commit_sizes[node] = commit_size
         for record in records:
-            assert self.seen.setdefault(record.offset, record.id) == record.id, f"offset {record.offset} was taken back"
+            first_id = self.seen.setdefault(record.offset, record.id)
+            assert first_id == record.id, f"the committed record at offset {record.offset} changed"
 
-    def judge(self, logs: Mapping[str, Sequence[Record]]) -> None:
-        """Check every node's log at the end."""
+    def check(self, logs: Mapping[str, Sequence[Record]]) -> None:
+        """Assert that every node's final log is consistent with the recorded outcomes."""
         for node, records in logs.items():
             assert [record.offset for record in records] == list(range(len(records))), f"{node} has gaps"
             offsets = {record.id: record.offset for record in records}
-            assert len(offsets) == len(records), f"{node} has an id twice"
-            lost = {i: (at, offsets.get(i)) for i, at in self.at.items() if offsets.get(i) != at}
-            assert not lost, f"{node} has lost or moved what was acknowledged: {dict(list(lost.items())[:5])}"
-            there = [i for i in self.refused if i in offsets]
-            assert not there, f"{node} has what was refused as not applied: {there[:5]}"
-            ours = {i for i in offsets if not i.startswith("replicad:")}
-            strange = ours - self.at.keys() - self.unknown
-            assert not strange, f"{node} has what nobody posted: {sorted(strange)[:5]}"
-            taken_back = [at for at, i in self.seen.items() if at >= len(records) or records[at].id != i]
-            assert not taken_back, f"{node} has not what was read as committed at {taken_back[:5]}"
+            assert len(offsets) == len(records), f"{node} stores duplicate IDs"
+
+            lost = [
+                (message_id, offset, offsets.get(message_id))
+                for message_id, offset in self.offsets.items()
+                if offsets.get(message_id) != offset
+            ]
+            assert not lost, f"{node} lost or moved acknowledged records (ID, expected, actual): {lost[:5]}"
+
+            wrongly_applied = [message_id for message_id in self.rejected if message_id in offsets]
+            assert not wrongly_applied, f"{node} stores records reported as not applied: {wrongly_applied[:5]}"
+
+            client_ids = {message_id for message_id in offsets if not message_id.startswith("replicad:")}
+            unexpected = client_ids - self.offsets.keys() - self.unknown
+            assert not unexpected, f"{node} stores records that were never posted: {sorted(unexpected)[:5]}"
+
+            missing = [
+                offset
+                for offset, message_id in self.seen.items()
+                if offset >= len(records) or records[offset].id != message_id
+            ]
+            assert not missing, f"{node} is missing records that were read as committed, at offsets {missing[:5]}"

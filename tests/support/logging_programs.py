@@ -1,6 +1,7 @@
-"""Programs that log in awkward places: ``python -m tests.support.logging_programs NAME [ARGUMENT]``.
+"""Programs that log from awkward contexts: ``python -m tests.support.logging_programs NAME [ARGUMENT]``.
 
-Each prints the texts that must be in the log, one on each line. It imports replicad late, because some patch first.
+Each program prints the messages that must end up in the log, one per line. replicad is imported lazily because some
+programs need to monkey-patch the standard library first.
 """
 # ruff: noqa: PLC0415
 
@@ -38,9 +39,9 @@ def add_handler(mode: str = "spool") -> Any:
 
     # Long enough for a busy machine.
     AuditHandler._limits = handler.HandlerLimits(close_timeout_s=PATIENCE_S, disk_timeout_s=PATIENCE_S)
-    made = AuditHandler(spool="spool", strict=mode == "strict", timeout_s=PATIENCE_S)
-    audit.addHandler(made)
-    return made
+    audit_handler = AuditHandler(spool="spool", strict=mode == "strict", timeout_s=PATIENCE_S)
+    audit.addHandler(audit_handler)
+    return audit_handler
 
 
 def at_each_line(mode: str) -> None:
@@ -49,8 +50,9 @@ def at_each_line(mode: str) -> None:
     seen = set()
 
     def trace(frame: Any, *_: object) -> Any:
-        if (place := (frame.f_code, frame.f_lineno)) not in seen and "/logging/__init__" not in place[0].co_filename:
-            seen.add(place)
+        location = (frame.f_code, frame.f_lineno)
+        if location not in seen and "/logging/__init__" not in frame.f_code.co_filename:
+            seen.add(location)
             log("nested")
         return trace
 
@@ -60,48 +62,56 @@ def at_each_line(mode: str) -> None:
 
 
 def signals(mode: str) -> None:
+    """Log from a signal handler that repeatedly interrupts other logging calls."""
     add_handler(mode)
-    left = list(range(30))
+    remaining = 30
 
     def on_signal(*_: object) -> None:
+        nonlocal remaining
         log("signal")
-        if left.pop():
+        remaining -= 1
+        if remaining:
             signal.setitimer(signal.ITIMER_REAL, 0.001)
 
     signal.signal(signal.SIGALRM, on_signal)
     signal.setitimer(signal.ITIMER_REAL, 0.001)
-    while left:
+    while remaining:
         log("program")
 
 
 def garbage(mode: str) -> None:
-    """Log from a callback of the garbage collector, in the threads of the handler and of the client, too."""
+    """Log from a garbage collector callback that runs in the handler's and client's internal threads."""
     from replicad.client import Client
     from replicad.net import threads
 
     add_handler(mode)
     log("first")
     with Client(timeout_s=PATIENCE_S) as client:
-        start, left, logged = client.status().size, list(range(40)), count(1)
+        start = client.status().size
+        # Several threads update these counters. Unlike `+=`, list.pop() and next() are atomic.
+        remaining = list(range(40))
+        logged = count(1)
 
-        def collected(*_: object) -> None:
-            if left and threads.is_own():
-                left.pop()
+        def on_collection(*_: object) -> None:
+            if remaining and threads.is_own():
+                remaining.pop()
                 next(logged)
                 log("collector")
 
-        gc.callbacks.append(collected)
+        gc.callbacks.append(on_collection)
         gc.set_threshold(5)
-        while left:
+        while remaining:
             log("program")
         gc.set_threshold(700)
         records = client.tail(start)
-        for _ in range(next(logged) - 1):  # a strict call in these threads does not wait
-            next(each for each in records if each.payload.startswith(b"collector"))
+        # Even in strict mode, logging does not block in internal threads, so wait here for the records to arrive.
+        logged_count = next(logged) - 1
+        for _ in range(logged_count):
+            next(record for record in records if record.payload.startswith(b"collector"))
 
 
 def reconfigured() -> None:
-    """Log after each function that closes all handlers, and in functions of atexit."""
+    """Log after each configuration function that closes all handlers, and from atexit callbacks."""
     atexit.register(log, "after-the-handler")
     handler = add_handler()
     atexit.register(log, "before-the-handler")
@@ -122,16 +132,28 @@ def reconfigured() -> None:
 def last_words() -> None:
     """Log while the interpreter shuts down. The record stays in the spool."""
 
-    class Last:
+    class LogsOnDeletion:
         def __del__(self, warning: Callable[[str], None] = audit.warning) -> None:
             warning("last words")
 
     add_handler()
-    globals()["last"] = Last()
+    globals()["last"] = LogsOnDeletion()
+
+
+def join_greenlet(greenlet: Any, library: str) -> None:
+    """Wait for a gevent or eventlet greenlet and propagate its exception, if any."""
+    if library == "gevent":
+        greenlet.get()
+    else:
+        greenlet.wait()
 
 
 def patched(library: str, when: str) -> None:
-    """Patch ``when``: "first", after the "import" of replicad, or after its "use"."""
+    """Log and post in a program that is monkey-patched by gevent or eventlet.
+
+    ``when`` selects whether to patch before importing replicad ("first"), after importing it ("import") or after using
+    it ("use").
+    """
     if when != "first":
         import_module("replicad.logging")
     if when == "use":
@@ -148,14 +170,15 @@ def patched(library: str, when: str) -> None:
     spawn = import_module(library).spawn
     with Client(timeout_s=PATIENCE_S) as client:
         start = client.status().size
-        reader = spawn(lambda: next(each for each in client.tail(start) if each.text == "posted"))
-        time.sleep(0.01)  # the reader waits; this greenlet goes on only if that does not block the others
-        for each in [spawn(log, "greenlet") for _ in range(5)]:
-            (each.get if library == "gevent" else each.wait)()
+        reader = spawn(lambda: next(record for record in client.tail(start) if record.text == "posted"))
+        time.sleep(0.01)  # yields to the reader, and returns only if the reader does not block other greenlets
+        greenlets = [spawn(log, "greenlet") for _ in range(5)]
+        for greenlet in greenlets:
+            join_greenlet(greenlet, library)
         client.post("posted")
         posix.write(1, b"posted\n")
-        (reader.get if library == "gevent" else reader.wait)()
-        assert asyncio._get_running_loop() is None  # or Django would refuse to use its database
+        join_greenlet(reader, library)
+        assert asyncio._get_running_loop() is None  # Django rejects database access inside a running loop
     if when == "first":  # large payloads are encrypted in other threads
         with Client(timeout_s=PATIENCE_S, encryption=Encryption(["A" * 43 + "="])) as client:
             for _ in range(2):
@@ -163,4 +186,5 @@ def patched(library: str, when: str) -> None:
 
 
 if __name__ == "__main__":
-    globals()[sys.argv[1]](*sys.argv[2:])
+    program = globals()[sys.argv[1]]
+    program(*sys.argv[2:])

@@ -1,4 +1,4 @@
-"""A store in memory, for simulations and tests. It raises the same errors as the SQLite store."""
+"""An in-memory store for simulations and tests, which raises the same errors as the SQLite store."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ T = TypeVar("T")
 
 
 def tile_in(store: Store, level: int, index: int) -> bytes | None:
-    """The tile as it is stored, by either store."""
+    """Return a stored tile from either a MemoryStore or a SqliteStore."""
     if isinstance(store, MemoryStore):
         return store.tile(level, index)
     assert isinstance(store, SqliteStore)
@@ -44,12 +44,14 @@ def tile_in(store: Store, level: int, index: int) -> bytes | None:
 
 
 class MemoryStore:
-    """Every change is as if synced when its call returns. A :meth:`copy` from before the call is the state after a
-    crash.
+    """A store in which every change counts as durable as soon as the method returns.
+
+    To simulate a crash during a change, use a :meth:`copy` taken beforehand.
 
     1. ``_starts[i]`` is the first offset of ``_batches[i]``.
-    2. ``_ids`` has the newest offset of each id. Like the other members, it has dropped records until a sweep.
-    3. Unlike the real store, it refuses a duplicate id, so that a test fails at once if a master admits one.
+    2. ``_ids`` maps each ID to its latest offset. Like the other attributes, it includes records deleted by retention
+       until they are swept.
+    3. Unlike the real store, this one rejects duplicate IDs, so a test fails immediately if a master admits one.
     """
 
     def __init__(self, decode_records: Callable[[bytes], Records]) -> None:
@@ -69,11 +71,13 @@ class MemoryStore:
 
     def copy(self) -> MemoryStore:
         """Return an independent, open store with the same content."""
-        twin = copy(self)
-        twin._starts, twin._batches = self._starts.copy(), self._batches.copy()
-        twin._ids, twin._tiles = self._ids.copy(), self._tiles.copy()
-        twin._closed = False
-        return twin
+        clone = copy(self)
+        clone._starts = self._starts.copy()
+        clone._batches = self._batches.copy()
+        clone._ids = self._ids.copy()
+        clone._tiles = self._tiles.copy()
+        clone._closed = False
+        return clone
 
     @property
     def _size(self) -> int:
@@ -107,9 +111,10 @@ class MemoryStore:
             self._base = base
 
     def install(self, base: Base, first: Append) -> None:
-        self._base, self._commit_size = base, check_install(base, first, size=self._size)
+        self._commit_size = check_install(base, first, size=self._size)
+        self._base = base
         self._tiles |= {(tile.level, tile.index): tile.hashes for tile in base.tiles()}
-        self._ids |= {each: at for at, each in enumerate(first.ids, base.begin)}
+        self._ids |= {message_id: offset for offset, message_id in enumerate(first.ids, base.begin)}
         self._add([first])
 
     def sweep(self) -> bool:
@@ -117,12 +122,22 @@ class MemoryStore:
         return False
 
     def _delete_below(self, begin: int) -> None:
-        at, kept = bisect_left(self._starts, begin), {level: index for level, index, _ in partial_tiles(begin)}
-        del self._batches[:at], self._starts[:at]
-        self._tiles = {place: hashes for place, hashes in self._tiles.items() if place[1] >= kept.get(place[0], 0)}
+        deleted_count = bisect_left(self._starts, begin)
+        del self._batches[:deleted_count]
+        del self._starts[:deleted_count]
+        first_kept = {level: index for level, index, _ in partial_tiles(begin)}
+        self._tiles = {
+            (level, index): hashes
+            for (level, index), hashes in self._tiles.items()
+            if index >= first_kept.get(level, 0)
+        }
 
     def sweep_ids(self, after: str) -> str | None:
-        self._ids = {each: at for each, at in self._ids.items() if at >= self.begin or each <= after}
+        self._ids = {
+            message_id: offset
+            for message_id, offset in self._ids.items()
+            if offset >= self.begin or message_id <= after
+        }
         return None
 
     def _epoch_record(self) -> EpochRecord | None:
@@ -139,24 +154,28 @@ class MemoryStore:
         check_appends(appends, size=self._size, commit_size=commit_size)
         added: dict[str, int] = {}
         for append in appends:
-            for at, message_id in enumerate(append.ids, append.batch.first_offset):
-                former = added.get(message_id, self._ids.get(message_id))
-                if former is not None and former >= self._id_bound(added, append.batch.first_offset):
-                    raise InvariantError(f"append: id {message_id!r} is in the log already")
-                added[message_id] = at
+            for offset, message_id in enumerate(append.ids, append.batch.first_offset):
+                previous = added.get(message_id, self._ids.get(message_id))
+                if previous is not None and previous >= self._deduplication_start(added, append.batch.first_offset):
+                    raise InvariantError(f"append: ID {message_id!r} is already in the log")
+                added[message_id] = offset
         self._ids |= added
         self._add(appends)
         self._commit_size = max(self._commit_size, commit_size)
 
-    def _id_bound(self, added: dict[str, int], size: int) -> int:
-        retains = [each for each, at in (self._ids | added).items() if each.startswith(RETENTION_PREFIX) and at < size]
-        return max([self.begin, *(int(each.removeprefix(RETENTION_PREFIX)) for each in retains)])
+    def _deduplication_start(self, added: dict[str, int], size: int) -> int:
+        """Return the offset below which IDs may be reused, given the retention records before offset ``size``."""
+        start = self.begin
+        for message_id, offset in (self._ids | added).items():
+            if message_id.startswith(RETENTION_PREFIX) and offset < size:
+                start = max(start, int(message_id.removeprefix(RETENTION_PREFIX)))
+        return start
 
     def _add(self, appends: Sequence[Append]) -> None:
         self._batches += [append.batch for append in appends]
         self._starts += [append.batch.first_offset for append in appends]
         for append in appends:
-            posted = [each for each in append.ids if not each.startswith(RESERVED_ID_PREFIX)]
+            posted = [message_id for message_id in append.ids if not message_id.startswith(RESERVED_ID_PREFIX)]
             self._greatest_id = max([self._greatest_id, *posted])
             self._tiles |= {(tile.level, tile.index): tile.hashes for tile in append.tiles}
 
@@ -171,7 +190,8 @@ class MemoryStore:
     def set_promise(self, epoch: int, master: str, membership: Membership | None = None) -> None:
         self._check_open()
         check_promise(epoch, master, promised_epoch=self._promised_epoch, promised_to=self._promised_to)
-        self._promised_epoch, self._promised_to = epoch, master
+        self._promised_epoch = epoch
+        self._promised_to = master
         self._membership = membership or self._membership
 
     def stamps(self) -> Stamps:
@@ -191,33 +211,35 @@ class MemoryStore:
     def truncate(self, size: int) -> Tree:
         self._check_open()
         check_truncate(size, log_size=self._size, commit_size=self._commit_size)
-        at = bisect_left(self._starts, size)
-        begins = self._starts[at : at + 1] == [size]
-        invariant(begins or size == self._size, f"cannot truncate to {size}: no batch starts there")
-        for batch in self._batches[at:]:
+        index = bisect_left(self._starts, size)
+        is_batch_start = index < len(self._starts) and self._starts[index] == size
+        invariant(is_batch_start or size == self._size, f"cannot truncate to {size}: no batch starts there")
+        for batch in self._batches[index:]:
             for leaf in self._decode(batch.body).leaves:
                 self._ids.pop(parse_leaf(leaf).id, None)
-        del self._batches[at:], self._starts[at:]
-        self._tiles = {(t.level, t.index): t.hashes for t in self._tiles_left(size)}
+        del self._batches[index:]
+        del self._starts[index:]
+        self._tiles = {(tile.level, tile.index): tile.hashes for tile in self._tiles_after_truncation(size)}
         return self._tree()
 
-    def _tiles_left(self, size: int) -> list[Tile]:
+    def _tiles_after_truncation(self, size: int) -> list[Tile]:
         edge = {level: (index, length) for level, index, length in partial_tiles(size)}
-        left = []
+        tiles = []
         for (level, index), hashes in self._tiles.items():
             end, length = edge.get(level, (0, 0))
             if index < end:
-                left.append(Tile(level, index, hashes))
+                tiles.append(Tile(level, index, hashes))
             elif index == end and level and length:
-                left.append(Tile(level, index, hashes[: length * HASH_BYTES]))
-        return left
+                tiles.append(Tile(level, index, hashes[: length * HASH_BYTES]))
+        return tiles
 
     def _tree(self) -> Tree:
         return restore_tree(self._size, tile=self.tile, leaf_hashes=self._leaf_hashes)
 
     def _leaf_hashes(self, start: int, stop: int) -> list[bytes]:
         hashes = deleted_hashes(self._base, start, stop)
-        if (start := start + len(hashes)) >= stop:
+        start += len(hashes)
+        if start >= stop:
             return hashes
         for batch in self._batches[self._index_of(start) : bisect_left(self._starts, stop)]:
             leaves = self._decode(batch.body).leaves
@@ -225,7 +247,7 @@ class MemoryStore:
         return hashes
 
     def _index_of(self, offset: int) -> int:
-        """Return the index of the batch that contains ``offset``; the number of batches at the end of the log."""
+        """Return the index of the batch that contains ``offset``, or the batch count if it is past the end."""
         if offset >= self._size:
             return len(self._batches)
         return max(bisect_right(self._starts, offset) - 1, 0)
@@ -237,7 +259,7 @@ class MemoryStore:
         return self.read(from_offset, max_bytes=max_bytes, until_offset=until_offset)
 
     def check_unedited(self, offsets: range) -> None:
-        """Nobody edits this store."""
+        """Do nothing, because an in-memory store cannot be edited externally."""
 
     def read(
         self,
@@ -250,18 +272,18 @@ class MemoryStore:
     ) -> list[Batch]:
         self._check_open()
         check_kept(from_offset, self.begin)
-        found: list[Batch] = []
-        room = max_bytes
-        for at in range(self._index_of(from_offset), len(self._batches)):
-            batch = self._batches[at]
+        batches: list[Batch] = []
+        remaining_bytes = max_bytes
+        for index in range(self._index_of(from_offset), len(self._batches)):
+            batch = self._batches[index]
             if batch.first_offset >= until_offset:
                 break
             if since_ms <= batch.time_ms < until_ms:
-                found.append(batch)
-                room -= len(batch.body)
-                if room <= 0:
+                batches.append(batch)
+                remaining_bytes -= len(batch.body)
+                if remaining_bytes <= 0:
                     break
-        return found
+        return batches
 
     def records(self, offsets: Sequence[int]) -> Iterator[StoredRecord]:
         return records_from_blocks(self, offsets)
@@ -273,9 +295,9 @@ class MemoryStore:
         return replace(batches[0], body=b"") if batches else None
 
     def blocks(self, ranges: Iterable[range], *, max_bytes: int) -> list[EncodedBlock]:
-        """Return blocks that also end with each batch."""
+        """Return the blocks for ``ranges``. In this store, a block never spans batches."""
         blocks: list[EncodedBlock] = []
-        room = max_bytes
+        remaining_bytes = max_bytes
         for offsets in ranges:
             if blocks and offsets.start < self.begin:
                 break
@@ -284,12 +306,15 @@ class MemoryStore:
             while start < min(offsets.stop, self._size):
                 [batch] = self.read(start, max_bytes=1)
                 records = self._decode(batch.body)
-                whole = block_of(Append(batch, [parse_leaf(leaf).id for leaf in records.leaves], [], records))
+                ids = [parse_leaf(leaf).id for leaf in records.leaves]
+                batch_block = block_of(Append(batch, ids, [], records))
                 while start < min(offsets.stop, batch.end):
-                    blocks.append(whole.cut(start, min(offsets.stop, next_border(start))).encode())
-                    start = blocks[-1].end
-                    room -= len(blocks[-1].content)
-                    if room <= 0:
+                    stop = min(offsets.stop, next_border(start))
+                    block = batch_block.cut(start, stop).encode()
+                    blocks.append(block)
+                    start = block.end
+                    remaining_bytes -= len(block.content)
+                    if remaining_bytes <= 0:
                         return blocks
             if offsets.stop > self._size:
                 break
@@ -297,16 +322,22 @@ class MemoryStore:
 
     def find_ids(self, ids: Sequence[str]) -> dict[str, int]:
         self._check_open()
-        return {each: self._ids[each] for each in ids if self._ids.get(each, -1) >= self.begin}
+        return {message_id: self._ids[message_id] for message_id in ids if self._ids.get(message_id, -1) >= self.begin}
 
     def offsets_with_key(self, key: str, *, limit: int, streams: Streams = ALL_STREAMS) -> list[int]:
-        ids = [each for each in self._ids if has_key(each, key=key) and streams.includes_id(each)]
+        ids = [
+            message_id for message_id in self._ids if has_key(message_id, key=key) and streams.includes_id(message_id)
+        ]
         return sorted(self.find_ids(ids).values())[:limit]
 
     def last_id(self, start: str, stop: str, *, size: int) -> tuple[str, int] | None:
         self._check_open()
-        found = [(each, at) for each, at in self._ids.items() if start <= each < stop and self.begin <= at < size]
-        return max(((each, at) for each, at in found if each.startswith(RESERVED_ID_PREFIX)), default=None)
+        candidates = [
+            (message_id, offset)
+            for message_id, offset in self._ids.items()
+            if start <= message_id < stop and self.begin <= offset < size and message_id.startswith(RESERVED_ID_PREFIX)
+        ]
+        return max(candidates, default=None)
 
     def tile(self, level: int, index: int) -> bytes | None:
         self._check_open()

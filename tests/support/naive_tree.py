@@ -1,4 +1,4 @@
-"""RFC 6962, section 2.1, implemented literally: slow, recursive, and independent of the product's tree."""
+"""A literal implementation of RFC 6962, section 2.1, as a slow but independent reference for the Merkle tree."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from hashlib import sha256
 
 
 def _split(count: int) -> int:
-    """Return k, the largest power of two smaller than n."""
+    """Return the RFC's k: the largest power of two less than ``count``."""
     k = 1
     while 2 * k < count:
         k *= 2
@@ -43,16 +43,20 @@ def _node(left: bytes, right: bytes) -> bytes:
 
 
 def verify_consistency(*, old: int, old_root: bytes, new: int, new_root: bytes, proof: Sequence[bytes]) -> bool:
-    """Return whether the proof shows that the tree (new, new_root) begins with (old, old_root): RFC 9162, 2.1.4.2."""
+    """Return whether ``proof`` shows that the old tree is a prefix of the new one (RFC 9162, section 2.1.4.2)."""
     if old == new:
         return not proof and old_root == new_root
     if not 0 < old < new or not proof:
         return False
-    path = [old_root, *proof] if old & (old - 1) == 0 else list(proof)
-    node, last = old - 1, new - 1
+    is_power_of_two = old & (old - 1) == 0
+    path = [old_root, *proof] if is_power_of_two else list(proof)
+    node = old - 1  # fn in the RFC
+    last = new - 1  # sn in the RFC
     while node & 1:
-        node, last = node >> 1, last >> 1
-    old_result = new_result = path[0]
+        node >>= 1
+        last >>= 1
+    old_result = path[0]
+    new_result = path[0]
     for sibling in path[1:]:
         if last == 0:
             return False
@@ -60,8 +64,10 @@ def verify_consistency(*, old: int, old_root: bytes, new: int, new_root: bytes, 
             old_result = _node(sibling, old_result)
             new_result = _node(sibling, new_result)
             while not node & 1 and node:
-                node, last = node >> 1, last >> 1
+                node >>= 1
+                last >>= 1
         else:
             new_result = _node(new_result, sibling)
-        node, last = node >> 1, last >> 1
+        node >>= 1
+        last >>= 1
     return last == 0 and old_result == old_root and new_result == new_root

@@ -1,6 +1,6 @@
-"""Clusters of real processes for tests, and checks that every cluster must pass at the end.
+"""Run clusters of real processes, and apply the checks that every cluster must pass on shutdown.
 
-Starting and stopping block: an asyncio test calls them with ``asyncio.to_thread``.
+Starting and stopping nodes blocks, so asyncio tests should do both through ``asyncio.to_thread``.
 """
 
 from __future__ import annotations
@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import re
 import signal
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 from pathlib import Path
 from typing import Any
@@ -21,28 +21,28 @@ from replicad.security.keyring import keyring_of
 from replicad.storage.verify import VerificationReport, verify_directory
 from replicad.wire.records import Record
 from replicad.wire.v1 import log_pb2 as pb
-from tests.support.certificates import Shown
+from tests.support.certificates import TlsIdentity
 from tests.support.ports import free_ports
 from tests.support.rawlog import RawLog
 from tests.support.tuned_node import NODE_PROGRAM, set_tuning
 from tests.support.waiting import PATIENCE_S, eventually
 
-#: Settings with which a busy machine causes no election. A killed master is still replaced at once.
+#: Timeouts long enough to avoid spurious elections on a busy machine. A killed master is still replaced immediately.
 PATIENT = {"timeouts": {"failover": "5s", "suspect": "5s"}}
 TOKEN = "integration-token-c0ffee"
 
-# How a line of the daemon's log begins; whatever else stands there came past it.
+# The format of a daemon log line. Any other output has bypassed the logger.
 _EVENT = re.compile(r'time=\S+Z level=(debug|info|warning|error) event=([a-z_-]+)( [a-z_]+=("([^"\\]|\\.)*"|\S*))*')
 
-# gRPC prints this by itself, past any log, when what it has to say of a malformed call finds the client gone.
+# gRPC prints this traceback directly if the client disconnects before a malformed request can be rejected.
 _GRPC_TRACEBACK = re.compile(
     r'^Traceback .*\n(  File "src/python/grpcio/.*\n)+grpc\._cython\.cygrpc\.ExecuteBatchError.*\n', re.M
 )
 
-# Debian's protobuf does, of a string that is not UTF-8; the message is refused all the same.
+# Debian's protobuf prints this error directly when it rejects a string that is not valid UTF-8.
 _PROTOBUF_ERROR = re.compile(r"^\[libprotobuf ERROR \S+\] String field '[\w.]+' contains invalid UTF-8 data .*\n", re.M)
 
-# What nobody may see of a key file, which also has the public key.
+# The secret part of a key file, which also contains the public key.
 _PEM = re.compile(r"PRIVATE KEY-----\n(.+?)-----END", re.DOTALL)
 
 
@@ -59,15 +59,22 @@ def running_cluster(
     command: Sequence[str] = NODE_PROGRAM,
     rolled_back: Sequence[str] = (),
 ) -> Iterator[DevCluster]:
-    """A cluster of real processes in ``directory``. ``start`` are the nodes to start at once; None for all.
+    """Run a cluster of real processes. On exit, stop them and check their logs with :func:`check_logs`.
 
-    ``settings`` are more keys for the configs; ``tuning`` among them are for tests/support/tuned_node.py.
-    Without ``mark``, no node has a data directory, and none begins a log.
-    At the end all are stopped, and their logs are looked through: see :func:`check_logs`.
+    Args:
+        directory: Where to create the cluster's files.
+        nodes: The number of nodes.
+        tls: Whether the nodes use TLS.
+        metrics: Whether the nodes listen on a metrics port.
+        settings: Additional configuration keys. The ``tuning`` key is passed to tests/support/tuned_node.py.
+        start: The nodes to start immediately, or None for all.
+        mark: Whether to initialize the cluster. If false, no data directory is created and no node bootstraps a log.
+        command: The command that runs a node.
+        rolled_back: The nodes that are allowed to report a rollback.
     """
     ports = free_ports(3 * nodes)
-    keys, tuning = without_tuning(settings)
-    made = create(
+    keys, tuning = split_tuning(settings)
+    layout = create(
         directory,
         ports=ports[:nodes],
         mutual_ports=ports[nodes : 2 * nodes] if tls else [],
@@ -75,9 +82,9 @@ def running_cluster(
         token=TOKEN,
         settings=keys,
         mark=mark,
-        with_id_key=False,  # so a gateway needs no --id-key
+        with_id_key=False,  # lets a gateway run without --id-key
     )
-    cluster = DevCluster(made, command=command)
+    cluster = DevCluster(layout, command=command)
     for node in cluster.nodes:
         set_tuning(node.config_file, tuning)
     try:
@@ -92,15 +99,15 @@ def running_cluster(
     check_logs(cluster, rolled_back=rolled_back)
 
 
-def without_tuning(settings: Mapping[str, object] | None) -> tuple[dict[str, object], dict[str, float]]:
-    """The settings without ``tuning``, and these."""
+def split_tuning(settings: Mapping[str, object] | None) -> tuple[dict[str, object], dict[str, float]]:
+    """Split ``settings`` into configuration keys and the ``tuning`` section."""
     keys = dict(settings or {})
     tuning: Any = keys.pop("tuning", {})
     return keys, tuning
 
 
-def edit(node: DevNode, **changes: object) -> None:
-    """Change keys of the node's configuration file. A mapping changes the keys of that section."""
+def edit_config(node: DevNode, **changes: object) -> None:
+    """Update keys in the node's configuration file. A dict is merged into the existing section."""
     config = yaml.safe_load(node.config_file.read_text())
     for key, value in changes.items():
         config[key] = {**config.get(key, {}), **value} if isinstance(value, dict) else value
@@ -108,7 +115,7 @@ def edit(node: DevNode, **changes: object) -> None:
 
 
 def log_lines(node: DevNode) -> list[str]:
-    """Return the daemon's log lines of all runs."""
+    """Return the node's log lines, including lines from earlier runs."""
     return node.log_file.read_text().splitlines() if node.log_file.exists() else []
 
 
@@ -118,7 +125,7 @@ def events(node: DevNode) -> list[str]:
 
 
 def check_logs(cluster: DevCluster, *, rolled_back: Sequence[str] = ()) -> None:
-    """Check that a node's log has one line for each event, and no token, key, foreign output or traceback.
+    """Assert that node logs contain only one-line events, with no tokens, keys, library output or tracebacks.
 
     Only the nodes in ``rolled_back``, whose disks the test has restored, may report a rollback.
     """
@@ -126,20 +133,24 @@ def check_logs(cluster: DevCluster, *, rolled_back: Sequence[str] = ()) -> None:
         keys = [*node.directory.glob("key*"), *cluster.layout.pki.glob(f"{node.name}.key")]
         secrets = [line for key in keys for block in _PEM.findall(key.read_text()) for line in block.split()]
         log = node.log_file.read_text() if node.log_file.exists() else ""
-        for line in _PROTOBUF_ERROR.sub("", _GRPC_TRACEBACK.sub("", log)).splitlines():
-            assert _EVENT.fullmatch(line), f"{node.name} wrote what is no event: {line}"
+        log = _GRPC_TRACEBACK.sub("", log)
+        log = _PROTOBUF_ERROR.sub("", log)
+        for line in log.splitlines():
+            assert _EVENT.fullmatch(line), f"{node.name} wrote a line that is not a log event: {line}"
             assert " event=library " not in line, f"{node.name}: {line}"
-            assert " exception=" not in line, f"{node.name} met a bug of ours: {line}"
-            assert " event=rolled_back " not in line or node.name in rolled_back, f"false alarm of {node.name}: {line}"
-            assert TOKEN not in line, f"{node.name} has logged the token"
-            assert not any(secret in line for secret in secrets if len(secret) > 16), f"{node.name} has logged its key"
+            assert " exception=" not in line, f"{node.name} logged an unexpected exception: {line}"
+            if node.name not in rolled_back:
+                assert " event=rolled_back " not in line, f"{node.name} falsely reported a rollback: {line}"
+            assert TOKEN not in line, f"{node.name} logged the token"
+            assert not any(secret in line for secret in secrets if len(secret) > 16), f"{node.name} logged its key"
 
 
 @asynccontextmanager
 async def raw_logs(cluster: DevCluster) -> AsyncIterator[dict[str, RawLog]]:
     """Connect to every node with the cluster's token and CA."""
-    ca, token = cluster.layout.ca_file, cluster.layout.token
-    credentials = Shown(Path(ca)).credentials() if ca else None
+    ca = cluster.layout.ca_file
+    token = cluster.layout.token
+    credentials = TlsIdentity(Path(ca)).credentials() if ca else None
     async with AsyncExitStack() as stack:
         yield {
             node.name: await stack.enter_async_context(RawLog(node.address, token=token, credentials=credentials))
@@ -148,41 +159,49 @@ async def raw_logs(cluster: DevCluster) -> AsyncIterator[dict[str, RawLog]]:
 
 
 async def reload(cluster: DevCluster, *names: str) -> None:
-    """Send SIGHUP and wait until the reload is done or refused."""
+    """Send SIGHUP to each named node and wait until it has applied or rejected the new configuration."""
     for name in names:
-        node = cluster.node(name)
+        await _reload_node(cluster, cluster.node(name))
 
-        def reloads(node: DevNode = node) -> int:
-            return events(node).count("reloaded") + events(node).count("reload_refused")
 
-        before = reloads()
+async def _reload_node(cluster: DevCluster, node: DevNode) -> None:
+    count_before = _reload_count(node)
 
-        async def done(reloads: Callable[[], int] = reloads, before: int = before) -> bool:
-            return reloads() > before
+    async def has_reloaded() -> bool:
+        return _reload_count(node) > count_before
 
-        cluster.send_signal(name, signal.SIGHUP)
-        await eventually(done, what=f"{name} has reloaded")
+    cluster.send_signal(node.name, signal.SIGHUP)
+    await eventually(has_reloaded, what=f"{node.name} has reloaded")
+
+
+def _reload_count(node: DevNode) -> int:
+    logged = events(node)
+    return logged.count("reloaded") + logged.count("reload_refused")
 
 
 async def wait_in_sync(logs: Mapping[str, RawLog], *, size: int = 0) -> pb.StatusResponse:
-    """Wait until all nodes have the same committed log with at least ``size`` records. Returns one node's status."""
+    """Wait until all nodes have committed the same log of at least ``size`` records. Return one node's status."""
 
-    states: list[pb.StatusResponse] = []
+    statuses: list[pb.StatusResponse] = []
 
-    async def look() -> pb.StatusResponse | None:
-        states[:] = await asyncio.gather(*(log.status() for log in logs.values()))
-        same = len({(each.size, each.commit_size, each.root) for each in states}) == 1
-        first = states[0]
-        return first if same and first.commit_size == first.size >= size else None
+    async def status_if_in_sync() -> pb.StatusResponse | None:
+        nonlocal statuses
+        statuses = await asyncio.gather(*(log.status() for log in logs.values()))
+        all_equal = len({(status.size, status.commit_size, status.root) for status in statuses}) == 1
+        first = statuses[0]
+        return first if all_equal and first.commit_size == first.size >= size else None
 
     try:
-        return await eventually(look, what=f"all nodes in sync at {size} records or more")
+        return await eventually(status_if_in_sync, what=f"all nodes in sync at {size} records or more")
     finally:
-        print("\n".join(f"{s.node}: {s.state}, {s.epoch}, {s.size}, {s.commit_size}: {s.detail}" for s in states))
+        for status in statuses:  # pytest shows this output if the test fails
+            print(
+                f"{status.node}: {status.state}, {status.epoch}, {status.size}, {status.commit_size}: {status.detail}"
+            )
 
 
 async def same_records(logs: Mapping[str, RawLog]) -> list[Record]:
-    """Return all records after checking that every node lists the same, without gaps."""
+    """Assert that all nodes list the same records, without gaps, and return those records."""
     pages = await asyncio.gather(*(log.list() for log in logs.values()))
     first = pages[0].records
     for page in pages[1:]:
@@ -191,8 +210,8 @@ async def same_records(logs: Mapping[str, RawLog]) -> list[Record]:
     return first
 
 
-def verified(cluster: DevCluster, node: DevNode) -> VerificationReport:
-    """Verify a stopped node's data directory, which must have no error, and return the report."""
+def verify_node(cluster: DevCluster, node: DevNode) -> VerificationReport:
+    """Assert that a stopped node's data directory passes verification, and return the report."""
     config = load_config(node.config_file, env={})
     keyring = keyring_of(config)
     report = verify_directory(node.data_dir, cluster=config.cluster, keyring=keyring)

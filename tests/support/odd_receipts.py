@@ -1,6 +1,7 @@
-"""Receipts on which two verifiers could differ: at each limit, and with random changes.
+"""Boundary-case and randomly mutated receipts, for finding disagreements between two verifiers.
 
-Many are signed after the change, as lying nodes could do. Otherwise a wrong signature would hide the later checks.
+Many receipts are signed after they are modified, as malicious nodes could do. Otherwise, verification would stop at the
+invalid signature and never reach the later checks.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ _ODD_WORDS = (b"", b"any", b"all", b"none", b"1", b"3", b"0002", b"00002", b"2.0
 
 @dataclass(frozen=True)
 class Claim:
-    """What the nodes sign, whether or not a log could have it."""
+    """A record and checkpoint for the nodes to sign, even if no real log could contain them."""
 
     version: int = 2
     offset: int = 5
@@ -49,8 +50,8 @@ class Claim:
     headers: Mapping[str, str] = field(default_factory=lambda: {"kind": "order"})
     origin: str = ORIGIN
     extensions: tuple[str, ...] = ()
-    cosigners: tuple[int, ...] = (0, 2, 3)  # indexes of KEYS
-    cosigned_s: int = 1_790_000_001  # by the first one; each further one signs a second later
+    cosigners: tuple[int, ...] = (0, 2, 3)  # indexes into KEYS
+    cosigned_s: int = 1_790_000_001  # time of the first cosignature; the rest follow at one-second intervals
 
     def leaf(self) -> bytes:
         pairs = sorted((key.encode(), value.encode()) for key, value in self.headers.items())
@@ -61,7 +62,7 @@ class Claim:
         return head + self.id + self.author
 
     def signed(self, *, leaf: bytes | None = None, bare: bool = False) -> Case:
-        """Return the claim with its receipt; with ``leaf``, the receipt has those bytes instead."""
+        """Sign the claim and return it as a test case. If specified, ``leaf`` replaces the encoded leaf."""
         content = self.leaf() if leaf is None else leaf
 
         def hashes(level: int, index: int) -> bytes:
@@ -82,11 +83,11 @@ class Claim:
 
 
 def edge_cases() -> list[Case]:
-    """Return cases on both sides of each limit, and those where JavaScript's habits differ from Python's."""
-    return [*_numbers(), *_texts(), *_contents(), *_signatures(), *_keys(), *_sizes()]
+    """Return cases on both sides of each limit, and cases that JavaScript and Python tend to handle differently."""
+    return [*_number_cases(), *_text_cases(), *_content_cases(), *_signature_cases(), *_key_cases(), *_size_cases()]
 
 
-def _numbers() -> Iterator[Case]:
+def _number_cases() -> Iterator[Case]:
     for size in (*range(1, 10), 2**32 + 1, 2**53 + 2, MAX_INT64, MAX_INT64 + 1):
         for offset in sorted({0, size // 2, size - 1}):
             case = Claim(offset=offset, size=size).signed()
@@ -99,35 +100,35 @@ def _numbers() -> Iterator[Case]:
         yield Claim(cosigned_s=time_s).signed()
 
 
-def _texts() -> Iterator[Case]:
-    true = Claim().signed()
+def _text_cases() -> Iterator[Case]:
+    valid = Claim().signed()
     for odd in _ODD_BYTES:
         yield Claim(id=odd).signed()
         yield Claim(author=odd).signed()
-        yield true._replace(receipt=odd + true.receipt)
-        yield true._replace(receipt=true.receipt + odd)
-        yield true._replace(receipt=true.receipt + "— un".encode() + odd + b"known AAAAAAA=\n")
-        yield true._replace(policy=odd + POLICY)
-        yield true._replace(policy=b"#" + odd + b"comment\n" + POLICY)
-        yield true._replace(policy=POLICY.replace(b" ", odd))
-        yield true._replace(policy=POLICY.replace(b"\n", odd + b"\n"))
+        yield valid._replace(receipt=odd + valid.receipt)
+        yield valid._replace(receipt=valid.receipt + odd)
+        yield valid._replace(receipt=valid.receipt + "— un".encode() + odd + b"known AAAAAAA=\n")
+        yield valid._replace(policy=odd + POLICY)
+        yield valid._replace(policy=b"#" + odd + b"comment\n" + POLICY)
+        yield valid._replace(policy=POLICY.replace(b" ", odd))
+        yield valid._replace(policy=POLICY.replace(b"\n", odd + b"\n"))
     for word in _ODD_WORDS:
-        yield true._replace(policy=POLICY.replace(b" n2", b" " + word))
-        yield true._replace(policy=POLICY.replace(b"voters 2", b"voters " + word))
-        yield true._replace(policy=POLICY.replace(b"quorum replicad/voters", b"quorum " + word))
+        yield valid._replace(policy=POLICY.replace(b" n2", b" " + word))
+        yield valid._replace(policy=POLICY.replace(b"voters 2", b"voters " + word))
+        yield valid._replace(policy=POLICY.replace(b"quorum replicad/voters", b"quorum " + word))
     for character in _CHARACTERS:
         yield Claim(extensions=(character,)).signed()
     for encoded in ("AAAAAA==", "AAAAAAA", "AAAAAAB=", "AAAAAAA==", "AAAAAAAA=", "AAAAAA-_"):
-        yield true._replace(receipt=true.receipt + f"— unknown {encoded}\n".encode())
+        yield valid._replace(receipt=valid.receipt + f"— unknown {encoded}\n".encode())
 
 
-def _contents() -> Iterator[Case]:
+def _content_cases() -> Iterator[Case]:
     all_headers: list[dict[str, str]] = [
         {},
         {"": "no key"},
         {"\uffff": "before in UTF-8", "\U00010000": "before in UTF-16", "10": "", "9": "", "1": "", "__proto__": ""},
         *({"k" * length: ""} for length in (255, 256)),
-        *({"k": "é" * 2048 + more} for more in ("", "!")),
+        *({"k": "é" * 2048 + suffix} for suffix in ("", "!")),
         *({str(key): "" for key in range(count)} for count in (64, 65)),
     ]
     for headers, version, bare in product(all_headers, (1, 2), (False, True)):
@@ -143,7 +144,7 @@ def _contents() -> Iterator[Case]:
     yield Claim(version=3).signed()
 
 
-def _signatures() -> Iterator[Case]:
+def _signature_cases() -> Iterator[Case]:
     for count in range(5):
         for cosigners in combinations((0, 0, 1, 2, 3), count):
             case = Claim(cosigners=cosigners).signed()
@@ -152,14 +153,14 @@ def _signatures() -> Iterator[Case]:
             yield case._replace(policy=POLICY.replace(b"quorum replicad/voters", b"quorum none"))
     proof = parse_receipt(Claim().signed().receipt)
     for line in proof.checkpoint.signatures:
-        # A lax library accepts a signature whose second half is larger by the order of the group.
+        # Lax Ed25519 libraries still accept a signature after the group order is added to its second half.
         unreduced = (int.from_bytes(line.value[-32:], "little") + _GROUP_ORDER).to_bytes(32, "little")
         for value in (line.value, line.value[:1], line.value[:-1], line.value + b"\0", line.value[:-32] + unreduced):
             checkpoint = proof.checkpoint.with_signatures([line._replace(value=value)])
             yield Case(replace(proof, checkpoint=checkpoint).encode().encode(), POLICY)
 
 
-def _keys() -> Iterator[Case]:
+def _key_cases() -> Iterator[Case]:
     for origin in ("example.org/log", "__proto__", "\U0001f600" * 458, "\U0001f600" * 459):
         key = make_verifier(origin, KEYS[0].verifier.public_key)
         yield Claim(origin=origin).signed()._replace(policy=f"log {key.line}\nquorum none".encode())
@@ -177,19 +178,19 @@ def _keys() -> Iterator[Case]:
         yield Case(replace(proof, checkpoint=checkpoint).encode().encode(), POLICY + f"log {key.line}".encode())
 
 
-def _sizes() -> Iterator[Case]:
-    true = Claim().signed()
+def _size_cases() -> Iterator[Case]:
+    valid = Claim().signed()
     for excess in (0, 1):
         yield Claim(cosigners=(0, *[2] * (MAX_SIGNATURES - 2 + excess))).signed()
-        yield Claim(extensions=("x" * (MAX_TEXT_BYTES - len(true.receipt) - 1 + excess),)).signed()
-        yield true._replace(policy=POLICY.ljust(MAX_TEXT_BYTES + excess))
+        yield Claim(extensions=("x" * (MAX_TEXT_BYTES - len(valid.receipt) - 1 + excess),)).signed()
+        yield valid._replace(policy=POLICY.ljust(MAX_TEXT_BYTES + excess))
         count = MAX_LINES - POLICY.count(b"\n") + excess
         groups = b"".join(b"group %d any %d\n" % (number + 1, number) for number in range(count))
-        yield true._replace(policy=POLICY + b"group 0 any replicad/voters\n" + groups)
+        yield valid._replace(policy=POLICY + b"group 0 any replicad/voters\n" + groups)
 
 
 def mutated_cases(*, seed: int, count: int) -> Iterator[Case]:
-    """Yield true cases with a random change of the receipt, the policy, the payload or the signed leaf."""
+    """Yield valid cases after randomly mutating the receipt, policy, payload or signed leaf."""
     rng = Random(seed)
     claims = (Claim(), Claim(version=1, cosigners=(1, 2)), Claim(offset=0, size=1, headers={}))
     originals = [(claim, claim.signed()) for claim in claims]
@@ -209,20 +210,20 @@ def mutated_cases(*, seed: int, count: int) -> Iterator[Case]:
 
 
 def _mutated_text(text: bytes, rng: Random) -> bytes:
-    """Change bytes, or whole lines or words, after which more texts can still be parsed."""
+    """Mutate bytes or, more often, entire lines or words, which is more likely to leave the text parsable."""
     if rng.random() < 0.2:
         return mutate(text, rng)
     parts = rng.choice([text.splitlines(keepends=True), re.split(rb"([ \n])", text)])
-    at = rng.randrange(len(parts))
+    index = rng.randrange(len(parts))
     match rng.randrange(5):
         case 0:
-            del parts[at]
+            del parts[index]
         case 1:
-            parts.insert(at, rng.choice(parts))
+            parts.insert(index, rng.choice(parts))
         case 2:
-            parts.insert(at, parts.pop(rng.randrange(len(parts))))
+            parts.insert(index, parts.pop(rng.randrange(len(parts))))
         case 3:
-            parts.insert(at, rng.choice(_ODD_BYTES))
+            parts.insert(index, rng.choice(_ODD_BYTES))
         case _:
-            parts[at] = rng.choice([*parts, *_ODD_WORDS])
+            parts[index] = rng.choice([*parts, *_ODD_WORDS])
     return b"".join(parts)

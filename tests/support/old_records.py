@@ -1,4 +1,4 @@
-"""Begin a cluster's log with records as release 0.1 wrote them. They stay in the tree through all upgrades."""
+"""Seed a cluster's log with records in the release 0.1 format, which remain in the Merkle tree across upgrades."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ OLD_HEADERS = {"a": "b"}
 
 
 def write_old_records(cluster: DevCluster) -> None:
-    """Give the first node, before its first start, an empty epoch record and a message, with leaves of version 1."""
+    """Write an empty epoch record and a message, both with version 1 leaves, to the first node before it starts."""
     node = cluster.master
     node_sealer = replace(sealer(node.name, cluster=CLUSTER), sign=signer_of(node).sign)
     parts = [

@@ -1,4 +1,4 @@
-"""The gateway's page below a path of a reverse proxy, and the steps of somebody who uses it."""
+"""Serve the web UI under a reverse proxy's path prefix, and simulate user actions in it."""
 
 from __future__ import annotations
 
@@ -28,65 +28,70 @@ from tests.support.shared_clusters import statuses
 from tests.support.waiting import PATIENCE_S, eventually_true
 
 PREFIX = "/below/a/path"
-ENDLESS = "endless"  # the proxy never answers a count with this word
-WELL = ("[data-condition=ok] #summary", "All is well")
+ENDLESS = "endless"  # the proxy never responds to a count request that contains this word
+HEALTHY = ("[data-condition=ok] #summary", "All is well")
 
 
 class Proxy(ThreadingHTTPServer):
-    """Serves the gateway below PREFIX, and remembers all URLs."""
+    """A reverse proxy that serves the gateway under PREFIX and records the requested URLs."""
 
-    request_queue_size = 64  # the page loads its scripts all at once
+    request_queue_size = 64  # the web UI loads all of its scripts concurrently
 
     def __init__(self, port: int) -> None:
-        super().__init__(("127.0.0.1", 0), Forward)
+        super().__init__(("127.0.0.1", 0), ProxyHandler)
         self.port = port
         self.urls: list[str] = []
         self.is_cut_off = False
-        self.endless_counts: set[str] = set()  # the URLs of those that are open
+        self.endless_counts: set[str] = set()  # URLs of the count requests that are currently stalled
         self.url = f"http://127.0.0.1:{self.server_port}{PREFIX}/"
 
 
-class Forward(BaseHTTPRequestHandler):
+class ProxyHandler(BaseHTTPRequestHandler):
     server: Proxy
 
     def log_message(self, format: str, *args: object) -> None:
-        """Print nothing."""
+        """Suppress the access log."""
 
     def do_GET(self) -> None:
         self.server.urls.append(self.path)
-        with suppress(OSError, http.client.HTTPException):  # either side may leave
+        with suppress(OSError, http.client.HTTPException):  # either side may disconnect
             if self.server.is_cut_off or not self.path.startswith(PREFIX):
                 self.send_error(502)
-                return
-            if "/v1/count" in self.path and ENDLESS in self.path:
-                self.server.endless_counts.add(self.path)
-                with suppress(OSError):
-                    self.rfile.read()  # until the browser closes the connection
-                self.server.endless_counts.discard(self.path)
-                return
-            with closing(http.client.HTTPConnection("127.0.0.1", self.server.port)) as gateway:
-                gateway.request("GET", self.path.removeprefix(PREFIX), headers=dict(self.headers))
-                response = gateway.getresponse()
-                self.send_response_only(response.status)
-                for name, value in response.getheaders():
-                    if name.lower() not in ("transfer-encoding", "connection"):
-                        self.send_header(name, value)
-                self.end_headers()
-                while part := response.read1():
-                    self.wfile.write(part)
+            elif "/v1/count" in self.path and ENDLESS in self.path:
+                self._stall()
+            else:
+                self._forward()
+
+    def _stall(self) -> None:
+        self.server.endless_counts.add(self.path)
+        with suppress(OSError):
+            self.rfile.read()  # blocks until the browser closes the connection
+        self.server.endless_counts.discard(self.path)
+
+    def _forward(self) -> None:
+        with closing(http.client.HTTPConnection("127.0.0.1", self.server.port)) as gateway:
+            gateway.request("GET", self.path.removeprefix(PREFIX), headers=dict(self.headers))
+            response = gateway.getresponse()
+            self.send_response_only(response.status)
+            for name, value in response.getheaders():
+                if name.lower() not in ("transfer-encoding", "connection"):
+                    self.send_header(name, value)
+            self.end_headers()
+            while chunk := response.read1():
+                self.wfile.write(chunk)
 
 
 class Site(NamedTuple):
     cluster: DevCluster
     gateway: Gateway
     proxy: Proxy
-    monitor_token: str  # it may see the status, but no records
-    limited_token: str  # a reader of billing and tenant.*
+    monitor_token: str  # can read the status but not records
+    limited_token: str  # can read only the billing and tenant.* streams
 
 
 @contextmanager
 def running_site(directory: Path, *, nodes: int) -> Iterator[Site]:
-    """Run a cluster, its gateway and the proxy. The cluster is new: records of other tests would change the counts."""
+    """Run a cluster, gateway and proxy. The cluster is not shared, because other tests' records would skew counts."""
     monitor_token = add_token(directory / "tokens.yaml", "wallboard", Role.MONITOR)
     limited_token = add_token(directory / "tokens.yaml", "anna", Role.READER)
     set_streams(directory / "tokens.yaml", limited_token, "billing", "tenant.*")
@@ -103,14 +108,14 @@ def running_site(directory: Path, *, nodes: int) -> Iterator[Site]:
 
 @contextmanager
 def checked_page(browser: Browser, site: Site) -> Iterator[Browser]:
-    """Sign in. A script error, a violation of the page's policy, or a token in a URL fails the test."""
+    """Yield a signed-in page. The test fails on a script error, a security policy violation or a token in a URL."""
     if browser.driver.current_url.startswith(site.proxy.url) and browser.texts("#board"):
-        browser.emulate(width=1366, height=768)  # loading the page again would take longer than most tests
+        browser.emulate(width=1366, height=768)  # reuse the page, since a reload takes longer than most tests
     else:
         sign_in(browser, f"{site.proxy.url}#tab=cluster")
-    browser.wait_for(*WELL)
-    visit(browser, tab="cluster", q=new_id())  # nothing is read, and any other state is a new search
-    # Over the rows, the mouse of an earlier test would hold them still.
+    browser.wait_for(*HEALTHY)
+    visit(browser, tab="cluster", q=new_id())  # reads no records, and makes the next visit start a new search
+    # Move the mouse away. If an earlier test left it over the rows, they would stop updating.
     browser.driver.execute_cdp_cmd("Input.dispatchMouseEvent", {"type": "mouseMoved", "x": 0, "y": 0})
     yield browser
     browser.value("void (window.fetch = window.trueFetch ?? fetch)")
@@ -119,7 +124,10 @@ def checked_page(browser: Browser, site: Site) -> Iterator[Browser]:
 
 
 def sign_in(browser: Browser, url: str) -> None:
-    """Open the page, and submit the token unless the tab has it. Keys could be lost before the tab's first frame."""
+    """Open the web UI and sign in if necessary.
+
+    The token is entered by script because keystrokes can be lost before the tab renders its first frame.
+    """
     browser.emulate(width=1366, height=768)
     browser.driver.get(url)
     browser.wait_for("#sign-in, #board")  # the page's script shows one of them
@@ -153,37 +161,43 @@ def close_record(page: Browser) -> None:
 
 
 def post_and_wait(site: Site, messages: Sequence[NewMessage]) -> list[int]:
-    """Return the offsets, when all nodes have the records."""
+    """Post messages, wait until all nodes serve them, and return their offsets."""
     with client_of(site) as client:
-        offsets = [each.offset for each in all_posted(client.post_many(messages))]
+        offsets = [posted.offset for posted in all_posted(client.post_many(messages))]
     wait_for_commit(site.cluster, offsets[-1])
     return offsets
 
 
 def wait_for_commit(cluster: DevCluster, offset: int) -> None:
-    """Wait until each node serves this record. A write concern says only that they have it on disk."""
-    eventually_true(lambda: all(each.commit_size > offset for each in statuses(cluster)), what="all nodes have it")
+    """Wait until every node serves the record at ``offset``. A write concern guarantees only that it is on disk."""
+    eventually_true(
+        lambda: all(status.commit_size > offset for status in statuses(cluster)),
+        what=f"all nodes have committed offset {offset}",
+    )
 
 
 def visit(page: Browser, **state: object) -> None:
-    """Follow a link to this state. The page has begun to show it when this returns."""
+    """Navigate to the URL for ``state``. On return, the web UI has started to render it."""
     follow = "(history.pushState(null, '', arguments[0]), dispatchEvent(new Event('hashchange')), scrollTo(0, 0))"
     page.value(follow, f"#{urlencode(state, doseq=True)}")
 
 
 def state_of(page: Browser) -> dict[str, list[str]]:
-    """Return the state in the URL."""
+    """Return the UI state encoded in the URL fragment."""
     return parse_qs(page.value("location.hash.slice(1)"))
 
 
 def search(page: Browser, query: str) -> None:
-    """Replace the query in the box, and press Enter."""
+    """Replace the contents of the search box and press Enter."""
     page.value("document.getElementById('query').select()")
     page.enter(query)
 
 
 def activate(page: Browser, label: str, within: str = "body") -> None:
-    """Click the button with this name as soon as it is shown. One script does both, because lists are drawn again."""
+    """Click the button with this label as soon as it is visible.
+
+    A single script finds and clicks the button, because a list could be re-rendered between two separate steps.
+    """
     script = """const [label, within] = arguments;
         const shown = [...document.querySelectorAll(`${within} button`)].filter((button) => button.checkVisibility());
         const button = shown.find((button) => (button.ariaLabel ?? button.textContent) === label && !button.disabled);
@@ -194,24 +208,24 @@ def activate(page: Browser, label: str, within: str = "body") -> None:
 
 
 def wait_for_total(page: Browser, count: int) -> None:
-    """Wait until the page has counted exactly so many matches."""
+    """Wait for the match count to appear and assert that it equals ``count``."""
     page.wait_for("#total", " match")
     [total] = page.texts("#total")
     assert total.startswith(f"{count:,} match"), total
 
 
 def column(page: Browser, field: str) -> list[str]:
-    """Return the cells of a field, from the top."""
+    """Return the text of the cells in a field's column, from top to bottom."""
     return page.texts(f"#rows td[data-field={json.dumps(field)}]")
 
 
 def change_requests(page: Browser, url: str) -> None:
-    """Until the test ends, send each request to this expression of JavaScript, in which `url` is the true one."""
+    """Rewrite request URLs for the rest of the test, using a JavaScript expression in which `url` is the original."""
     page.value(f"void (window.trueFetch ??= fetch, fetch = (url, options) => trueFetch({url}, options))")
 
 
 def downloaded_csv(page: Browser, directory: Path) -> list[list[str]]:
-    """Download the matches, and return the lines of the file."""
+    """Download the matches as CSV and return the parsed rows."""
     page.driver.execute_cdp_cmd("Browser.setDownloadBehavior", {"behavior": "allow", "downloadPath": str(directory)})
     activate(page, "Download CSV")
     file = directory / "records.csv"

@@ -1,6 +1,7 @@
-"""Ports for nodes of this test process.
+"""Allocate ports for the nodes that this test process starts.
 
-With ``pytest -n``, each process uses a range of its own, because the port of a stopped node looks free to the others.
+Under ``pytest -n``, each process draws from a separate set of ports, because a stopped node's port would otherwise
+appear free to the other processes.
 """
 
 from __future__ import annotations
@@ -13,23 +14,23 @@ from contextlib import contextmanager
 from replicad import dev
 from replicad.dev.layout import TEST_PORTS
 
-_SHARE = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
-_SHARES = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
+_PROCESS_INDEX = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
+_PROCESS_COUNT = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
 
 
 def free_ports(count: int) -> list[int]:
-    """As :func:`replicad.dev.free_ports`."""
-    return dev.free_ports(count, among=TEST_PORTS[_SHARE::_SHARES])
+    """Return ``count`` free ports from the set assigned to this process."""
+    return dev.free_ports(count, among=TEST_PORTS[_PROCESS_INDEX::_PROCESS_COUNT])
 
 
 def free_base_port(count: int) -> int:
     """Return the first of ``count`` consecutive ports that are free now, for ``replicad dev --base-port``."""
-    return dev.layout.free_base_port(count, among=TEST_PORTS[_SHARE::_SHARES])
+    return dev.layout.free_base_port(count, among=TEST_PORTS[_PROCESS_INDEX::_PROCESS_COUNT])
 
 
 @contextmanager
 def held_by_a_connection(address: str) -> Iterator[None]:
-    """Use HOST:PORT for an outgoing connection. Its server resets it at the end, so the port is free at once."""
+    """Occupy HOST:PORT with an outgoing connection. The connection is reset on exit, freeing the port immediately."""
     host, _, port = address.rpartition(":")
     with socket.socket() as client, socket.create_server((host, 0)) as server:
         client.bind((host, int(port)))

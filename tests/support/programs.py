@@ -1,4 +1,4 @@
-"""replicad and replicad-cli as shell commands, run from this checkout by the test's interpreter."""
+"""Locate the repository root, and expose its programs as shell commands that use the current interpreter."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 
 _MODULES = {"replicad": "replicad", "replicad-cli": "replicad.cli", "replicad-archive": "replicad.archive"}
-#: A client's settings: a test's programs must not find somebody's own cluster.
+#: Client settings are removed from the environment so that tests never connect to a developer's real cluster.
 _NOT_INHERITED = (
     "REPLICAD_ADDRESS",
     "AUTH_TOKEN",
@@ -22,7 +22,7 @@ _NOT_INHERITED = (
 
 
 def programs_env(directory: Path) -> dict[str, str]:
-    """Write the programs to ``directory`` and return an environment whose PATH begins with it."""
+    """Write wrapper scripts to ``directory`` and return an environment with that directory first on PATH."""
     directory.mkdir(exist_ok=True)
     for name, module in _MODULES.items():
         script = directory / name

@@ -1,4 +1,4 @@
-"""The alerting rules and the dashboard that the packages have, and a Prometheus that runs the rules within seconds."""
+"""Run a real Prometheus with the packaged alerting rules, sped up so that alerts fire within seconds."""
 
 from __future__ import annotations
 
@@ -23,68 +23,72 @@ from tests.support.waiting import PATIENCE_S
 
 RULES = ROOT / "packaging/monitoring/prometheus-rules.yml"
 DASHBOARD = ROOT / "packaging/monitoring/grafana-dashboard.json"
-RANGE = "6s"  # instead of ranges of minutes
-LOOK_AGAIN_S = 0.25  # Prometheus has news once a second
+RANGE = "6s"  # replaces range selectors that span minutes
+POLL_INTERVAL_S = 0.25  # Prometheus scrapes only once per second
 
 
-def shortened(rules: str) -> str:
-    """Return the text of the rules with seconds instead of minutes."""
-    for pattern, short in (
+def shorten_durations(rules: str) -> str:
+    """Return the rules with their durations shortened from minutes to seconds."""
+    for pattern, replacement in (
         (r"for: \w+", "for: 1s"),
         (r"\[\d+m\]", f"[{RANGE}]"),
         ("lag_seconds > 60", "lag_seconds > 1"),
     ):
-        rules, count = re.subn(pattern, short, rules)
+        rules, count = re.subn(pattern, replacement, rules)
         assert count, pattern
     return rules
 
 
 class Prometheus:
-    """The API of a running Prometheus, and its targets."""
+    """Queries a running Prometheus and manages its scrape targets."""
 
     def __init__(self, directory: Path, address: str) -> None:
-        self._directory, self._address = directory, address
+        self._directory = directory
+        self._address = address
         self._opener = build_opener(ProxyHandler({}))
 
     def scrape(self, job: str, targets: Sequence[str], *, gateways: Sequence[str] = ()) -> None:
         """Replace the targets of a job."""
-        new = self._directory / "new"
-        of_gateways = {"targets": gateways, "labels": {"job": job, "component": "gateway"}}
-        new.write_text(json.dumps([{"targets": targets, "labels": {"job": job}}, of_gateways]))
-        new.replace(self._directory / f"{job}.json")
+        temporary = self._directory / "new"
+        gateway_group = {"targets": gateways, "labels": {"job": job, "component": "gateway"}}
+        node_group = {"targets": targets, "labels": {"job": job}}
+        temporary.write_text(json.dumps([node_group, gateway_group]))
+        temporary.replace(self._directory / f"{job}.json")
 
     def query(self, expression: str) -> list[dict[str, Any]]:
-        """Return the current series of an expression, without those whose value is not a number."""
-        found = self._get("query", {"query": expression}).get("result", [])
-        return [series for series in found if series["value"][1] != "NaN"]
+        """Evaluate an instant query and return its series, excluding NaN values."""
+        result = self._get("query", {"query": expression}).get("result", [])
+        return [series for series in result if series["value"][1] != "NaN"]
 
     def wait_for_alerts(self, *names: str, doing: Callable[[], object] = lambda: None) -> list[dict[str, Any]]:
-        """Repeat ``doing`` until exactly these alerts fire and no other is pending. Returns them."""
+        """Call ``doing`` repeatedly until exactly these alerts are firing and none is pending. Return the alerts."""
         alerts: list[dict[str, Any]] = []
+        expected = sorted((name, "firing") for name in names)
 
-        def differences() -> object:
+        def differences() -> str | None:
+            nonlocal alerts
             doing()
-            alerts[:] = self._get("alerts", {})["alerts"]
-            found = sorted((alert["labels"]["alertname"], alert["state"]) for alert in alerts)
-            return found != sorted((name, "firing") for name in names) and f"expected {names}, found {found}"
+            alerts = self._get("alerts", {})["alerts"]
+            actual = sorted((alert["labels"]["alertname"], alert["state"]) for alert in alerts)
+            return None if actual == expected else f"expected {names}, found {actual}"
 
         self.wait_for_none(differences)
         assert "error expanding template" not in str(alerts)
         return alerts
 
     def wait_for_none(self, problems: Callable[[], object]) -> None:
-        """Wait until ``problems`` returns a false value. Raises AssertionError with the last one at the deadline."""
+        """Wait until ``problems`` returns a falsy value. On timeout, raise AssertionError with its last result."""
         deadline = time.monotonic() + PATIENCE_S
-        while found := problems():
-            assert time.monotonic() < deadline, f"{found}\n{(self._directory / 'log').read_text()[-500:]}"
-            time.sleep(LOOK_AGAIN_S)
+        while problem := problems():
+            assert time.monotonic() < deadline, f"{problem}\n{(self._directory / 'log').read_text()[-500:]}"
+            time.sleep(POLL_INTERVAL_S)
 
     def _get(self, path: str, parameters: Mapping[str, str]) -> dict[str, Any]:
-        """Return the data of an answer; {} while Prometheus starts."""
+        """Return the ``data`` field of an API response, or {} while Prometheus is starting."""
         url = f"http://{self._address}/api/v1/{path}?{urlencode(parameters)}"
         try:
-            with self._opener.open(url, timeout=PATIENCE_S) as answer:
-                data: dict[str, Any] = json.load(answer)["data"]
+            with self._opener.open(url, timeout=PATIENCE_S) as response:
+                data: dict[str, Any] = json.load(response)["data"]
         except HTTPError as error:
             with error:
                 if error.code != 503:
@@ -97,7 +101,7 @@ class Prometheus:
 
 @contextmanager
 def running_prometheus(directory: Path, jobs: Mapping[str, Sequence[str]]) -> Iterator[Prometheus]:
-    """A Prometheus with the shortened rules, which has scraped the targets of these jobs."""
+    """Run Prometheus with the shortened rules, and yield once it has scraped all targets in ``jobs``."""
     config = {
         "global": {"scrape_interval": "1s", "evaluation_interval": "500ms"},
         "rule_files": ["rules.yml"],
@@ -110,12 +114,16 @@ def running_prometheus(directory: Path, jobs: Mapping[str, Sequence[str]]) -> It
         ],
     }
     (directory / "prometheus.yml").write_text(yaml.safe_dump(config))
-    (directory / "rules.yml").write_text(shortened(RULES.read_text()))
+    (directory / "rules.yml").write_text(shorten_durations(RULES.read_text()))
     address = f"127.0.0.1:{free_ports(1)[0]}"
     prometheus = Prometheus(directory, address)
     for job, targets in jobs.items():
         prometheus.scrape(job, targets)
-    count = sum(map(len, jobs.values()))
+    target_count = sum(map(len, jobs.values()))
+
+    def missing_targets() -> str | None:
+        return "not all targets are up" if len(prometheus.query("up == 1")) < target_count else None
+
     command = [
         "prometheus",
         "--config.file=prometheus.yml",
@@ -127,7 +135,7 @@ def running_prometheus(directory: Path, jobs: Mapping[str, Sequence[str]]) -> It
         subprocess.Popen(command, cwd=directory, stdout=log, stderr=log) as process,
     ):
         try:
-            prometheus.wait_for_none(lambda: len(prometheus.query("up == 1")) < count and "not all targets are up")
+            prometheus.wait_for_none(missing_targets)
             yield prometheus
         finally:
             process.kill()

@@ -1,4 +1,4 @@
-"""A stock gRPC client of the public API for one node, without retries."""
+"""A plain gRPC client for a single node's public API, without retries."""
 
 from __future__ import annotations
 
@@ -14,21 +14,24 @@ from tests.support.rawlog import CALL_S, RawLog, new_id
 
 
 class PublicLog:
-    """Uses the channel and the metadata of a RawLog."""
+    """A public API client that borrows the channel and credentials of a RawLog."""
 
     def __init__(self, log: RawLog) -> None:
-        self._channel, self.metadata = log.channel, log.metadata
+        self._channel = log.channel
+        self.metadata = log.metadata
 
     def call(self, method: str, **fields: Any) -> Any:
-        """Start a call with these fields in its request; PostStream has none."""
-        request, response = getattr(pb, f"{method}Request"), getattr(pb, f"{method}Response")
+        """Start an RPC with a request built from ``fields``. PostStream starts without a request."""
+        request_type = getattr(pb, f"{method}Request")
+        response_type = getattr(pb, f"{method}Response")
         kind = {"PostStream": "stream_stream", "Tail": "unary_stream"}.get(method, "unary_unary")
-        stub = getattr(self._channel, kind)(f"/replicad.v1.Log/{method}", _encode, response.FromString)
-        argument = None if method == "PostStream" else request(**fields)
+        stub = getattr(self._channel, kind)(f"/replicad.v1.Log/{method}", _encode, response_type.FromString)
+        argument = None if method == "PostStream" else request_type(**fields)
         return stub(argument, metadata=self.metadata, timeout=CALL_S, wait_for_ready=True)
 
     def post(self, **fields: Any) -> Any:
-        return self.call("Post", **{"id": new_id()} | fields)
+        fields.setdefault("id", new_id())
+        return self.call("Post", **fields)
 
     async def pages(self, from_offset: int, **fields: Any) -> list[pb.ListResponse]:
         """Return all pages up to the end of the log."""
@@ -43,7 +46,7 @@ def _encode(request: Any) -> bytes:
 
 
 async def failure(call: Awaitable[object]) -> tuple[str, pb.ErrorDetail]:
-    """Return the name of the gRPC status and the detail of a call that a node fails."""
+    """Assert that the RPC fails, and return its gRPC status name and error detail."""
     with pytest.raises(aio.AioRpcError) as caught:
         await call
     trailers: dict[str, Any] = dict(iter(caught.value.trailing_metadata()))
@@ -53,7 +56,7 @@ async def failure(call: Awaitable[object]) -> tuple[str, pb.ErrorDetail]:
     return caught.value.code().name, detail
 
 
-async def verdict(call: Awaitable[object]) -> str:
-    """Return the status, the error's name and ``applied`` of a call that a node fails."""
+async def error_summary(call: Awaitable[object]) -> str:
+    """Assert that the RPC fails, and return its status, error name and ``applied`` value as one string."""
     status, detail = await failure(call)
     return f"{status} {detail.name} {pb.Applied.Name(detail.applied)}"

@@ -1,4 +1,4 @@
-"""Apply queries to single records, and check what holds for every query."""
+"""Helpers for query tests: build single events, and check the invariants that every query must satisfy."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ NOON_MS = 1_796_126_400_000  # 2026-12-01T12:00:00Z
 
 
 def event_with(payload: object, **attributes: Any) -> Event:
-    """Return an event that arrived at NOON_MS. A payload that is not bytes becomes JSON."""
+    """Return an event that arrived at NOON_MS. Payloads other than bytes are encoded as JSON."""
     content = payload if isinstance(payload, bytes) else json.dumps(payload).encode()
     return Event(Record(0, 1, NOON_MS, "id-0", "shop", {}, content, True)._replace(**attributes))
 
 
 def checked_parse(query: str) -> Condition:
-    """Parse a query, and check its canonical form or its error. Raises BadRequest."""
+    """Parse a query and check its canonical form. If the query is invalid, check and re-raise the BadRequest."""
     try:
         condition = parse_query(query)
     except BadRequest as error:
@@ -34,19 +34,19 @@ def checked_parse(query: str) -> Condition:
 
 
 def check_canonical_form(condition: Condition) -> None:
-    """Check that the canonical form gives the same tree, unless it is too large for a query."""
+    """Assert that the canonical form parses to the same tree, unless it exceeds the query size limits."""
     canonical = canonical_query(condition)
     try:
-        again = parse_query(canonical)
+        reparsed = parse_query(canonical)
     except BadRequest as error:
         if ": more than " in error.message:
             return
         raise AssertionError(f"{canonical!r}: {error}") from error
-    assert _with_open_periods(again) == _with_open_periods(condition), canonical
+    assert _with_open_periods(reparsed) == _with_open_periods(condition), canonical
 
 
 def _with_open_periods(condition: Condition) -> Condition:
-    """Split each period into its two ends, as the canonical form does."""
+    """Split each bounded time range into two open-ended ranges, as the canonical form does."""
     match condition:
         case And(parts):
             return all_of(map(_with_open_periods, parts))

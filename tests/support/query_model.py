@@ -1,7 +1,7 @@
-"""Random records and queries whose answers are known, without any code of replicad.
+"""A reference model for search: random records and queries with known results, independent of replicad's code.
 
-Nothing is parsed here. A payload is written together with its fields, and a query together with a function that
-decides it. What a test of a value or a text accepts is listed by hand, for a small set of values.
+The model does no parsing. Each payload is generated along with its fields, and each query along with a predicate that
+evaluates it. Values come from a small fixed set, so the matches for each condition can be listed by hand.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from random import Random
 from typing import NamedTuple
 
 LONG = "anna " + "x" * 300
-LITERALS = ["7", "403", "-1.5", "true"]  # JSON can have these without quotes
+LITERALS = ["7", "403", "-1.5", "true"]  # valid in JSON without quotes
 VALUES = [*LITERALS, "anna", "Anna", "annabel", "", "shop", 'say "hi"\nroot', "/etc/shadow", "%2Fetc%2Fshadow"]
 VALUES += ["Ошибка", "10.1.2.3", "110.1.2.3", "2001:DB8:0::1", "a*", LONG]
 
-#: What can follow "field:", with the values that it accepts.
+#: Expressions that can follow "field:", mapped to the values that they match.
 VALUE_TESTS = {
     "ann*": {"anna", "annabel", LONG},
     "*nna": {"anna", "Anna"},
@@ -29,10 +29,10 @@ VALUE_TESTS = {
     ">7": {"403"},
     "[-2 TO 7]": {"-1.5", "7"},
     "10.0.0.0/8": {"10.1.2.3"},
-    "(2001:db8::/32)": {"2001:DB8:0::1"},  # without parentheses, "a:" would begin the address
+    "(2001:db8::/32)": {"2001:DB8:0::1"},  # without parentheses, "a:" would be parsed as part of the address
     "(anna OR 403 OR shop)": {"anna", "403", "shop"},
 }
-#: Queries without a field, with the values in which they find their text.
+#: Full-text queries, mapped to the values that they match.
 TEXT_TESTS = {
     "ANNA": {"anna", "Anna", LONG},
     "ann*": {"anna", "Anna", "annabel", LONG},
@@ -45,7 +45,7 @@ TEXT_TESTS = {
 }
 
 AUTHORS = ["shop", "anna"]
-#: What can stand before an id, with the patterns that include it. The first one is its stream.
+#: ID prefixes, mapped to the stream patterns that match them. The first pattern is the stream name itself.
 ID_STARTS = {
     "": [],
     "t.X:": [],
@@ -55,7 +55,7 @@ ID_STARTS = {
     "t.a.b:shop:": ["t.a.b", "t.a.*", "t.*"],
     "t.a.b.c:": ["t.a.b.c", "t.a.b.*", "t.a.*", "t.*"],
 }
-FORGED = ["@author", "@stream", "@header.a", "@unparsed"]  # as keys of payloads and headers
+FORGED = ["@author", "@stream", "@header.a", "@unparsed"]  # payload and header keys that imitate built-in fields
 KEYS = ["a", "a", "a", "b", "b", "a.b", "é", *FORGED]
 FIELDS = ["a", "a", "b", "a.b", "a.a", "é", "wide299", "missing", "@author", "@stream", "@header.a"]
 FLAGS = ["@encrypted", "@unparsed", "@undated"]
@@ -63,14 +63,14 @@ TIMES_MS = range(1_700_000_000_000, 1_700_000_006_000, 1000)
 
 
 class KnownRecord:
-    """A random record, with all that a query can see of it."""
+    """A random record, along with all of its searchable attributes."""
 
     def __init__(self, random: Random, *, offset: int, author: str, arrival_ms: int, id_start: str = "") -> None:
         self.id = f"{id_start}id-{offset}"
         self.patterns = ID_STARTS[id_start]
         self._random = random
         self.fields = defaultdict[str, set[str]](set)
-        self.texts = set[str]()  # the values anywhere in the payload
+        self.texts = set[str]()  # all values in the payload, at any depth
         self.headers = {key: random.choice(VALUES) for key in random.sample(KEYS, random.choice([0, 0, 1, 2]))}
 
         [kind] = random.choices(["object", "wide", "part", "cut", "text", "encrypted"], [30, 1, 2, 2, 3, 2])
@@ -139,7 +139,7 @@ class KnownRecord:
         return value if value in LITERALS and random.random() < 0.7 else self._string(value)
 
     def _string(self, text: str) -> str:
-        """Return one of the spellings that JSON has for the text."""
+        """Encode ``text`` as a JSON string, using a randomly chosen escaping style."""
         chance = self._random.random()
         if chance < 0.05:
             return '"' + "".join(f"\\u{ord(character):04x}" for character in text) + '"'
@@ -154,7 +154,7 @@ class KnownQuery(NamedTuple):
 
 
 def random_query(random: Random, *, levels: int) -> KnownQuery:
-    """Return a query with at most so many levels of operators."""
+    """Return a random query whose operators are nested at most ``levels`` deep."""
     operator = random.choice(["", "NOT", "AND", "OR"]) if levels else ""
     if not operator:
         return _random_condition(random)
@@ -167,17 +167,22 @@ def random_query(random: Random, *, levels: int) -> KnownQuery:
     return KnownQuery(text, lambda record: combine([left.matches(record), right.matches(record)]))
 
 
+def _has_field(record: KnownRecord, field: str) -> bool:
+    if field in record.fields:
+        return True
+    if field.startswith("@"):  # built-in fields must match exactly
+        return False
+    return any(name.startswith(f"{field}.") for name in record.fields)
+
+
 def _random_condition(random: Random) -> KnownQuery:
     field = random.choice(FIELDS)
-    kind = random.choice(["value", "value", "test", "test", "text", "text", "exists", "time", "own"])
+    kind = random.choice(["value", "value", "test", "test", "text", "text", "exists", "time", "built-in"])
     if kind == "text":
         text = random.choice(list(TEXT_TESTS))
         return KnownQuery(f"({text})", lambda record: bool(record.texts & TEXT_TESTS[text]))
     if kind == "exists":
-        inside = () if field.startswith("@") else f"{field}."
-        return KnownQuery(
-            f"{field}:*", lambda record: any(name == field or name.startswith(inside) for name in record.fields)
-        )
+        return KnownQuery(f"{field}:*", lambda record: _has_field(record, field))
     if kind == "time":
         field, clock = random.choice([("@time", "arrival"), ("@event_time", "event")])
         until_ms = random.choice(TIMES_MS)
@@ -186,7 +191,7 @@ def _random_condition(random: Random) -> KnownQuery:
         test = random.choice(list(VALUE_TESTS))
         return KnownQuery(f"{field}:{test}", lambda record: bool(record.values(field) & VALUE_TESTS[test]))
     value = random.choice(VALUES)
-    if kind == "own":
+    if kind == "built-in":
         field, value = random.choice([*product(FLAGS, ["true", "false"]), ("@id", "id-3"), ("@author", "anna")])
     return KnownQuery(f"{field}:{quoted(value)}", lambda record: value in record.values(field))
 
@@ -194,7 +199,7 @@ def _random_condition(random: Random) -> KnownQuery:
 def counts_of(
     records: Iterable[KnownRecord], *, by: Sequence[str], every_ms: int, clock: str
 ) -> Counter[tuple[int | str | None, ...]]:
-    """Return the rows of a count, as ``SearchedLog.count`` does."""
+    """Return the expected counts, in the format of ``SearchedLog.count``."""
     counts = Counter[tuple[int | str | None, ...]]()
     for record in records:
         bucket_ms = record.times_ms[clock] // every_ms * every_ms if every_ms else 0
@@ -204,7 +209,7 @@ def counts_of(
 
 
 def quoted(text: str) -> str:
-    """Return the text as a query has it in quotes."""
+    """Quote and escape ``text`` for use in a query."""
     return '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"'
 
 

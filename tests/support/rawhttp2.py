@@ -1,6 +1,6 @@
-"""HTTP/2 by hand, as far as breaking it needs: RFC 9113 frames and RFC 7541 headers without compression.
+"""A minimal HTTP/2 encoder for malformed requests that no gRPC library would send.
 
-For requests that no gRPC library would send.
+It supports RFC 9113 frames and uncompressed RFC 7541 headers.
 """
 
 from __future__ import annotations
@@ -10,24 +10,32 @@ import struct
 from collections.abc import Sequence
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
-DATA, HEADERS, RST_STREAM, SETTINGS, PING = 0, 1, 3, 4, 6
-END_STREAM, END_HEADERS = 1, 4
+# Frame types
+DATA = 0
+HEADERS = 1
+RST_STREAM = 3
+SETTINGS = 4
+PING = 6
+
+# Frame flags
+END_STREAM = 1
+END_HEADERS = 4
 
 
 def frame(kind: int, flags: int, stream: int, payload: bytes) -> bytes:
     """Return a frame (RFC 9113, section 4.1)."""
-    return struct.pack(">I", len(payload))[1:] + struct.pack(">BBI", kind, flags, stream) + payload
+    return len(payload).to_bytes(3) + struct.pack(">BBI", kind, flags, stream) + payload
 
 
 def headers(pairs: Sequence[tuple[str, str | bytes]]) -> bytes:
     """Return a header block of literals that are never indexed (RFC 7541, section 6.2.3)."""
-    block = b""
-    for name, value in pairs:
-        for index, text in enumerate((name, value)):
-            raw = text if isinstance(text, bytes) else text.encode()
-            assert len(raw) < 127, "a length of more than 7 bits is not needed here"
-            block += (b"\x10" if index == 0 else b"") + bytes((len(raw),)) + raw
-    return block
+    return b"".join(b"\x10" + _string_literal(name) + _string_literal(value) for name, value in pairs)
+
+
+def _string_literal(text: str | bytes) -> bytes:
+    raw = text if isinstance(text, bytes) else text.encode()
+    assert len(raw) < 127, "multi-byte lengths are not supported"
+    return bytes([len(raw)]) + raw
 
 
 def call(path: str | bytes, *, token: str, body: bytes, end: bool, count: int = 1) -> bytes:
@@ -43,21 +51,21 @@ def call(path: str | bytes, *, token: str, body: bytes, end: bool, count: int = 
     ]
     calls = (
         frame(HEADERS, END_HEADERS, stream, headers(pairs)) + frame(DATA, END_STREAM if end else 0, stream, body)
-        for stream in range(1, 2 * count, 2)
+        for stream in range(1, 2 * count, 2)  # client-initiated streams have odd IDs
     )
     return PREFACE + frame(SETTINGS, 0, 0, b"") + b"".join(calls)
 
 
-def exchange(address: str, sent: bytes, *, wait_s: float) -> bytes:
-    """Send bytes and return the answer until the other side closes the connection or ``wait_s`` have passed."""
+def exchange(address: str, request: bytes, *, wait_s: float) -> bytes:
+    """Send raw bytes and return everything received until the server disconnects or is silent for ``wait_s``."""
     host, _, port = address.rpartition(":")
     received = b""
     with socket.create_connection((host, int(port)), timeout=wait_s) as connection:
         try:
-            connection.sendall(sent)
+            connection.sendall(request)
             connection.shutdown(socket.SHUT_WR)
-            while part := connection.recv(65536):
-                received += part
+            while chunk := connection.recv(65536):
+                received += chunk
         except OSError:
-            pass  # the server may end an invalid connection in any way
+            pass  # the server is free to abort an invalid connection
     return received

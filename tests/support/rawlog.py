@@ -1,6 +1,6 @@
-"""A plain client for one node: one call at a time, without retries and without other nodes.
+"""A low-level client for a single node, without retries or failover.
 
-For tests of what a node answers. What a program does with a cluster is :class:`replicad.client.AsyncClient`.
+Use it to test a node's exact responses. To test what an application sees, use :class:`replicad.client.AsyncClient`.
 """
 
 from __future__ import annotations
@@ -24,7 +24,8 @@ from replicad.wire.records import Record, decode_list_response
 from replicad.wire.v1 import log_pb2 as pb
 from tests.support.waiting import PATIENCE_S
 
-LOG, PUBLIC = "/replicad.wire.v1.Log", "/replicad.v1.Log"
+LOG = "/replicad.wire.v1.Log"
+PUBLIC = "/replicad.v1.Log"
 OPTIONS = [
     ("grpc.max_receive_message_length", -1),
     ("grpc.max_send_message_length", -1),
@@ -33,7 +34,7 @@ OPTIONS = [
     ("grpc.initial_reconnect_backoff_ms", 50),
     ("grpc.max_reconnect_backoff_ms", 200),
 ]
-CALL_S = PATIENCE_S  # no call of a test waits longer: a node that hangs is a failure, not a test that does
+CALL_S = PATIENCE_S  # ensures that a hung node fails the test instead of hanging it
 
 TAIL_REQUEST = pb.TailRequest(blocks=True).SerializeToString()
 
@@ -46,17 +47,18 @@ class Page(NamedTuple):
 
 
 def new_id() -> str:
-    """Return an unused message id."""
+    """Return a unique message ID."""
     return str(uuid.uuid4())
 
 
 def path_of(method: str) -> str:
-    """Return the path of a method that the library calls: Post and Outcome are only in the public service."""
-    return f"{PUBLIC if method in ('Post', 'Outcome') else LOG}/{method}"
+    """Return the gRPC path that the client library uses. Post and Outcome exist only in the public service."""
+    service = PUBLIC if method in ("Post", "Outcome") else LOG
+    return f"{service}/{method}"
 
 
 class RawLog:
-    """The Log service of one node. Raises the ServiceError of the trailer, else the AioRpcError."""
+    """A client for one node's Log service. Failures raise the ServiceError in the trailer, or else AioRpcError."""
 
     def __init__(
         self,
@@ -66,7 +68,7 @@ class RawLog:
         credentials: grpc.ChannelCredentials | None = None,
         options: Sequence[tuple[str, int]] = (),
     ) -> None:
-        """``credentials``: for a node with TLS. ``options``: further options of the gRPC channel."""
+        """Open a channel, using TLS if ``credentials`` is specified. ``options`` adds gRPC channel options."""
         self.address = address
         if credentials is None:
             self.channel = aio.insecure_channel(address, options=[*OPTIONS, *options])
@@ -120,7 +122,7 @@ class RawLog:
         until_ms: int | None = None,
         blocks: bool = True,
     ) -> Page:
-        """Read a range. The commit size is the last one that the node sent."""
+        """Return a range of records, along with the last commit size that the node reported."""
         request = pb.ListRequest(
             from_offset=from_offset,
             limit=limit,
@@ -131,7 +133,8 @@ class RawLog:
             blocks=blocks,
         )
         list_call: aio.UnaryStreamMultiCallable[bytes, bytes] = self.channel.unary_stream(f"{LOG}/List")
-        commit_size, records = 0, []
+        commit_size = 0
+        records: list[Record] = []
         try:
             async for data in list_call(
                 request.SerializeToString(), metadata=self.metadata, timeout=CALL_S, wait_for_ready=True
@@ -147,9 +150,9 @@ class RawLog:
         return pb.StatusResponse.FromString(await self.call("Status", b""))
 
     async def outcome(self, id: str) -> public.OutcomeResponse:
-        return public.OutcomeResponse.FromString(
-            await self.call("Outcome", public.OutcomeRequest(id=id).SerializeToString())
-        )
+        request = public.OutcomeRequest(id=id)
+        response = await self.call("Outcome", request.SerializeToString())
+        return public.OutcomeResponse.FromString(response)
 
     def post_stream(self) -> RawPostStream:
         """Open a PostStream."""
@@ -157,7 +160,7 @@ class RawLog:
 
 
 class RawPostStream:
-    """A PostStream."""
+    """The client side of a PostStream RPC, driven one frame at a time."""
 
     def __init__(self, log: RawLog) -> None:
         call: aio.StreamStreamMultiCallable[bytes, bytes] = log.channel.stream_stream(f"{LOG}/PostStream")
@@ -182,10 +185,10 @@ class RawPostStream:
         timeout_s: float = 0.0,
         headers: Sequence[Mapping[str, str]] = (),
     ) -> int:
-        """Send a frame and return its sequence number. The default payload is the message's id."""
+        """Send a frame and return its sequence number. Each payload defaults to the message ID."""
         sequence = next(self._sequences)
-        bodies = [each.encode() for each in ids] if payloads is None else payloads
-        encoded = [encode_headers(each) for each in headers]
+        bodies = [message_id.encode() for message_id in ids] if payloads is None else payloads
+        encoded = [encode_headers(message_headers) for message_headers in headers]
         await self.call.write(
             encode_post_frame(sequence, ids, bodies, encoded, write_concern=str(w), timeout_ms=int(timeout_s * 1000))
         )
@@ -195,7 +198,7 @@ class RawPostStream:
         await self.call.write(data)
 
     async def result(self) -> FrameResult:
-        """The next result, in the order they come. EOFError at the stream's good end."""
+        """Return the next result in arrival order. Raises EOFError if the stream closed normally."""
         while not self._ready:
             async with asyncio.timeout(CALL_S):
                 try:
@@ -208,7 +211,7 @@ class RawPostStream:
         return self._ready.pop(0)
 
     async def end(self) -> None:
-        """End the sending side."""
+        """Close the sending side of the stream."""
         await self.call.done_writing()
 
 

@@ -1,6 +1,6 @@
-"""Record the receipts and policies that other tests check, so that a second verifier can be compared on all of them.
+"""Capture the receipts and policies that other tests use, so that they can be replayed against a second verifier.
 
-:func:`recorded_cases` runs those tests in a new process, with this module as a plugin of pytest.
+:func:`recorded_cases` runs those tests in a subprocess with this module loaded as a pytest plugin.
 """
 
 from __future__ import annotations
@@ -19,8 +19,9 @@ import pytest
 from replicad.log.checkpoint import Checkpoint
 from replicad.log.policy import Cosigned, Policy, parse_policy
 from replicad.log.receipt import RecordProof, Verified, parse_receipt, verify_receipt
+from tests.support.programs import ROOT
 
-TESTS = Path(__file__).parents[1]
+TESTS = ROOT / "tests"
 _FILE_VARIABLE = "RECORDED_RECEIPTS"
 _verify_checkpoint = Policy.verify
 
@@ -38,12 +39,12 @@ VECTOR = Case((TESTS / "vectors/receipt.tlog-proof").read_bytes(), (TESTS / "vec
 
 
 def recorded_cases(test_files: Iterable[Path], directory: Path) -> list[Case]:
-    """Run these tests, and return what they have verified or parsed."""
+    """Run these test files and return every input that they verified or parsed."""
     file = directory / "cases.pickle"
     options = ("-q", "-p", "tests.support.recorded_receipts", "-p", "no:cacheprovider")
     env = os.environ | {_FILE_VARIABLE: str(file), "PYTEST_ADDOPTS": ""}
-    subprocess.run([sys.executable, "-m", "pytest", *options, *test_files], cwd=TESTS.parent, env=env, check=True)
-    return list(pickle.loads(file.read_bytes()))  # noqa: S301 - our own process has just written it
+    subprocess.run([sys.executable, "-m", "pytest", *options, *test_files], cwd=ROOT, env=env, check=True)
+    return list(pickle.loads(file.read_bytes()))  # noqa: S301 - written by the subprocess above
 
 
 def _as_bytes(text: str | bytes) -> bytes:
@@ -51,12 +52,12 @@ def _as_bytes(text: str | bytes) -> bytes:
 
 
 class _Recorder:
-    """Stands in for the functions of the same names. If a test has only a part of a case, VECTOR gives the rest."""
+    """Wraps the functions of the same names to record their inputs. Incomplete cases are filled in from VECTOR."""
 
     def __init__(self) -> None:
         self.cases: list[Case] = []
-        self._policies: dict[bytes, Policy] = {}  # by their texts
-        self._is_verifying = False  # then the whole case is recorded, and its parts need not be
+        self._policies: dict[bytes, Policy] = {}  # keyed by source text
+        self._is_verifying = False  # suppresses recording of the nested calls that verify_receipt makes
 
     def verify_receipt(
         self,
@@ -102,7 +103,7 @@ class _Recorder:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
-    """Replace the functions before any test or conftest.py imports them, and save the cases at the end."""
+    """Patch the functions before any test or conftest.py imports them, and save the cases on exit."""
     recorder = _Recorder()
 
     def verify(policy: Policy, checkpoint: Checkpoint) -> Cosigned:

@@ -1,4 +1,4 @@
-"""The results of ``post_many`` for tests in which every message must be posted."""
+"""Helpers for inspecting ``post_many`` results and node status."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ from replicad.client import Posted, PostResult, ServiceError, Status
 from replicad.wire.v1.log_pb2 import StatusResponse
 
 
-def all_posted(lists: Iterable[list[PostResult]]) -> list[Posted]:
-    """Return the results in one list. Raises the first error among them."""
+def all_posted(batches: Iterable[list[PostResult]]) -> list[Posted]:
+    """Flatten the results of ``post_many`` into one list, raising the first error encountered."""
     posted = []
-    for results in lists:
+    for results in batches:
         for result in results:
             if isinstance(result, ServiceError):
                 raise result
@@ -19,12 +19,12 @@ def all_posted(lists: Iterable[list[PostResult]]) -> list[Posted]:
     return posted
 
 
-async def all_posted_async(lists: AsyncIterable[list[PostResult]]) -> list[Posted]:
-    """As :func:`all_posted`, for the asynchronous client."""
-    return all_posted([results async for results in lists])
+async def all_posted_async(batches: AsyncIterable[list[PostResult]]) -> list[Posted]:
+    """Like :func:`all_posted`, for the asynchronous client."""
+    return all_posted([results async for results in batches])
 
 
 def problem_text(status: Status | StatusResponse, reason: str) -> str:
-    """Return the text of the node's problem with this reason, or "" if it reports none."""
-    texts = [problem.text for problem in status.problems if problem.reason == reason]
-    return "; ".join(texts)
+    """Return the messages of the node's problems with this reason, or "" if there are none."""
+    messages = [problem.text for problem in status.problems if problem.reason == reason]
+    return "; ".join(messages)

@@ -1,4 +1,4 @@
-"""Call the metrics port of a node."""
+"""Send requests to a node's metrics port and parse the responses."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from http.client import HTTPConnection, HTTPSConnection
 
 from tests.support.waiting import PATIENCE_S
 
-#: Constants of a node with which a busy machine fails no request.
-PATIENT_PORT = {"loop_answer_s": PATIENCE_S, "http_timeout_s": PATIENCE_S}
+#: Node tuning that keeps requests from timing out on a busy machine.
+PATIENT_PORT = {"loop_response_s": PATIENCE_S, "http_timeout_s": PATIENCE_S}
 
 
 def get(address: str, path: str, *, tls: ssl.SSLContext | None = None, token: str = "") -> tuple[int, str]:
-    """Return the status and the body of the response. Raises OSError."""
+    """Send a GET request and return the response status and body. Raises OSError if the connection fails."""
     connection = (
         HTTPSConnection(address, context=tls, timeout=PATIENCE_S)
         if tls
@@ -27,6 +27,10 @@ def get(address: str, path: str, *, tls: ssl.SSLContext | None = None, token: st
 
 
 def samples_in(text: str) -> Mapping[str, float]:
-    """Return the values of a scrape by their names with labels, without the prefix replicad_."""
-    lines = (line.rpartition(" ") for line in text.splitlines() if not line.startswith("#"))
-    return {name.removeprefix("replicad_"): float(value) for name, _, value in lines}
+    """Parse a scrape into values keyed by metric name and labels, with the replicad_ prefix removed."""
+    samples = {}
+    for line in text.splitlines():
+        if not line.startswith("#"):
+            name, _, value = line.rpartition(" ")
+            samples[name.removeprefix("replicad_")] = float(value)
+    return samples

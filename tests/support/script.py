@@ -1,8 +1,8 @@
-"""Drive one machine step by step: the test plays its peers, clients, clock and disk.
+"""Drive a single core state machine step by step, with the test acting as its peers, clients, clock and disk.
 
-A script feeds events to the machine and returns the effects as lines (:mod:`tests.support.transcript`). Disk effects
-are kept until the test calls :meth:`Script.disk`. The store is the real one in memory, and every frame passes through
-the real wire codec.
+A script feeds events to the machine and returns the effects as transcript lines (:mod:`tests.support.transcript`). Disk
+effects stay pending until the test calls :meth:`Script.disk`, which applies them to an in-memory store. Every frame
+passes through the real wire codec.
 """
 
 from __future__ import annotations
@@ -52,11 +52,12 @@ from replicad.log.body import decode_records
 from replicad.log.record import Messages
 from replicad.log.state import Membership
 from replicad.wire.frames import decode_master_frame, decode_worker_frame, encode_master_frame, encode_worker_frame
-from tests.support.builders import CLUSTER, WALL_MS, LogBuilder, keyring, messages, sealer, settings
+from tests.support.builders import CLUSTER, WALL_MS, LogBuilder, keyring, messages, salted_leaf, sealer, settings
 from tests.support.memory_store import MemoryStore
 from tests.support.transcript import show_all
 
-HEARTBEAT_S, FAILOVER_S = 0.25, 1.5
+HEARTBEAT_S = 0.25
+FAILOVER_S = 1.5
 AUTOMATIC: dict[str, Any] = {"automatic_failover": True, "heartbeat_s": HEARTBEAT_S, "failover_s": FAILOVER_S}
 DISK_EFFECTS = (StorePromise, StoreBatch, DropTail, ReadBatches, ReadRoot, FindIds, ReadContent)
 
@@ -64,40 +65,44 @@ DISK_EFFECTS = (StorePromise, StoreBatch, DropTail, ReadBatches, ReadRoot, FindI
 def stored(
     log: LogBuilder | None = None, *, commit_size: int = 0, promised: tuple[int, str] | None = None
 ) -> MemoryStore:
-    """A whole node's store with this log. Without ``promised``, the last record's epoch is promised to its signer."""
+    """Return a recovered node's store containing ``log``.
+
+    ``promised`` defaults to the last batch's epoch and signer."""
     store = MemoryStore(decode_records)
     if log and log.appends:
         store.append(log.appends, commit_size=commit_size)
         promised = promised or (log.last_epoch, log.appends[-1].batch.signer)
-    store.set_promise(*(promised or (0, "")), Membership())
+    epoch, master = promised or (0, "")
+    store.set_promise(epoch, master, Membership())
     return store
 
 
 def promise(node: str, log: LogBuilder | None = None, *, commit_size: int = 0) -> Promise:
-    """The Promise of a worker with this log."""
+    """Return the Promise that a worker with this log would send."""
     log = log or LogBuilder()
     return Promise(node, log.last_epoch, log.size, log.tree.root(), commit_size)
 
 
 class Script:
-    """Drives one machine. ``pending`` has its unfinished disk effects and ``notes`` its log lines, both in order."""
+    """Drives one state machine. ``pending`` queues its disk effects, and ``log_events`` collects what it logs."""
 
     def __init__(self, machine: Master | Worker, store: MemoryStore) -> None:
-        self.machine, self.store = machine, store
+        self.machine = machine
+        self.store = store
         self.now = 100.0
         self.pending: deque[Effect] = deque()
-        self.notes: list[LogEvent] = []
+        self.log_events: list[LogEvent] = []
         self.outbox: list[Send | Hangup] = []
-        self.full = False  # the disk has no room
-        self.dropped: list[tuple[int, int]] = []  # truncated: from, until
+        self.full = False  # set to simulate a full disk
+        self.dropped: list[tuple[int, int]] = []  # truncated offset ranges, as (start, stop)
 
-    # --- in ----------------------------------------------------------------------------------------
+    # --- events ------------------------------------------------------------------------------------
 
     def start(self) -> list[str]:
-        return self._out(self.machine.start(now=self.now, wall_ms=self.wall_ms))
+        return self._record_effects(self.machine.start(now=self.now, wall_ms=self.wall_ms))
 
     def feed(self, event: Event) -> list[str]:
-        return self._out(self.machine.step(event, now=self.now, wall_ms=self.wall_ms))
+        return self._record_effects(self.machine.step(event, now=self.now, wall_ms=self.wall_ms))
 
     def up(self, peer: str) -> list[str]:
         return self.feed(PeerUp(peer))
@@ -106,7 +111,7 @@ class Script:
         return self.feed(PeerDown(peer, reason))
 
     def tick(self, seconds: float = 0.0) -> list[str]:
-        """Let time pass, then say so."""
+        """Advance the clock and deliver a Tick."""
         self.now += seconds
         return self.feed(Tick())
 
@@ -120,12 +125,12 @@ class Script:
         """Perform the pending disk effects, or the first ``count``. Return the machine's effects."""
         lines: list[str] = []
         for _ in range(len(self.pending) if count is None else count):
-            if self.pending:  # a full disk forgets what was queued
+            if self.pending:  # a failed write discards the queued batches
                 lines += self.feed(self._perform(self.pending.popleft()))
         return lines
 
     def settle(self) -> list[str]:
-        """Perform all disk effects, also new ones, until none is pending."""
+        """Perform disk effects, including any that they trigger, until none is pending."""
         lines: list[str] = []
         while self.pending:
             lines += self.disk()
@@ -155,26 +160,25 @@ class Script:
                 return IdsFound(ticket, self.store.find_ids(ids))
             case ReadContent(ticket, offsets):
                 return ContentRead(ticket, {offset: self._content(offset) for offset in offsets})
-        raise AssertionError(f"no work for a disk: {effect}")
+        raise AssertionError(f"not a disk effect: {effect}")
 
     def _append(self, effect: StoreBatch) -> Event:
         if not self.full:
             self.store.append([effect.append], commit_size=effect.commit_size)
             return Stored(effect.append.batch.end)
         state = self.store.load()
-        self.pending = deque(each for each in self.pending if not isinstance(each, StoreBatch))
+        self.pending = deque(queued for queued in self.pending if not isinstance(queued, StoreBatch))
         return StoreFailed("disk says full", state.size, state.last_epoch, state.epoch_record, state.tree)
 
     def _content(self, offset: int) -> SaltedLeaf:
         (batch,) = self.store.read(offset, max_bytes=1)
-        records, at = decode_records(batch.body), offset - batch.first_offset
-        return SaltedLeaf(records.leaves[at], records.salts[16 * at : 16 * at + 16])
+        return salted_leaf(batch, offset)
 
-    # --- out ---------------------------------------------------------------------------------------
+    # --- effects -----------------------------------------------------------------------------------
 
-    def _out(self, effects: Sequence[Effect]) -> list[str]:
+    def _record_effects(self, effects: Sequence[Effect]) -> list[str]:
         self.pending += [effect for effect in effects if isinstance(effect, DISK_EFFECTS)]
-        self.notes += [effect for effect in effects if isinstance(effect, LogEvent)]
+        self.log_events += [effect for effect in effects if isinstance(effect, LogEvent)]
         self.outbox += [effect for effect in effects if isinstance(effect, Send | Hangup)]
         return show_all(effects)
 
@@ -183,12 +187,12 @@ class Script:
         return next(effect.frame for effect in reversed(self.outbox) if isinstance(effect, Send))
 
     @property
-    def events_noted(self) -> list[str]:
-        return [note.event for note in self.notes]
+    def logged_event_names(self) -> list[str]:
+        return [entry.event for entry in self.log_events]
 
 
 class MasterScript(Script):
-    """The master of a cluster of ``voters`` nodes; the test plays the workers (n2, n3, ... when it is n1)."""
+    """Drives the master of a cluster of ``voters`` nodes. The test acts as the workers (by default n2, n3, ...)."""
 
     machine: Master
 
@@ -204,18 +208,18 @@ class MasterScript(Script):
         above_epoch: int = 0,
     ) -> None:
         store = store or stored()
-        own = adjust(settings(node, voters=voters))
-        lead = Lead(above_epoch, own.voter_list, accept_data_loss=accept_data_loss)
-        machine = Master(own, store.load(), lead, sealer=sealer(node, seed=seed), keyring=keyring())
+        node_settings = adjust(settings(node, voters=voters))
+        lead = Lead(above_epoch, node_settings.voter_list, accept_data_loss=accept_data_loss)
+        machine = Master(node_settings, store.load(), lead, sealer=sealer(node, seed=seed), keyring=keyring())
         super().__init__(machine, store)
         self._tickets = 0
 
-    def says(self, peer: str, frame: WorkerFrame) -> list[str]:
-        """A worker's frame arrives, off the wire."""
+    def receive(self, peer: str, frame: WorkerFrame) -> list[str]:
+        """Deliver a worker's frame through the wire codec."""
         return self.feed(FrameArrived(peer, decode_worker_frame(encode_worker_frame(frame))))
 
     def post(self, *ids: str, w: int = 1, timeout_s: float = 5.0, payloads: Sequence[bytes] | None = None) -> list[str]:
-        """A client posts a frame; frames are numbered from #1 on."""
+        """Submit a client frame with these message IDs. Frames are numbered from #1."""
         return self.submit(messages(*ids, payloads=payloads), w=w, timeout_s=timeout_s)
 
     def submit(self, batch: Messages, *, w: int = 1, timeout_s: float = 5.0, more_until: float = 0.0) -> list[str]:
@@ -228,17 +232,17 @@ class MasterScript(Script):
     def switchover(self, ticket: int, to: str = "", *, within_s: float = 5.0) -> list[str]:
         return self.feed(Switchover(ticket, to, self.now + within_s))
 
-    def is_called(self, peer: str, frame: MasterFrame) -> list[str]:
-        """A frame arrives on a stream that another node has opened."""
+    def receive_inbound(self, peer: str, frame: MasterFrame) -> list[str]:
+        """Deliver a frame on a stream that another node opened to this master."""
         return self.feed(FrameArrived(peer, decode_master_frame(encode_master_frame(frame))))
 
     def opened(self) -> MasterScript:
-        """Open the epoch with empty workers. Then all are in sync, and the log has only the epoch's first record."""
+        """Activate the master with empty workers, leaving all nodes in sync with only the epoch record in the log."""
         self.start()
         self.disk()
         for peer in self.machine.workers:
             self.up(peer)
-            self.says(peer, promise(peer))
+            self.receive(peer, promise(peer))
         self.confirm_promises()
         self.settle()
         for peer in self.machine.workers:
@@ -247,17 +251,22 @@ class MasterScript(Script):
         return self
 
     def confirm_promises(self) -> list[str]:
-        """Answer the probes of an opening that needs the promises of several workers."""
-        sent = [each for each in self.outbox if isinstance(each, Send)]
-        probes = {each.peer: each.frame.probe for each in sent if isinstance(each.frame, Heartbeat)}
-        return [line for peer, probe in probes.items() for line in self.acks(peer, 0, probe=probe)]
+        """Acknowledge the probes that a new master sends when it needs promises from several workers."""
+        latest_probes = {}
+        for effect in self.outbox:
+            if isinstance(effect, Send) and isinstance(effect.frame, Heartbeat):
+                latest_probes[effect.peer] = effect.frame.probe
+        lines = []
+        for peer, probe in latest_probes.items():
+            lines += self.acks(peer, 0, probe=probe)
+        return lines
 
     def acks(self, peer: str, size: int, *, probe: int = 0) -> list[str]:
-        return self.says(peer, Ack(size, probe))
+        return self.receive(peer, Ack(size, probe))
 
 
 class WorkerScript(Script):
-    """A worker in a cluster of ``voters`` nodes; the test plays its masters, a stream each (n1#1, n1#2, ...)."""
+    """Drives a worker in a cluster of ``voters`` nodes. The test acts as its masters, on streams n1#1, n1#2, ..."""
 
     machine: Worker
 
@@ -273,15 +282,15 @@ class WorkerScript(Script):
         machine = Worker(adjust(settings(node, voters=voters)), store.load(), keyring=keyring())
         super().__init__(machine, store)
 
-    def says(self, peer: str, frame: MasterFrame) -> list[str]:
-        """A master's frame arrives on the stream ``peer``, off the wire."""
+    def receive(self, peer: str, frame: MasterFrame) -> list[str]:
+        """Deliver a master's frame through the wire codec, on the stream named ``peer``."""
         return self.feed(FrameArrived(peer, decode_master_frame(encode_master_frame(frame))))
 
     def prepare(self, peer: str, epoch: int, *, master: str = "n1", cluster: str = CLUSTER) -> list[str]:
-        return self.says(peer, Prepare(cluster, master, epoch))
+        return self.receive(peer, Prepare(cluster, master, epoch))
 
     def following(self, epoch: int = 1) -> WorkerScript:
-        """Let the worker follow n1 on the stream n1#1."""
+        """Make the worker follow n1 on stream n1#1."""
         self.up("n1#1")
         self.prepare("n1#1", epoch)
         self.settle()
@@ -290,24 +299,24 @@ class WorkerScript(Script):
 
 
 def adjusted(**changes: object) -> Callable[[CoreSettings], CoreSettings]:
-    """CoreSettings with these fields changed, for ``adjust``."""
+    """Return an ``adjust`` function that overrides these CoreSettings fields."""
     return lambda settings: replace(settings, **changes)  # type: ignore[arg-type]
 
 
 def opened(*, voters: int = 3, **changes: object) -> MasterScript:
-    """An open master with all workers in sync. The log has only the epoch's first record."""
+    """Return an active master with all workers in sync and only the epoch record in its log."""
     return MasterScript(voters=voters, adjust=adjusted(**changes)).opened()
 
 
 def promise_up_to(script: MasterScript, node: str, size: int | None = None, *, commit_size: int = 0) -> Promise:
-    """The Promise of a worker that has the first ``size`` records of the master's log, or all that are on its disk."""
+    """Return the Promise of a worker that holds the master's first ``size`` records (default: all stored records)."""
     state = script.store.load()
     size = state.size if size is None else size
     return Promise(node, state.last_epoch if size else 0, size, script.store.root_at(size), commit_size)
 
 
 def master_log(*counts: int, epoch: int = 1, node: str = "n1") -> LogBuilder:
-    """A master's log: the epoch's first record, then batches with these numbers of records."""
+    """Return a log that contains an epoch record followed by batches of the specified sizes."""
     log = LogBuilder(node)
     log.add_epoch(epoch)
     for count in counts:
@@ -315,11 +324,11 @@ def master_log(*counts: int, epoch: int = 1, node: str = "n1") -> LogBuilder:
     return log
 
 
-def sends(script: WorkerScript, batch: Batch, *, commit_size: int = 0, peer: str = "n1#1") -> list[str]:
-    return script.says(peer, AppendBatch(batch, commit_size))
+def send_batch(script: WorkerScript, batch: Batch, *, commit_size: int = 0, peer: str = "n1#1") -> list[str]:
+    return script.receive(peer, AppendBatch(batch, commit_size))
 
 
 def following(log: LogBuilder | None = None, *, commit_size: int = 0) -> WorkerScript:
-    """A worker with this log that follows n1 in the log's last epoch, or in epoch 1."""
+    """Return a worker that stores ``log`` and follows n1 in the log's last epoch, or in epoch 1 without a log."""
     script = WorkerScript(store=stored(log, commit_size=commit_size) if log else None)
     return script.following(epoch=log.last_epoch if log else 1)

@@ -1,4 +1,4 @@
-"""A real gRPC server whose answers are written by the test, for rare and invalid ones."""
+"""A real gRPC server with scripted responses, for testing how clients handle rare or invalid ones."""
 
 from __future__ import annotations
 
@@ -20,18 +20,18 @@ from replicad.wire.records import encode_list_response
 from replicad.wire.v1 import log_pb2
 from tests.support.builders import block_from
 
-DEADLINE_S = 10.0  # for what a test waits for; it comes in milliseconds or not at all
+DEADLINE_S = 10.0  # generous, since an expected event occurs within milliseconds or not at all
 _CODES = {code.name: code for code in grpc.StatusCode}
 
 
 async def soon(awaitable: Awaitable[Any]) -> Any:
-    """Wait with a deadline."""
+    """Await ``awaitable`` for at most DEADLINE_S."""
     async with asyncio.timeout(DEADLINE_S):
         return await awaitable
 
 
 class PostCall:
-    """A PostStream call with its received frames."""
+    """The server side of a PostStream RPC, through which the test reads frames and responds to them."""
 
     def __init__(self, metadata: dict[str, str]) -> None:
         self.metadata = metadata
@@ -44,8 +44,8 @@ class PostCall:
         frame: PostFrame = await soon(self.frames.get())
         return frame
 
-    def answer(self, *results: FrameResult) -> None:
-        """One response with these results."""
+    def respond(self, *results: FrameResult) -> None:
+        """Send a single response containing these results."""
         self.out.put_nowait(encode_post_results(results))
 
     def accept(self, *frames: PostFrame, first_offset: int = 0, nodes: int = 2, duplicate: bool = False) -> None:
@@ -55,23 +55,25 @@ class PostCall:
             count = len(frame.messages)
             results.append(FrameResult(frame.sequence, (Run(0, count, first_offset, duplicate),), nodes=nodes))
             first_offset += count
-        self.answer(*results)
+        self.respond(*results)
 
-    def refuse(self, frame: PostFrame, error: ServiceError) -> None:
-        self.answer(FrameResult(frame.sequence, error=error))
+    def reject(self, frame: PostFrame, error: ServiceError) -> None:
+        self.respond(FrameResult(frame.sequence, error=error))
 
     def end(self, error: ServiceError | None = None) -> None:
-        """End the call, normally or with an error's status and trailer."""
+        """Finish the RPC, either normally or with the status and trailer for ``error``."""
         self.out.put_nowait(error)
 
 
-#: What a List or Tail call answers: encoded responses; an error ends it.
+#: The encoded responses to one List or Tail request. A ServiceError aborts the RPC.
 Script = Iterable[bytes | ServiceError] | Callable[[Any], AsyncIterator[bytes | ServiceError]]
 
 
 class ScriptedServer:
-    """Listen on loopback. :meth:`call` returns PostStream calls. List, Tail and unary calls are answered from scripts,
-    and their requests are in ``requests``.
+    """A fake node that listens on loopback.
+
+    :meth:`call` hands incoming PostStream RPCs to the test. List and Tail responses come from ``scripts`` and unary
+    responses from ``unary``. The corresponding requests are recorded in ``requests``.
     """
 
     def __init__(self) -> None:
@@ -82,12 +84,12 @@ class ScriptedServer:
         self.unary: Callable[[Any], Any] = lambda request: log_pb2.StatusResponse()
         self.principal = log_pb2.PrincipalResponse(name="anna", roles=["reader", "writer"])
         self.principal_calls = 0
-        self.refuse_streams: ServiceError | None = None
-        self.receive_bytes = -1  # gRPC's limit on a message, from the next start on
-        self.epoch = 0  # in the greeting
-        self.streams = 0  # PostStream calls, accepted or not
-        self.greets = True  # with an empty response, as soon as it takes a stream
-        self.on_frame: Callable[[PostCall, PostFrame], None] | None = None  # answers frames, in place of the test
+        self.reject_streams: ServiceError | None = None
+        self.receive_bytes = -1  # gRPC's message size limit; takes effect at the next start
+        self.epoch = 0  # reported in the greeting
+        self.streams = 0  # the number of PostStream RPCs, including rejected ones
+        self.greets = True  # whether to send an empty response as soon as a stream is accepted
+        self.on_frame: Callable[[PostCall, PostFrame], None] | None = None  # if set, handles frames automatically
         self._server: aio.Server | None = None
 
     async def __aenter__(self) -> Self:
@@ -100,23 +102,23 @@ class ScriptedServer:
         await self.stop()
 
     async def start(self) -> None:
-        """Listen; after a restart, at the same address."""
+        """Start listening. A restarted server reuses its previous address."""
         self._server = aio.server(
             options=[("grpc.max_receive_message_length", self.receive_bytes), ("grpc.so_reuseport", 0)]
         )
         methods: dict[str, Any] = {
             "PostStream": grpc.stream_stream_rpc_method_handler(self._post_stream),
-            "List": grpc.unary_stream_rpc_method_handler(self._read(log_pb2.ListRequest)),
-            "Tail": grpc.unary_stream_rpc_method_handler(self._read(log_pb2.TailRequest)),
-            "Status": grpc.unary_unary_rpc_method_handler(self._unary(log_pb2.StatusRequest)),
+            "List": grpc.unary_stream_rpc_method_handler(self._streaming_handler(log_pb2.ListRequest)),
+            "Tail": grpc.unary_stream_rpc_method_handler(self._streaming_handler(log_pb2.TailRequest)),
+            "Status": grpc.unary_unary_rpc_method_handler(self._unary_handler(log_pb2.StatusRequest)),
             "Principal": grpc.unary_unary_rpc_method_handler(self._principal),
         }
         public_methods: dict[str, Any] = {
-            "Post": grpc.unary_unary_rpc_method_handler(self._unary(public.PostRequest)),
-            "List": grpc.unary_stream_rpc_method_handler(self._read(public.ListRequest)),
-            "Tail": grpc.unary_stream_rpc_method_handler(self._read(public.TailRequest)),
-            "Count": grpc.unary_unary_rpc_method_handler(self._unary(public.CountRequest)),
-            "Outcome": grpc.unary_unary_rpc_method_handler(self._unary(public.OutcomeRequest)),
+            "Post": grpc.unary_unary_rpc_method_handler(self._unary_handler(public.PostRequest)),
+            "List": grpc.unary_stream_rpc_method_handler(self._streaming_handler(public.ListRequest)),
+            "Tail": grpc.unary_stream_rpc_method_handler(self._streaming_handler(public.TailRequest)),
+            "Count": grpc.unary_unary_rpc_method_handler(self._unary_handler(public.CountRequest)),
+            "Outcome": grpc.unary_unary_rpc_method_handler(self._unary_handler(public.OutcomeRequest)),
         }
         for service, handlers in ("replicad.wire.v1.Log", methods), ("replicad.v1.Log", public_methods):
             self._server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(service, handlers),))
@@ -138,20 +140,20 @@ class ScriptedServer:
     async def _post_stream(self, requests: object, context: Any) -> AsyncIterator[bytes]:
         del requests
         self.streams += 1
-        if self.refuse_streams is not None:
-            await _abort(context, self.refuse_streams)
+        if self.reject_streams is not None:
+            await _abort(context, self.reject_streams)
         if self.greets:
             yield log_pb2.PostFrameResults(epoch=self.epoch).SerializeToString()
         call = PostCall(dict(context.invocation_metadata() or ()))
         if self.on_frame is None:
             self.calls.put_nowait(call)
-        reader = asyncio.create_task(self._frames(call, context))
+        reader = asyncio.create_task(self._read_frames(call, context))
         try:
-            while (out := await call.out.get()) is not None:
-                if isinstance(out, ServiceError):
-                    await _abort(context, out)
+            while (response := await call.out.get()) is not None:
+                if isinstance(response, ServiceError):
+                    await _abort(context, response)
                 else:
-                    yield out
+                    yield response
         finally:
             reader.cancel()
 
@@ -159,7 +161,7 @@ class ScriptedServer:
         self.principal_calls += 1
         return self.principal.SerializeToString()
 
-    async def _frames(self, call: PostCall, context: Any) -> None:
+    async def _read_frames(self, call: PostCall, context: Any) -> None:
         while (data := await context.read()) is not aio.EOF:
             frame = decode_post_frame(data, payload_bytes=1 << 30, frame_bytes=1 << 30)
             if self.on_frame is None:
@@ -168,12 +170,13 @@ class ScriptedServer:
                 self.on_frame(call, frame)
         call.half_closed.set()
 
-    def _read(self, kind: Any) -> Callable[[bytes, Any], AsyncIterator[bytes]]:
+    def _streaming_handler(self, request_type: Any) -> Callable[[bytes, Any], AsyncIterator[bytes]]:
         async def handler(data: bytes, context: Any) -> AsyncIterator[bytes]:
-            request = kind.FromString(data)
+            request = request_type.FromString(data)
             self.requests.append(request)
             script = self.scripts.pop(0)
-            async for response in script(request) if callable(script) else _each(script):
+            responses = script(request) if callable(script) else _iterate_async(script)
+            async for response in responses:
                 if isinstance(response, ServiceError):
                     await _abort(context, response)
                 else:
@@ -181,22 +184,22 @@ class ScriptedServer:
 
         return handler
 
-    def _unary(self, kind: Any) -> Callable[[bytes, Any], Awaitable[bytes]]:
+    def _unary_handler(self, request_type: Any) -> Callable[[bytes, Any], Awaitable[bytes]]:
         async def handler(data: bytes, context: Any) -> bytes:
-            request = kind.FromString(data)
+            request = request_type.FromString(data)
             self.requests.append(request)
-            answer = self.unary(request)
-            if isinstance(answer, ServiceError):
-                await _abort(context, answer)
-            if isinstance(answer, grpc.StatusCode):  # as if gRPC itself had ended the call
-                await context.abort(answer)
-            encoded: bytes = answer.SerializeToString()
+            response = self.unary(request)
+            if isinstance(response, ServiceError):
+                await _abort(context, response)
+            if isinstance(response, grpc.StatusCode):  # simulates a failure in gRPC itself
+                await context.abort(response)
+            encoded: bytes = response.SerializeToString()
             return encoded
 
         return handler
 
 
-async def _each(responses: Iterable[bytes | ServiceError]) -> AsyncIterator[bytes | ServiceError]:
+async def _iterate_async(responses: Iterable[bytes | ServiceError]) -> AsyncIterator[bytes | ServiceError]:
     for response in responses:
         yield response
 
@@ -211,7 +214,7 @@ async def _abort(context: Any, error: ServiceError) -> None:
     await context.abort(_CODES[error.grpc_status], error.message)
 
 
-def listing(*bodies: bytes, commit_size: int = 1 << 40, stale: bool = False) -> bytes:
+def list_response(*bodies: bytes, commit_size: int = 1 << 40, stale: bool = False) -> bytes:
     """Return a List or Tail response with the records of these batch bodies."""
     blocks = [block_from(decode_records(body)) for body in bodies]
     return encode_list_response(commit_size, blocks, stale=stale)

@@ -1,4 +1,4 @@
-"""A real store with its search index, and the node's own code for searches, without a node."""
+"""Run the node's search code against a real store and search index, without starting a node."""
 
 from __future__ import annotations
 
@@ -33,18 +33,20 @@ ResponseT = TypeVar("ResponseT", pb.ListResponse, pb.CountResponse, pb.FieldsRes
 
 
 class SearchedLog:
-    """It also stands for the runtime, of which a search needs only the store."""
+    """A searchable log that also stubs the parts of the node runtime that searches use."""
 
     def __init__(
         self, data_dir: Path, index_limits: IndexLimits | None = None, limits: SearchLimits | None = None
     ) -> None:
         self.index_limits = index_limits or IndexLimits()
         self.limits = limits or SearchLimits()
-        self.data_dir, self.store, self.disk = data_dir, SqliteStore(data_dir, cluster="test", node="n1"), self
+        self.data_dir = data_dir
+        self.store = SqliteStore(data_dir, cluster="test", node="n1")
+        self.disk = self  # read() and compute() stand in for the runtime's disk threads
         self.index = SearchIndex(data_dir, self.store, self.index_limits, SearchSettings())
         self.records = list[Record]()
         self.tuning = Tuning()
-        self.damage = list[CorruptionError]()  # that searches have reported
+        self.corruption_errors = list[CorruptionError]()  # reported by searches
         self._answers: dict[object, Answers] = {}
         self._tree = Tree()
         self._sealer = Sealer("test", "n1", lambda _: bytes(64), bytes)
@@ -58,17 +60,20 @@ class SearchedLog:
         ids: Sequence[str] = (),
     ) -> None:
         """Append and commit a batch of payloads with their headers."""
-        new = [
+        records = [
             Record(offset, 1, time_ms, f"id-{offset}", author, headers, payload, True, "replicad:encrypted" in headers)
             for offset, (payload, headers) in enumerate(batch, start=len(self.records))
         ]
         if ids:
-            new = [record._replace(id=own_id) for record, own_id in zip(new, ids, strict=True)]
-        encoded = [encode_headers(each.headers) for each in new]
+            records = [record._replace(id=message_id) for record, message_id in zip(records, ids, strict=True)]
+        encoded = [encode_headers(record.headers) for record in records]
         messages = Messages(
-            [each.id for each in new], [each.payload for each in new], encoded if any(encoded) else [], 0
+            [record.id for record in records],
+            [record.payload for record in records],
+            encoded if any(encoded) else [],
+            0,
         )
-        self.records += new
+        self.records += records
         append = self._sealer.seal([Part(messages, author)], tree=self._tree, epoch=1, time_ms=time_ms)
         self.store.append([append], commit_size=len(self.records))
 
@@ -79,24 +84,20 @@ class SearchedLog:
     def restart(
         self, *, words: bool = True, fields: bool = True, event_time: tuple[str, ...] = (), max_age_s: float = 3600
     ) -> list[str]:
-        """Begin with a new index on the files as they are. Return the damage that it finds."""
+        """Reopen the index from the existing files and return any corruption that it detects."""
         self.index = SearchIndex(
             self.data_dir, self.store, self.index_limits, SearchSettings(words, fields, event_time)
         )
-        return list(
-            filter(
-                None,
-                [
-                    self.index.check(path, commit_size=len(self.records), max_age_s=max_age_s)
-                    for path in self.index.begin_check()
-                ],
-            )
-        )
+        problems = []
+        for path in self.index.begin_check():
+            if problem := self.index.check(path, commit_size=len(self.records), max_age_s=max_age_s):
+                problems.append(problem)
+        return problems
 
     def search(
         self, match: Filter, offsets: range | None = None, *, limit: int = 1000, scan: bool = False
     ) -> list[int]:
-        """Return the offsets of all pages."""
+        """Return the offsets of the matching records across all pages."""
         pages = self.responses(pb.ListResponse, ReadRequest(0, "committed", limit, 0, match, scan=scan), offsets)
         assert all(len(page.records) <= limit for page in pages)
         return [record.offset for page in pages for record in page.records]
@@ -110,44 +111,47 @@ class SearchedLog:
         every_ms: int = 0,
         scan: bool = False,
     ) -> tuple[int, Counter[tuple[int | str | None, ...]]]:
-        """Return the total of all calls, and their counts by the bucket and the value of each field."""
+        """Return the total across all pages, and the counts keyed by time bucket and ``by`` field values."""
         request = ReadRequest(0, "committed", 0, 0, match, scan=scan, by=tuple(by), every_ms=every_ms)
         responses = self.responses(pb.CountResponse, request, offsets)
         counts = Counter[tuple[int | str | None, ...]]()
-        for row in (row for response in responses for row in response.rows):
-            value = row.value if row.HasField("value") else None
-            second_value = row.second_value if row.HasField("second_value") else None
-            counts[(row.time_ms, value, second_value)[: 1 + len(by)]] += row.count
+        for response in responses:
+            for row in response.rows:
+                value = row.value if row.HasField("value") else None
+                second_value = row.second_value if row.HasField("second_value") else None
+                group_values = (value, second_value)[: len(by)]
+                counts[row.time_ms, *group_values] += row.count
         return sum(response.total for response in responses), counts
 
     def responses(self, kind: type[ResponseT], request: ReadRequest, offsets: range | None = None) -> list[ResponseT]:
-        """Return the responses of as many calls as the offsets need."""
+        """Page through ``offsets`` and return all responses."""
         return [response for response, _ in self.pages(kind, request, offsets)]
 
     def pages(self, kind: type[ResponseT], request: ReadRequest, offsets: range | None) -> list[tuple[ResponseT, int]]:
-        """Return each response with the offset at which the next call starts."""
+        """Return each response along with the offset at which the next page starts."""
         answers = self.answers
         question = question_of(request)
         pages: list[tuple[ResponseT, int]] = []
 
-        async def call_all(left: range) -> None:
-            while left:
+        async def fetch_pages(remaining: range) -> None:
+            while remaining:
                 response = kind()
-                before = left
-                left = await answers.fill(response, question, left, Quota(1 << 30).share("reader"))
-                assert len(left) < len(before)
-                pages.append((response, left.start))
+                before = remaining
+                remaining = await answers.fill(response, question, remaining, Quota(1 << 30).share("reader"))
+                assert len(remaining) < len(before)
+                pages.append((response, remaining.start))
 
-        asyncio.run(call_all(range(len(self.records)) if offsets is None else offsets))
+        asyncio.run(fetch_pages(range(len(self.records)) if offsets is None else offsets))
         return pages
 
     @property
     def answers(self) -> Answers:
-        """It keeps what it remembers, as on a node, until a test replaces one of its parts."""
+        """The search executor. It is reused, and so keeps its caches, until the index, limits or tuning is replaced."""
         live = SimpleNamespace(config=SimpleNamespace(retention=None, nodes=["n1"]), tuning=self.tuning)
         node = NodeContext(cast(Any, live), cast(Any, self), None, cast(Any, None))
-        new = Answers(node.runtime, LogReader(node), self.index, self.limits)
-        return self._answers.setdefault((self.index, self.limits, id(self.tuning)), new)
+        answers = Answers(node.runtime, LogReader(node), self.index, self.limits)
+        key = (self.index, self.limits, id(self.tuning))
+        return self._answers.setdefault(key, answers)
 
     @property
     def monitor(self) -> SearchedLog:
@@ -166,7 +170,7 @@ class SearchedLog:
         return len(self.records)
 
     def report_corruption(self, fault: CorruptionError) -> Unavailable:
-        self.damage.append(fault)
+        self.corruption_errors.append(fault)
         return Unavailable(str(fault))
 
     def check_readable(self, level: str) -> None:

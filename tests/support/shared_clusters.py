@@ -1,7 +1,7 @@
-"""Running clusters that tests share. Each is repaired, and gets the test's settings, before a test uses it.
+"""A pool of running clusters that tests share. A cluster is repaired and reconfigured before each use.
 
-Starting three daemons takes about two seconds of processor time; a check and a reload take a few hundredths. A test
-that causes damage which cannot be repaired here, for example to keys, starts its own cluster: see
+Starting three daemons costs about two seconds of CPU time, whereas a health check and reload cost a few hundredths of a
+second. A test that makes changes this module cannot undo, such as replacing keys, must start a private cluster with
 :func:`running_cluster`.
 """
 
@@ -25,32 +25,33 @@ from replicad.dev import DevCluster, DevNode
 from replicad.dev.status import status_of
 from replicad.errors import ConfigError, ServiceError
 from replicad.storage import quarantine
-from tests.support.nodes import events, running_cluster, verified, without_tuning
+from tests.support.nodes import events, running_cluster, split_tuning, verify_node
 from tests.support.results import problem_text
 from tests.support.tuned_node import set_tuning
 from tests.support.waiting import PATIENCE_S, eventually_true
 
-MOST_BYTES = 6 << 20  # tests list whole logs: a longer one, of some 20,000 small records, is given up for a new one
+#: Tests list entire logs, so a cluster is replaced once its log exceeds this size (about 20,000 small records).
+MAX_LOG_BYTES = 6 << 20
 
 
 @dataclass
-class Shared:
+class SharedCluster:
     """A running cluster and the original configuration of each node."""
 
     cluster: DevCluster
     configs: dict[str, str]
-    end: ExitStack
+    cleanup: ExitStack
 
 
 class SharedClusters:
-    """The clusters of one test process. As a context manager, it stops and checks them all.
+    """The cluster pool of one test process. All clusters are stopped and checked when the context exits.
 
-    A cluster that cannot be reset is stopped, and the error is raised; the next test gets a new one.
+    If a cluster cannot be reset, it is stopped and the error propagates. The next test then starts a new cluster.
     """
 
     def __init__(self, new_directory: Callable[[], Path]) -> None:
         self._new_directory = new_directory
-        self._shared: dict[tuple[int, bool], Shared] = {}  # by their number of nodes, and whether they use TLS
+        self._shared: dict[tuple[int, bool], SharedCluster] = {}  # keyed by (node count, TLS)
 
     def __enter__(self) -> Self:
         return self
@@ -59,47 +60,47 @@ class SharedClusters:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         with ExitStack() as stack:
-            for each in self._shared.values():
-                stack.push(each.end)
+            for shared in self._shared.values():
+                stack.push(shared.cleanup)
 
     def take(self, *, nodes: int = 3, tls: bool = False, settings: Mapping[str, object] | None = None) -> DevCluster:
-        """Return a cluster in which node-1 is the master, all other nodes are in sync, and none needs an operator.
+        """Return a healthy cluster with node-1 as master and all other nodes in sync.
 
-        ``settings`` are additional keys for every node's configuration. The log contains the messages of earlier tests,
-        and the epoch may be any. A later call may stop this cluster, and return a new one.
+        ``settings`` adds keys to every node's configuration. The log contains records from earlier tests, and the epoch
+        is arbitrary. A later call may stop this cluster and return a new one.
         """
         shared = self._shared.pop((nodes, tls), None)
-        if shared is not None and (shared.cluster.master.data_dir / "log.db").stat().st_size > MOST_BYTES:
-            shared.end.close()
+        if shared is not None and (shared.cluster.master.data_dir / "log.db").stat().st_size > MAX_LOG_BYTES:
+            shared.cleanup.close()
             shared = None
         if shared is None:
             shared = self._start(nodes=nodes, tls=tls)
-        with ExitStack() as unless_in_order:
-            unless_in_order.push(shared.end)
+        with ExitStack() as on_failure:
+            on_failure.push(shared.cleanup)
             reset_cluster(shared.cluster, shared.configs, settings or {})
-            unless_in_order.pop_all()
+            on_failure.pop_all()
         self._shared[nodes, tls] = shared
         return shared.cluster
 
-    def _start(self, *, nodes: int, tls: bool) -> Shared:
-        end = ExitStack()
-        cluster = end.enter_context(verified_cluster(self._new_directory(), nodes=nodes, tls=tls))
-        return Shared(cluster, {node.name: node.config_file.read_text() for node in cluster.nodes}, end)
+    def _start(self, *, nodes: int, tls: bool) -> SharedCluster:
+        cleanup = ExitStack()
+        cluster = cleanup.enter_context(verified_cluster(self._new_directory(), nodes=nodes, tls=tls))
+        return SharedCluster(cluster, {node.name: node.config_file.read_text() for node in cluster.nodes}, cleanup)
 
 
 @contextmanager
 def verified_cluster(directory: Path, *, nodes: int, tls: bool) -> Iterator[DevCluster]:
-    """A cluster whose data directories must pass the verification at the end."""
+    """Run a cluster and verify its data directories on exit."""
     with running_cluster(directory, nodes=nodes, tls=tls) as cluster:
         yield cluster
         cluster.stop(timeout_s=PATIENCE_S)
         for node in cluster.nodes:
-            verified(cluster, node)
+            verify_node(cluster, node)
 
 
 def reset_cluster(cluster: DevCluster, configs: Mapping[str, str], settings: Mapping[str, object]) -> None:
-    """Run all nodes with these configs and settings, with node-1 as the master and all nodes in sync."""
-    keys, tuning = without_tuning(settings)
+    """Apply ``configs`` and ``settings``, then wait until node-1 is master and all nodes are running and in sync."""
+    keys, tuning = split_tuning(settings)
     for name in cluster.running():
         cluster.send_signal(name, signal.SIGCONT)
     to_restart = []
@@ -113,13 +114,13 @@ def reset_cluster(cluster: DevCluster, configs: Mapping[str, str], settings: Map
                 to_restart.append(node.name)
             elif cluster.pid(node.name) is not None:
                 _reload(cluster, node)
-    if to_restart:  # together, which needs no switchover
+    if to_restart:  # stopping the nodes together avoids a switchover
         cluster.stop(*to_restart, timeout_s=PATIENCE_S)
-    eventually_true(lambda: _in_order(cluster), what=f"{cluster.layout.directory} is in order")
+    eventually_true(lambda: _check_and_repair(cluster), what=f"the cluster in {cluster.layout.directory} is healthy")
 
 
 def _with_settings(config: str, settings: Mapping[str, object]) -> str:
-    """Add keys to the text of a configuration. A mapping is merged into its section."""
+    """Add ``settings`` to a YAML configuration. A dict is merged into the existing section."""
     if not settings:
         return config
     merged = yaml.safe_load(config)
@@ -130,14 +131,16 @@ def _with_settings(config: str, settings: Mapping[str, object]) -> str:
 
 def _needs_restart(node: DevNode, config: str) -> bool:
     """Return whether the node needs a restart to apply this configuration."""
-    new = node.config_file.with_name("new.yaml")
-    new.write_text(config)
+    new_file = node.config_file.with_name("new.yaml")
+    new_file.write_text(config)
     try:
-        return bool(plan(load_config(node.config_file, env={}), load_config(new, env={})).need_restart)
+        old_config = load_config(node.config_file, env={})
+        new_config = load_config(new_file, env={})
+        return bool(plan(old_config, new_config).need_restart)
     except ConfigError:
         return True
     finally:
-        new.unlink()
+        new_file.unlink()
 
 
 def _reload(cluster: DevCluster, node: DevNode) -> None:
@@ -147,36 +150,50 @@ def _reload(cluster: DevCluster, node: DevNode) -> None:
 
 
 def statuses(cluster: DevCluster) -> list[Status]:
-    """Return each node's status in the order of the configuration. Raises RpcError if one does not answer."""
+    """Return each node's status in configuration order. Raises RpcError if a node does not respond."""
     return [status_of(cluster.layout, node) for node in cluster.nodes]
 
 
-def _in_order(cluster: DevCluster) -> bool:
-    """Return whether the cluster is healthy, and repair it if possible."""
+def _check_and_repair(cluster: DevCluster) -> bool:
+    """Return whether the cluster is healthy. If it is not, attempt the next repair step."""
     if stopped := [node.name for node in cluster.nodes if cluster.pid(node.name) is None]:
         cluster.start(*stopped, timeout_s=PATIENCE_S)
     try:
-        first, *others = found = statuses(cluster)
-    except grpc.RpcError:  # one was about to stop
+        node_statuses = statuses(cluster)
+    except grpc.RpcError:  # a node was shutting down
         return False
-    if (first.role, first.state) == ("master", "open") and all(each.state == "following" for each in others):
-        logs = {(each.size, each.commit_size, each.epoch, each.root) for each in found}
-        if len(logs) > 1 or first.commit_size != first.size or not all(each.ready for each in first.nodes):
-            return False
-        # A master that was killed under load leaves records there. Now that all are in sync, no node writes to it.
-        files = [file for node in cluster.nodes for file in (node.data_dir / quarantine.DIRECTORY_NAME).glob("*")]
-        for file in files:
-            file.unlink()
-        return not files and not any(
-            each.quarantined or problem_text(each, "damaged") or problem_text(each, "missing_key") for each in found
-        )
-    masters = [each.node for each in found if each.role == "master"]
-    if masters != [first.node] and all(each.state != "opening" for each in found):
-        env = cluster.client_env()
-        client = Client(env["REPLICAD_ADDRESS"], token=env["AUTH_TOKEN"], ca=env.get("REPLICAD_CA", ""))
-        with client, suppress(ServiceError):  # and the next look tries again
-            if masters:
-                client.switchover(first.node)
-            else:
-                client.promote(cluster.master.address)
-    return False
+    first, *others = node_statuses
+    is_first_active = first.role == "master" and first.state == "open"
+    if not is_first_active or any(status.state != "following" for status in others):
+        _make_first_node_master(cluster, node_statuses)
+        return False
+
+    logs = {(status.size, status.commit_size, status.epoch, status.root) for status in node_statuses}
+    if len(logs) > 1 or first.commit_size != first.size or not all(node.ready for node in first.nodes):
+        return False
+
+    # Killing a master under load leaves records in its quarantine. Clearing it is safe now, because nodes that are
+    # in sync do not write to it.
+    files = [file for node in cluster.nodes for file in (node.data_dir / quarantine.DIRECTORY_NAME).glob("*")]
+    for file in files:
+        file.unlink()
+    return not files and not any(_needs_operator(status) for status in node_statuses)
+
+
+def _needs_operator(status: Status) -> bool:
+    return bool(status.quarantined or problem_text(status, "damaged") or problem_text(status, "missing_key"))
+
+
+def _make_first_node_master(cluster: DevCluster, node_statuses: list[Status]) -> None:
+    """Request a switchover or promotion, unless the first node is the sole master or an epoch is being opened."""
+    first_node = node_statuses[0].node
+    masters = [status.node for status in node_statuses if status.role == "master"]
+    if masters == [first_node] or any(status.state == "opening" for status in node_statuses):
+        return
+    env = cluster.client_env()
+    client = Client(env["REPLICAD_ADDRESS"], token=env["AUTH_TOKEN"], ca=env.get("REPLICAD_CA", ""))
+    with client, suppress(ServiceError):  # the next poll retries
+        if masters:
+            client.switchover(first_node)
+        else:
+            client.promote(cluster.master.address)

@@ -1,4 +1,4 @@
-"""A small tmpfs as a node's data directory, which a test can fill. Only root can mount it."""
+"""Mount a small tmpfs as a node's data directory so that tests can fill it. Requires root."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from replicad.dev import DevNode
 
 DISK_BYTES = 16 << 20
 INODES = 200
-LEFT_BYTES = 1 << 20  # a disk with less than this is as good as full for large payloads
+LEFT_BYTES = 1 << 20  # with less free space than this, the disk is effectively full for large payloads
 
 
 @contextmanager
 def small_disk(directory: Path, size_bytes: int = DISK_BYTES) -> Iterator[None]:
-    """A file system of this size at ``directory``."""
+    """Mount a tmpfs of ``size_bytes`` at ``directory``, or skip the test if mounting fails."""
     directory.mkdir(mode=0o700)
     mount = [
         "mount",
@@ -30,9 +30,9 @@ def small_disk(directory: Path, size_bytes: int = DISK_BYTES) -> Iterator[None]:
         "replicad-test",
         str(directory),
     ]
-    done = subprocess.run(mount, capture_output=True, text=True, check=False)
-    if done.returncode:
-        pytest.skip(f"no tmpfs can be mounted here: {done.stderr.strip()}")
+    process = subprocess.run(mount, capture_output=True, text=True, check=False)
+    if process.returncode:
+        pytest.skip(f"cannot mount a tmpfs: {process.stderr.strip()}")
     try:
         yield
     finally:
@@ -44,7 +44,7 @@ def ballast(node: DevNode) -> Path:
 
 
 def fill(node: DevNode, *, left: int = LEFT_BYTES) -> None:
-    """Leave so many bytes on the node's disk."""
+    """Fill the node's disk until only ``left`` bytes are free."""
     with ballast(node).open("wb") as file:
         os.posix_fallocate(file.fileno(), 0, free_bytes(node) - left)
 
@@ -60,7 +60,7 @@ def make_room(node: DevNode) -> None:
 
 @contextmanager
 def no_inodes(node: DevNode) -> Iterator[None]:
-    """Use all inodes of the node's disk."""
+    """Exhaust the inodes on the node's disk for the duration of the context."""
     files = [node.data_dir / f"empty-{number}" for number in range(INODES)]
     with suppress(OSError):
         for file in files:

@@ -1,4 +1,4 @@
-"""Snapshots of the data directories of real nodes, and waits for the stamps that show their rollback."""
+"""Snapshot and roll back the data directories of real nodes, for testing rollback detection."""
 
 from __future__ import annotations
 
@@ -14,26 +14,29 @@ from tests.support.waiting import PATIENCE_S, eventually_true
 
 
 def stamps_of(node: DevNode) -> Stamps:
-    """Return the stamps on the disk of a node, which may be running."""
+    """Return the rollback counters stored on the node's disk. The node may be running."""
     uri = f"{(node.data_dir / 'log.db').as_uri()}?mode=ro"
     with closing(sqlite3.connect(uri, uri=True, timeout=PATIENCE_S)) as database:
         return stored_stamps(database)
 
 
-def wait_for_witnesses(cluster: DevCluster, *, above: int) -> None:
-    """Wait until each node has on its disk a higher stamp of each other node."""
+def wait_for_peer_counters(cluster: DevCluster, *, above: int) -> None:
+    """Wait until every node has stored a rollback counter greater than ``above`` for each of its peers."""
 
-    def lowest_heard() -> int:
+    def lowest_peer_counter() -> int:
         return min(stamps_of(node).heard.get(other.name, 0) for node, other in permutations(cluster.nodes, 2))
 
-    eventually_true(lambda: lowest_heard() > above, what="all nodes have stored the stamps of the others")
+    eventually_true(lambda: lowest_peer_counter() > above, what="all nodes have stored their peers' rollback counters")
 
 
 def take_snapshots(cluster: DevCluster) -> int:
-    """Stop all nodes, copy their data directories, and start them. Return the highest stamp in the copies."""
-    others = len(cluster.nodes) - 1
-    eventually_true(lambda: all(len(stamps_of(node).excused) == others for node in cluster.nodes), what="all have met")
-    cluster.kill()  # as in the snapshot of a running machine, the write-ahead log stays
+    """Kill all nodes, copy their data directories and restart them. Return the highest rollback counter copied."""
+    peer_count = len(cluster.nodes) - 1
+    eventually_true(
+        lambda: all(len(stamps_of(node).excused) == peer_count for node in cluster.nodes),
+        what="all nodes have contacted each other",
+    )
+    cluster.kill()  # leaves the WAL in place, as a snapshot of a running machine would
     highest = 0
     for node in cluster.nodes:
         shutil.copytree(node.data_dir, node.directory / "snapshot")
@@ -44,6 +47,6 @@ def take_snapshots(cluster: DevCluster) -> int:
 
 
 def roll_back(node: DevNode) -> None:
-    """Replace the data directory of a stopped node by its snapshot."""
-    shutil.rmtree(node.data_dir, ignore_errors=True)  # a mount point stays
+    """Replace a stopped node's data directory with its snapshot."""
+    shutil.rmtree(node.data_dir, ignore_errors=True)  # the directory itself may be a mount point
     shutil.copytree(node.directory / "snapshot", node.data_dir, dirs_exist_ok=True)

@@ -1,4 +1,4 @@
-"""Run the gateway's parsers without a gateway, and the recorded requests of real senders."""
+"""Run the gateway's source parsers in isolation, and list the requests recorded from real log shippers."""
 
 from __future__ import annotations
 
@@ -15,14 +15,16 @@ from replicad.gateway.sources.stream import Parser, Stream
 from tests.support.programs import ROOT
 
 VECTORS = ROOT / "tests/vectors/sources"
-PROTOBUF, JSON = "application/x-protobuf", "application/json"
+PROTOBUF = "application/x-protobuf"
+JSON = "application/json"
 
 BATCH = partial(parse_batch, selection=Selection([("id",)], {"host": ("host",)}))
-OTLP_PROTOBUF, OTLP_JSON = (partial(parse_logs, encoding=FORMATS[name]) for name in (PROTOBUF, JSON))
+OTLP_PROTOBUF = partial(parse_logs, encoding=FORMATS[PROTOBUF])
+OTLP_JSON = partial(parse_logs, encoding=FORMATS[JSON])
 
 
-class Recorded(NamedTuple):
-    """A request of a real program. Its body is the file with its name in VECTORS."""
+class RecordedRequest(NamedTuple):
+    """A request captured from a real log shipper. Its key in RECORDED names the file in VECTORS that holds the body."""
 
     target: str
     content_type: str
@@ -30,18 +32,21 @@ class Recorded(NamedTuple):
 
 
 RECORDED = {
-    "journal-upload.export": Recorded("/upload", "application/vnd.fdo.journal", parse_journal),
-    "kube-apiserver.json": Recorded("/v1/kubernetes?timeout=30s", JSON, parse_events),
-    "opentelemetry-collector.protobuf": Recorded("/v1/logs", PROTOBUF, OTLP_PROTOBUF),
-    "opentelemetry-node.json": Recorded("/v1/logs", JSON, OTLP_JSON),
-    "opentelemetry-python.protobuf": Recorded("/v1/logs", PROTOBUF, OTLP_PROTOBUF),
-    "syslog-ng.jsonl": Recorded("/v1/batch?id=/id&header=host:/host", "application/x-www-form-urlencoded", BATCH),
+    "journal-upload.export": RecordedRequest("/upload", "application/vnd.fdo.journal", parse_journal),
+    "kube-apiserver.json": RecordedRequest("/v1/kubernetes?timeout=30s", JSON, parse_events),
+    "opentelemetry-collector.protobuf": RecordedRequest("/v1/logs", PROTOBUF, OTLP_PROTOBUF),
+    "opentelemetry-node.json": RecordedRequest("/v1/logs", JSON, OTLP_JSON),
+    "opentelemetry-python.protobuf": RecordedRequest("/v1/logs", PROTOBUF, OTLP_PROTOBUF),
+    "syslog-ng.jsonl": RecordedRequest(
+        "/v1/batch?id=/id&header=host:/host", "application/x-www-form-urlencoded", BATCH
+    ),
 }
 
 
 def entries_of(parser: Parser, parts: bytes | Iterable[bytes]) -> list[Entry]:
-    """Return the entries of a body that arrives in these parts. Raises ValueError."""
-    stream, entries = Stream(is_complete=False), []
+    """Parse a body that arrives in these chunks and return its entries. Raises ValueError if it is malformed."""
+    stream = Stream(is_complete=False)
+    entries = []
     remaining = filter(None, [parts] if isinstance(parts, bytes) else parts)
     for entry in parser(stream):
         if entry is not None:
@@ -52,7 +57,7 @@ def entries_of(parser: Parser, parts: bytes | Iterable[bytes]) -> list[Entry]:
 
 
 def in_parts(body: bytes, size_bytes: int) -> list[bytes]:
-    return [body[at : at + size_bytes] for at in range(0, len(body), size_bytes)]
+    return [body[start : start + size_bytes] for start in range(0, len(body), size_bytes)]
 
 
 def journal_entry(number: int, message: bytes = b"login failed") -> bytes:

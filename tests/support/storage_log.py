@@ -1,4 +1,4 @@
-"""Real logs for the storage tests: records, signed batches and appends, made as a master makes them."""
+"""Generate valid logs for storage tests, with batches sealed and signed just as a master would."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ from replicad.storage.store import RepairableStore
 
 CLUSTER = "test"
 NODE = "node-1"
-#: For an index of ids whose round has 128 records, and whose generation has 384.
+#: An ID index schedule with 128 records per round and 384 per generation.
 SMALL_SCHEDULE = Schedule(buckets=32, generation_rounds=3)
 
 
 class KeyPair:
-    """A node's key, both halves."""
+    """A deterministic Ed25519 key pair that can both sign and verify."""
 
     def __init__(self, seed: int = 1) -> None:
         self._private = Ed25519PrivateKey.from_private_bytes(bytes([seed]) * 32)
@@ -53,7 +53,7 @@ class KeyPair:
 
 
 class LogMaker:
-    """Makes the appends of one log, in order; the same seed makes the same log."""
+    """Generates consecutive appends for a log. The same seed always produces the same log."""
 
     def __init__(self, seed: int = 0, *, cluster: str = CLUSTER, signer: str = NODE, prefix: str = "id") -> None:
         self.key = KeyPair()
@@ -77,7 +77,7 @@ class LogMaker:
         payload_bytes: int = 20,
         with_headers: bool = False,
     ) -> Append:
-        """The next batch, of ``count`` records; each is one millisecond after the one before it."""
+        """Return the next batch of ``count`` records, timestamped one millisecond after the previous batch."""
         if ids is None:
             ids = [f"{self.prefix}-{offset:09}" for offset in range(self.size, self.size + count)]
         payloads = [self._random_bytes(payload_bytes) for _ in ids]
@@ -93,12 +93,12 @@ class LogMaker:
         return [self.append(count) for count in counts]
 
     def rewind(self, tree: Tree) -> None:
-        """Go on from an earlier end of the log, as after a truncation."""
+        """Continue from an earlier state of the log, as after a truncation."""
         self.tree = tree.copy()
 
 
 def repair_ids(store: RepairableStore) -> int:
-    """Rebuild all damaged buckets of the index of ids, as a node does. Return their number."""
+    """Rebuild all corrupt ID index buckets as a node would, and return how many were rebuilt."""
     rebuilt: set[int] = set()
     while True:
         repair = store.id_repair()
@@ -112,8 +112,8 @@ def repair_ids(store: RepairableStore) -> int:
 
 
 @contextmanager
-def other_program_reading(data_dir: Path) -> Iterator[int]:
-    """A process, by its pid, with a read transaction on the log; it ends with the context."""
+def external_reader(data_dir: Path) -> Iterator[int]:
+    """Hold a read transaction on the log from another process, and yield that process's PID."""
     code = """import sqlite3, sys
 connection = sqlite3.connect(f"file:{sys.argv[1]}/log.db?mode=ro", uri=True, isolation_level=None)
 connection.execute("BEGIN")

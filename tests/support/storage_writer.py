@@ -1,6 +1,6 @@
 """A process that writes to a store until it is killed: ``python -m tests.support.storage_writer DATA_DIR SEED``.
 
-After each append it says on standard output which size is on disk. Its limits can be cut by the test that starts it.
+It prints the durable log size after each append. Tests can lower its resource limits to provoke write failures.
 """
 
 from __future__ import annotations
@@ -15,7 +15,8 @@ from tests.support.storage_log import CLUSTER, NODE, LogMaker
 
 
 def main() -> None:
-    data_dir, seed = Path(sys.argv[1]), int(sys.argv[2])
+    data_dir = Path(sys.argv[1])
+    seed = int(sys.argv[2])
     rng = random.Random(seed)
     store = SqliteStore(data_dir, cluster=CLUSTER, node=NODE)
     state = store.load()
@@ -25,7 +26,8 @@ def main() -> None:
     store.set_promise(log.epoch, NODE)
     print(state.size, flush=True)
     while True:
-        sizes = [rng.choice([1, 1, 1, 5, 300]) for _ in range(rng.choice([1, 1, 2, 40]))]
+        batch_count = rng.choice([1, 1, 2, 40])
+        sizes = [rng.choice([1, 1, 1, 5, 300]) for _ in range(batch_count)]
         try:
             store.append(log.appends(*sizes), commit_size=rng.randint(0, store.load().size))
         except StorageError as exc:

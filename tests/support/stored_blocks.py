@@ -1,4 +1,7 @@
-"""Inspect, damage and edit the records in a log's file. They are compressed, so a search of its bytes finds nothing."""
+"""Inspect, corrupt and edit the records in a log database.
+
+Records are stored in compressed blocks, so tests cannot find them by searching the file's raw bytes.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,7 @@ from tests.support.waiting import PATIENCE_S
 
 
 def execute(file: Path, statement: str, *values: object) -> list[Any]:
-    """Run one statement, also while a node runs, and return its rows. A change must concern at least one row."""
+    """Run an SQL statement and return its rows, even while the node is running. Writes must affect at least one row."""
     with closing(sqlite3.connect(file, timeout=PATIENCE_S)) as database, database:
         cursor = database.execute(statement, values)
         rows = cursor.fetchall()
@@ -41,12 +44,12 @@ def write_block(file: Path, block: Block) -> None:
 
 
 def with_checksum(first_offset: int, rest: bytes) -> bytes:
-    """Return the data of a row in which any bytes follow a valid checksum."""
+    """Return row data consisting of a valid checksum followed by the arbitrary bytes ``rest``."""
     return zlib.crc32(first_offset.to_bytes(8) + rest).to_bytes(4) + rest
 
 
-def damage_block(file: Path, offset: int) -> int:
-    """Flip a bit in the block with this offset, as a disk would, and return its first offset. Twice undoes it."""
+def corrupt_block(file: Path, offset: int) -> int:
+    """Flip a bit in the block that contains ``offset`` and return its first offset. A second call restores the bit."""
     first_offset, data = stored_row(file, offset)
     flipped = bytearray(data)
     flipped[len(data) // 2] ^= 0x10
@@ -55,7 +58,7 @@ def damage_block(file: Path, offset: int) -> int:
 
 
 def edit_record(file: Path, offset: int, **values: Any) -> None:
-    """Change a record and correct the checksum, as a forger would. The names are Block's lists: ``payloads=b"x"``."""
+    """Forge a record and fix up the checksum. Keywords name the columns of Block, as in ``payloads=b"x"``."""
     block = stored_block(file, offset)
     columns: dict[str, Any] = {name: list(getattr(block, name)) for name in values}
     for name, value in values.items():

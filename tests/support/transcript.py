@@ -1,4 +1,4 @@
-"""Effects as lines of text, so that a test reads as a transcript of events and effects."""
+"""Format core effects as lines of text, so that tests read as transcripts."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ from replicad.log.results import FrameResult
 
 
 def show_all(effects: Sequence[Effect]) -> list[str]:
-    """Return a line for each effect except notes."""
+    """Return one line per effect, omitting log events."""
     return [show(effect) for effect in effects if not isinstance(effect, LogEvent)]
 
 
@@ -86,7 +86,9 @@ def show_error(error: ServiceError) -> str:
     text = f"{error.name} applied={error.applied}"
     if error.offset is not None:
         text += f" @{error.offset}"
-    return text + (f" on {error.nodes}" if error.nodes else "")
+    if error.nodes:
+        text += f" on {error.nodes}"
+    return text
 
 
 def _flags(value: object, *names: str) -> str:
@@ -114,44 +116,49 @@ def _show_supply(frame: Supply) -> str:
 
 
 _EFFECTS: dict[type, Callable[..., str]] = {
-    StorePromise: lambda e: f"disk: promise {e.epoch} to {e.master}{_flags(e.membership, 'partial', 'bootstrap')}",
-    StoreBatch: lambda e: f"disk: store {show_batch(e.append.batch)} commit={e.commit_size}",
-    DropTail: lambda e: f"disk: truncate to {e.size}",
-    ReadBatches: lambda e: f"disk: read {e.from_offset}..{e.until_offset} for {e.peer}",
-    ReadRoot: lambda e: f"disk: root at {e.size} for {e.peer}",
-    FindIds: lambda e: f"disk: find {','.join(e.ids)} for #{e.ticket}",
-    ReadContent: lambda e: f"disk: content of {','.join(map(str, e.offsets))} for #{e.ticket}",
-    Send: lambda e: f"{e.peer} < {show_frame(e.frame)}",
-    Hangup: lambda e: f"hang up {e.peer}: {e.reason}",
-    Respond: lambda e: f"answer #{e.ticket}: {show_result(e.result)}",
+    StorePromise: lambda effect: (
+        f"disk: promise {effect.epoch} to {effect.master}{_flags(effect.membership, 'partial', 'bootstrap')}"
+    ),
+    StoreBatch: lambda effect: f"disk: store {show_batch(effect.append.batch)} commit={effect.commit_size}",
+    DropTail: lambda effect: f"disk: truncate to {effect.size}",
+    ReadBatches: lambda effect: f"disk: read {effect.from_offset}..{effect.until_offset} for {effect.peer}",
+    ReadRoot: lambda effect: f"disk: root at {effect.size} for {effect.peer}",
+    FindIds: lambda effect: f"disk: find {','.join(effect.ids)} for #{effect.ticket}",
+    ReadContent: lambda effect: f"disk: content of {','.join(map(str, effect.offsets))} for #{effect.ticket}",
+    Send: lambda effect: f"{effect.peer} < {show_frame(effect.frame)}",
+    Hangup: lambda effect: f"hang up {effect.peer}: {effect.reason}",
+    Respond: lambda effect: f"answer #{effect.ticket}: {show_result(effect.result)}",
     Confirmed: _show_confirmed,
     SwitchoverEnded: _show_switchover_ended,
-    Stop: lambda e: f"stop: {e.event}",
-    Lead: lambda e: f"become master above e{e.above_epoch}{_flags(e, 'bootstrap', 'accept_data_loss')}",
-    Forked: lambda e: f"fork with {e.master}",
-    Follow: lambda e: f"become worker, {e.epoch} to {e.master or 'nobody'}",
-    StateChanged: lambda e: f"state {e.state.value}",
-    LogEvent: lambda e: f"note {e.level} {e.event}",
+    Stop: lambda effect: f"stop: {effect.event}",
+    Lead: lambda effect: f"become master above e{effect.above_epoch}{_flags(effect, 'bootstrap', 'accept_data_loss')}",
+    Forked: lambda effect: f"fork with {effect.master}",
+    Follow: lambda effect: f"become worker, {effect.epoch} to {effect.master or 'nobody'}",
+    StateChanged: lambda effect: f"state {effect.state.value}",
+    LogEvent: lambda effect: f"note {effect.level} {effect.event}",
 }
 
 _FRAMES: dict[type, Callable[..., str]] = {
-    Prepare: lambda f: f"prepare e{f.epoch} from {f.master}",
-    RootQuery: lambda f: f"root? {f.size}",
-    Truncate: lambda f: f"truncate {f.size}",
-    AppendBatch: lambda f: f"append {show_batch(f.batch)} commit={f.commit_size}",
-    Heartbeat: lambda f: f"heartbeat commit={f.commit_size} probe={f.probe}{_flags(f, 'whole')}",
-    Fetch: lambda f: f"fetch {f.from_offset}",
-    PreVote: lambda f: f"pre-vote of {f.node}",
-    Ping: lambda f: f"ping {f.number}{_flags(f, 'is_answer')}",
-    TimeoutNow: lambda f: f"timeout now in e{f.epoch}",
-    PreVoteReply: lambda f: (
-        f"pre-vote reply of {f.node}: {f.promised_epoch} to {f.promised_to or 'nobody'}, e{f.last_epoch} size={f.size}"
-        f"{_flags(f, 'leads', 'granted', 'partial')}"
+    Prepare: lambda frame: f"prepare e{frame.epoch} from {frame.master}",
+    RootQuery: lambda frame: f"root? {frame.size}",
+    Truncate: lambda frame: f"truncate {frame.size}",
+    AppendBatch: lambda frame: f"append {show_batch(frame.batch)} commit={frame.commit_size}",
+    Heartbeat: lambda frame: f"heartbeat commit={frame.commit_size} probe={frame.probe}{_flags(frame, 'whole')}",
+    Fetch: lambda frame: f"fetch {frame.from_offset}",
+    PreVote: lambda frame: f"pre-vote of {frame.node}",
+    Ping: lambda frame: f"ping {frame.number}{_flags(frame, 'is_answer')}",
+    TimeoutNow: lambda frame: f"timeout now in e{frame.epoch}",
+    PreVoteReply: lambda frame: (
+        f"pre-vote reply of {frame.node}: {frame.promised_epoch} to {frame.promised_to or 'nobody'}, "
+        f"e{frame.last_epoch} size={frame.size}"
+        f"{_flags(frame, 'leads', 'granted', 'partial')}"
     ),
-    Promise: lambda f: f"promise e{f.last_epoch} size={f.size} commit={f.commit_size}{_flags(f, 'partial')}",
-    RootAnswer: lambda f: f"root of {f.size}",
-    Truncated: lambda f: f"truncated {f.size}",
-    Ack: lambda f: f"ack {f.size} probe={f.probe}{_flags(f, 'partial', 'unfit')}",
+    Promise: lambda frame: (
+        f"promise e{frame.last_epoch} size={frame.size} commit={frame.commit_size}{_flags(frame, 'partial')}"
+    ),
+    RootAnswer: lambda frame: f"root of {frame.size}",
+    Truncated: lambda frame: f"truncated {frame.size}",
+    Ack: lambda frame: f"ack {frame.size} probe={frame.probe}{_flags(frame, 'partial', 'unfit')}",
     Supply: _show_supply,
-    Refused: lambda f: f"refused {f.reason}, promised {f.promised_epoch}",
+    Refused: lambda frame: f"refused {frame.reason}, promised {frame.promised_epoch}",
 }

@@ -1,7 +1,7 @@
-"""The daemon with other periods and limits, so that tests are quick. Takes the arguments of ``replicad``.
+"""Run the daemon with adjusted intervals and limits to speed up tests. Accepts the same arguments as ``replicad``.
 
-``tuning.json`` beside the config has the fields of :class:`Tuning` that differ. The node reads it at its start and at
-each reload.
+Overrides for :class:`Tuning` are read from ``tuning.json``, next to the configuration file, at startup and on every
+reload.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ from replicad.config.tuning import Tuning
 from replicad.net import grpc_tuning
 
 NODE_PROGRAM = (sys.executable, "-m", "tests.support.tuned_node")
-QUICK = {"reconnect_max_s": 0.3}  # for every test
-READY_AT_ONCE = {"ready_s": 0.0}  # for a node that starts without a master
+QUICK = {"reconnect_max_s": 0.3}  # applied in every test
+READY_IMMEDIATELY = {"ready_s": 0.0}  # for a node that starts without a master
 
 
 def set_tuning(config_file: Path, fields: Mapping[str, float]) -> bool:
-    """Set these fields and QUICK for the node with this config. Return whether anything has changed."""
+    """Write the node's tuning overrides, merged with QUICK, and return whether they changed."""
     file = config_file.with_name("tuning.json")
     text = json.dumps(QUICK | dict(fields))
     if file.exists() and file.read_text() == text:
@@ -48,6 +48,7 @@ def main() -> int:
     load_config = reload.load_config
 
     def load_with_tuning(path: str) -> Config:
+        # Update the object in place, because the running daemon holds references to it.
         for name, value in asdict(_read_tuning(Path(path))).items():
             setattr(tuning, name, value)
         config: Config = load_config(path)

@@ -1,4 +1,4 @@
-"""Wait in tests for a condition, with a deadline."""
+"""Poll for a condition with a deadline, so that tests do not depend on fixed sleeps."""
 
 from __future__ import annotations
 
@@ -9,29 +9,29 @@ from typing import TypeVar
 
 T = TypeVar("T")
 
-LOOK_AGAIN_S = 0.02  # between two looks: what is waited for takes many of these, and a look may be a call
+POLL_INTERVAL_S = 0.02  # short relative to typical waits, but not zero, since each poll may be an RPC
 
-#: The deadline of every wait. It matters only when a test fails, so it leaves room for a machine that is busy. Shorter
-#: than the time limit of a cluster test (``timeout`` in pyproject.toml), because its message says more.
+#: The default timeout for all waits. It only matters when a test fails, so it is generous enough for a busy machine. It
+#: is shorter than the per-test ``timeout`` in pyproject.toml because it produces a more useful failure message.
 PATIENCE_S = 120.0
 
-#: The pause between two calls of a background client; more calls would prove no more.
+#: The delay between a background client's requests. A higher request rate would not improve coverage.
 PACE_S = 0.05
 
 
-async def eventually(look: Callable[[], Awaitable[T | None]], *, within_s: float = PATIENCE_S, what: str) -> T:
-    """Return the first true result of ``look``. Raises AssertionError with the last result at the deadline."""
+async def eventually(condition: Callable[[], Awaitable[T | None]], *, within_s: float = PATIENCE_S, what: str) -> T:
+    """Poll ``condition`` and return its first truthy result. Raises AssertionError on timeout."""
     deadline = time.monotonic() + within_s
-    while not (seen := await look()):
-        assert time.monotonic() < deadline, f"{what}: not within {within_s:g} s; last seen: {seen!r}"
-        await asyncio.sleep(LOOK_AGAIN_S)
-    return seen
+    while not (result := await condition()):
+        assert time.monotonic() < deadline, f"{what}: timed out after {within_s:g} s; last result: {result!r}"
+        await asyncio.sleep(POLL_INTERVAL_S)
+    return result
 
 
-def eventually_true(look: Callable[[], T | None], *, within_s: float = PATIENCE_S, what: str) -> T:
+def eventually_true(condition: Callable[[], T | None], *, within_s: float = PATIENCE_S, what: str) -> T:
     """Like :func:`eventually`, for a blocking function."""
     deadline = time.monotonic() + within_s
-    while not (seen := look()):
-        assert time.monotonic() < deadline, f"{what}: not within {within_s:g} s; last seen: {seen!r}"
-        time.sleep(LOOK_AGAIN_S)
-    return seen
+    while not (result := condition()):
+        assert time.monotonic() < deadline, f"{what}: timed out after {within_s:g} s; last result: {result!r}"
+        time.sleep(POLL_INTERVAL_S)
+    return result

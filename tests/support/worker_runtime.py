@@ -1,4 +1,4 @@
-"""A worker's runtime with a store in memory, for tests that play its peers, readers or disk."""
+"""Build a worker runtime on an in-memory store, for tests that act as its peers, readers or disk."""
 
 from __future__ import annotations
 
@@ -25,10 +25,10 @@ def worker_runtime(
 ) -> Runtime:
     """Return the runtime of worker node n2."""
 
-    def next_machine(turn: RoleChange, state: StoreState) -> Master | Worker:
-        if not isinstance(turn, Lead):
-            return Worker(settings("n2"), state, keyring=keyring(), follow=turn)
-        return Master(settings("n2"), state, turn, sealer=sealer("n2"), keyring=keyring())
+    def next_machine(change: RoleChange, state: StoreState) -> Master | Worker:
+        if not isinstance(change, Lead):
+            return Worker(settings("n2"), state, keyring=keyring(), follow=change)
+        return Master(settings("n2"), state, change, sealer=sealer("n2"), keyring=keyring())
 
     return Runtime(
         Worker(settings("n2"), store.load(), keyring=keyring()),

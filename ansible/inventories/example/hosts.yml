@@ -1,28 +1,28 @@
 ---
-# Node names are the host names in this inventory: 1 to 64 characters from a-z 0-9 . _ -. ansible_host is the address
-# for Ansible, the other nodes and the clients. If nodes and clients use another one, set replicad_address.
+# Inventory host names become node names, so they must be 1 to 64 characters from a-z 0-9 . _ -. Ansible, the other
+# nodes and clients all connect to ansible_host. If nodes and clients need a different address, set replicad_address.
 replicad:
   vars:
     ansible_python_interpreter: /usr/bin/python3
-    # ansible_user: admin # who can use sudo; default is your own user name
+    # ansible_user: admin # must be able to use sudo; defaults to your own user name
 
-    # Part of every signature: it cannot be changed later.
+    # The cluster name is part of every signature, so it cannot be changed later.
     replicad_cluster: example
 
-    # Packages: your own apt repository and the file with its public key ...
+    # Install the packages from your own apt repository, verified with its public key ...
     replicad_apt_uri: https://deb.example.org/
     replicad_apt_key: "{{ inventory_dir }}/replicad.asc"
-    # ... or a directory with .deb files on this machine. Without either, the hosts' own package sources are used.
+    # ... or from a directory of .deb files on this machine. If neither is set, the hosts' apt sources are used.
     # replicad_deb_dir: "{{ inventory_dir }}/packages"
 
-    # Refuse posts while a majority of the nodes is unreachable.
+    # Reject posts while a majority of the nodes is unreachable.
     replicad_min_nodes: majority
 
-    # Record in the log who has read it, and who changed the cluster.
+    # Record who reads the log and who changes the cluster.
     replicad_audit_events: [master, nodes, keys, tokens, logins, reads]
 
-    # Clients and their roles. `replicad-cli tokens create` prints an entry, and the playbook tokens applies it. The
-    # principal operator always exists: its token is in fleet/operator.token.
+    # Clients and their roles. Generate an entry with `replicad-cli tokens create` and apply it with the `tokens`
+    # playbook. The `operator` principal always exists, and its token is stored in fleet/operator.token.
     # replicad_tokens:
     #   - {name: shop, roles: [writer], hash: "sha256:..."}
     #   - {name: anna, roles: [reader], streams: [billing], hash: "sha256:..."} # reads only this stream

@@ -1,4 +1,5 @@
 ---
-# Two archivers, on a node and on a host of its own, continue after a reboot. Shared settings: .config/molecule/config.yml
+# Check that two archivers, one on a node and one on a dedicated host, resume after a reboot.
+# Shared settings: .config/molecule/config.yml
 scenario:
   name: archive

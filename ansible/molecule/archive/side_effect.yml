@@ -1,5 +1,5 @@
 ---
-- name: Change nothing in a second run, replace the token, and reboot
+- name: Check idempotence, replace the token and reboot
   hosts: replicad_archivers
   gather_facts: false
   any_errors_fatal: true

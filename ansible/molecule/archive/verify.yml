@@ -22,7 +22,7 @@
         playbook: decommission
         playbook_arguments: [--extra-vars=replicad_decommission_confirm=replicad replicad_decommission_purge=replicad]
 
-    - name: Check that the archive stays, and the token does not
+    - name: Check that the archive is kept and the token is removed
       ansible.builtin.shell: >-
         ls {{ replicad_archive_target | default('/var/lib/replicad-archive') }}/log=*/*/*.parquet
         && test ! -e /etc/replicad-archive && ! systemctl is-active replicad-archive replicad-archive-verify.timer

@@ -1,4 +1,4 @@
 ---
-# Backup while a client posts, loss of all nodes, restore. Shared settings: .config/molecule/config.yml
+# Back up under load, lose all nodes and restore. Shared settings: .config/molecule/config.yml
 scenario:
   name: backup

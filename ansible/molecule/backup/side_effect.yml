@@ -30,7 +30,7 @@
 
     - name: Check that the running worker was backed up
       ansible.builtin.assert:
-        that: played.words is search('prod-log-3-[0-9]{8}T[0-9]{6}Z[.]backup. [0-9]+ records of log-3')
+        that: played.words is search('prod-log-3-[0-9]{8}T[0-9]{6}Z[.]backup. [0-9]+ records from log-3')
         fail_msg: "{{ played.text }}"
         quiet: true
 
@@ -43,8 +43,8 @@
       loop:
         - {host: log-3, directory: /var/tmp, pattern: replicad-backup-*}
         - {host: localhost, directory: "{{ replicad_backup_dir }}", pattern: "*.part"}
-      register: leavings
-      failed_when: leavings.matched > 0
+      register: leftovers
+      failed_when: leftovers.matched > 0
 
     - name: Start the worker again
       ansible.builtin.systemd_service:
@@ -77,7 +77,7 @@
         fail_msg: "{{ kept.files | map(attribute='path') | join(', ') }}"
         quiet: true
 
-    - name: Create a damaged copy of the backup
+    - name: Create a corrupt copy of the backup
       ansible.builtin.command:
         argv:
           - "{{ ansible_playbook_python }}"
@@ -90,7 +90,7 @@
                 flipped = data[:-1] + bytes([data[-1] ^ 1])
                 log.execute("UPDATE blocks SET data = ? WHERE first_offset = ?", (flipped, at))
           - "{{ kept.files[0].path }}"
-          - "{{ lab_dir }}/damaged.backup"
+          - "{{ lab_dir }}/corrupt.backup"
       delegate_to: localhost
       changed_when: true
 
@@ -114,11 +114,11 @@
         playbook: decommission
         playbook_arguments: [--extra-vars=replicad_decommission_confirm=prod replicad_decommission_purge=prod]
 
-    - name: Restore the damaged backup
+    - name: Restore the corrupt backup
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
       vars:
         playbook: restore
-        playbook_arguments: ["--extra-vars=replicad_restore_confirm=prod backup={{ lab_dir }}/damaged.backup"]
+        playbook_arguments: ["--extra-vars=replicad_restore_confirm=prod backup={{ lab_dir }}/corrupt.backup"]
         playbook_fails: true
 
     - name: Check that verification failed
@@ -135,7 +135,7 @@
         playbook_killed_at: and wait until it is in sync
         playbook_killed_time: 2
 
-    - name: Restore the backup, with a path from the current directory
+    - name: Restore the backup using a relative path
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
       vars:
         playbook: restore

@@ -1,5 +1,5 @@
 ---
-# Deploy three nodes and a gateway for two teams; a second run of deploy.yml changes nothing.
+# Deploy three nodes and a gateway for two teams, and check that deploy.yml is idempotent.
 # Shared settings: .config/molecule/config.yml
 scenario:
   name: default

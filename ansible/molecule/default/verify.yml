@@ -1,12 +1,12 @@
 ---
-- name: Check that two teams are separated
+- name: Check that two teams are isolated from each other
   hosts: replicad_gateways
   gather_facts: false
   module_defaults:
     replicad.cluster.cli:
       addresses: [localhost:50052]
   tasks:
-    - name: Post as each team, with the same id
+    - name: Post as each team with the same ID
       replicad.cluster.cli:
         arguments: [post, --stream, "{{ item }}", --id, first, "a secret of {{ item }}"]
         token: "{{ team_tokens[item] }}"
@@ -22,7 +22,7 @@
       register: verify_found
       failed_when: verify_found.objects | map(attribute='id') != [item ~ ':first']
 
-    - name: Check that a team cannot post to, list or prove the stream of the other
+    - name: Check that a team cannot post to, list or get receipts from the other team's stream
       replicad.cluster.cli:
         arguments: "{{ item }}"
         token: "{{ team_tokens.billing }}"
@@ -65,7 +65,7 @@
   tasks:
     - name: Post through the gateway from the controller
       ansible.builtin.uri:
-        url: https://{{ ansible_host }}:8443/v1/messages?id=body # needs the id key that the nodes name
+        url: https://{{ ansible_host }}:8443/v1/messages?id=body # requires the ID key that the nodes expect
         method: POST
         body: through the gateway
         headers:
@@ -75,11 +75,11 @@
         status_code: [200, 201] # 200 for a duplicate
       delegate_to: localhost
 
-    - name: Check that the gateway has an id key
+    - name: Check that the gateway has an ID key
       ansible.builtin.command: grep ^REPLICAD_GATEWAY_ID_KEY= /etc/default/replicad-gateway
       changed_when: false
 
-    - name: Check that the gateway's certificate is not for clients or nodes
+    - name: Check that the gateway's certificate cannot authenticate a client or node
       community.crypto.x509_certificate_info:
         path: /etc/replicad-gateway/tls.crt
       vars:
@@ -89,12 +89,12 @@
         verify_certificate.extended_key_usage != ['TLS Web Server Authentication']
         or verify_certificate.subject_alt_name != ['IP:' ~ ansible_host]
 
-# A read is recorded within 10 s, which the plays above have used.
-- name: Check that the search of a team is recorded
+# Reads take up to 10 seconds to be recorded. Running this play after the others avoids waiting for that.
+- name: Check that a team's search is audited
   hosts: replicad_gateways
   gather_facts: false
   tasks:
-    - name: Wait for a record with the reader and its search word
+    - name: Wait for an audit record that contains the reader and the search term
       replicad.cluster.cli:
         arguments: [list, --header, "replicad:event=read", "by:team-billing entries.filter.text:secret entries.records:1"]
         addresses: [localhost:50052]

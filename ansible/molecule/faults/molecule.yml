@@ -1,5 +1,5 @@
 ---
-# Deploy to hosts without packages, then process, power and reboot failures and a rollback, then decommission.
+# Deploy to bare hosts, inject process crashes, power failures, reboots and a rollback, then decommission.
 # Shared settings: .config/molecule/config.yml
 ansible:
   playbooks:

@@ -15,7 +15,7 @@
         fail_msg: "{{ deploy_check.stdout }}"
         quiet: true
 
-- name: Check that wrong variables are refused
+- name: Check that invalid variables are rejected
   hosts: log-2
   gather_facts: false
   tasks:
@@ -43,7 +43,7 @@
         playbook_arguments: [--extra-vars=replicad_data_dir=/srv/replicad]
         playbook_fails: true
 
-    - name: Check that the run was refused without a change
+    - name: Check that the run was rejected without a change
       ansible.builtin.assert:
         that:
           - "'its log is in /var/lib/replicad, but replicad_data_dir is /srv/replicad' in played.words"
@@ -77,7 +77,7 @@
   hosts: log-3
   gather_facts: false
   tasks:
-    - name: Read the process id
+    - name: Read the process ID
       ansible.builtin.systemd_service:
         name: replicad
       register: killed
@@ -101,7 +101,7 @@
   hosts: log-3
   gather_facts: false
   tasks:
-    - name: Schedule the end of the pause
+    - name: Schedule the node to resume
       ansible.builtin.command: systemd-run --on-active=6 --timer-property=AccuracySec=100ms systemctl kill --signal=CONT replicad
       changed_when: true
 
@@ -109,7 +109,7 @@
       ansible.builtin.command: systemctl kill --signal=STOP replicad
       changed_when: true
 
-    - name: Wait until the paused node answers
+    - name: Wait until the paused node responds
       replicad.cluster.cluster_info:
         addresses: ["{{ ansible_host }}:50052"]
         token: "{{ lookup('ansible.builtin.file', replicad_fleet_dir ~ '/operator.token') }}"
@@ -118,7 +118,7 @@
     - name: Wait until the node has caught up
       ansible.builtin.include_tasks: ../shared/tasks/wait_recovered.yml
 
-# The faults until the rollback give the other nodes the time to see this one run after its snapshot.
+# Take the snapshot early, so that the peers observe this node running past it before the rollback.
 - name: Take a snapshot of a worker's data directory
   hosts: log-2
   gather_facts: false
@@ -134,7 +134,7 @@
     - name: Wait until the node has caught up
       ansible.builtin.include_tasks: ../shared/tasks/wait_recovered.yml
 
-- name: Cut the power of the master's host
+- name: Cut power to the master's host
   hosts: log-1
   gather_facts: false
   vars:
@@ -155,7 +155,7 @@
     - name: Check that the failed host is named and the node with the highest priority was elected
       ansible.builtin.assert:
         that:
-          - "'log-1: SSH does not reach its host and the node does not answer' in played.words"
+          - "'log-1: the host is unreachable over SSH and the node is not responding' in played.words"
           - "'UNREACHABLE' not in played.words and 'Traceback' not in played.words"
           - played.text | regex_findall('\\[ERROR\\]') | length <= 1 # the list of problems at the end
           - played.words is search('log-3 +master +open') and played.words is search('log-2 +worker +following')
@@ -173,7 +173,7 @@
     - name: Check that only the failed host is named
       ansible.builtin.assert:
         that:
-          - "'refuse new ones: log-1: SSH does not reach it Any other node has the tokens' in played.words"
+          - "'reject new ones: log-1: unreachable over SSH All other nodes are up to date' in played.words"
           - played.changes == [0, 1, 1]
         fail_msg: "{{ played.text }}"
         quiet: true
@@ -196,7 +196,7 @@
       vars:
         playbook: tokens
 
-    - name: Check that every node refuses it
+    - name: Check that every node rejects it
       replicad.cluster.cli:
         arguments: [post, with the revoked token]
         addresses: ["{{ item }}"]
@@ -244,7 +244,7 @@
     - name: Wait until the node has caught up
       ansible.builtin.include_tasks: ../shared/tasks/wait_recovered.yml
 
-# Posts continue here only if the restored node has its vote again.
+# Posts can continue here only if the rolled-back node has recovered and counts toward the majority again.
 - name: Lose the disk of the inventory's master
   hosts: replicad_master
   gather_facts: false
@@ -272,5 +272,5 @@
   hosts: replicad_master
   gather_facts: false
   tasks:
-    - name: Check that every acknowledged post is in every log once
+    - name: Check that every acknowledged post is in every log exactly once
       ansible.builtin.include_tasks: ../shared/tasks/load_stop.yml

@@ -17,26 +17,26 @@
         fail_msg: "{{ played.text }}"
         quiet: true
 
-- name: Check the reports of rollbacks
+- name: Check rollback detection
   hosts: replicad
   gather_facts: false
   tasks:
-    - name: Read the events rolled_back from the journal
+    - name: Read the rolled_back events from the journal
       ansible.builtin.command: journalctl --quiet --output=cat MESSAGE_ID=09ac1727fa27459ea12b502938525876
       changed_when: false
       register: verify_rollbacks
 
-    - name: Check that only the restored node has reported one
+    - name: Check that only the restored node reported a rollback
       ansible.builtin.assert:
         that: verify_rollbacks.stdout_lines | length == (1 if inventory_hostname == 'log-2' else 0)
-        fail_msg: "The journal has: {{ verify_rollbacks.stdout_lines }}"
+        fail_msg: "The journal contains: {{ verify_rollbacks.stdout_lines }}"
         quiet: true
 
 - name: Check that there is no firewall unless it is enabled
   hosts: replicad
   gather_facts: false
   tasks:
-    - name: Look for the firewall's unit
+    - name: Look for the firewall unit
       ansible.builtin.stat:
         path: /etc/systemd/system/replicad-firewall.service
       register: verify_firewall
@@ -60,7 +60,7 @@
         playbook_arguments: [--extra-vars=replicad_decommission_confirm=yes]
         playbook_fails: true
 
-    - name: Check that nothing was changed by it
+    - name: Check that nothing was changed
       ansible.builtin.assert:
         that: "'Nothing was changed: the confirmation is yes' in played.words"
         fail_msg: "{{ played.text }}"

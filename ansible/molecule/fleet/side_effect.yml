@@ -311,7 +311,7 @@
       vars:
         playbook: tokens
         options: [--limit=test-1]
-        rejection: "log-1: it was not part of this run"
+        rejection: "log-1: not included in this run"
 
     - name: Check that it is still revoked
       replicad.cluster.cli:
@@ -349,7 +349,7 @@
       delegate_to: localhost
       changed_when: true
 
-    - name: Cut the power of a host
+    - name: Cut power to a host
       ansible.builtin.include_tasks: ../shared/tasks/power_off.yml
       vars:
         lab_host: log-3
@@ -364,7 +364,7 @@
       ansible.builtin.include_tasks: tasks/run.yml
       vars:
         playbook: tokens
-        failure: "log-3: SSH does not reach it"
+        failure: "log-3: unreachable over SSH"
 
     - name: Check that the other nodes reject the old token
       replicad.cluster.cli:

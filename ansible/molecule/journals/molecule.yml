@@ -1,5 +1,5 @@
 ---
-# Three hosts send their journals through a full disk, five minutes without a gateway, and a reboot. Shared settings:
-# .config/molecule/config.yml
+# Check that three hosts deliver their journals despite a full disk, a five-minute gateway outage and a reboot.
+# Shared settings: .config/molecule/config.yml
 scenario:
   name: journals

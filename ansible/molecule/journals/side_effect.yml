@@ -1,5 +1,5 @@
 ---
-- name: Change nothing in a second run, and replace a token
+- name: Check idempotence and replace a token
   hosts: replicad_journals
   gather_facts: false
   any_errors_fatal: true
@@ -15,7 +15,7 @@
         fail_msg: "{{ played.text }}"
         quiet: true
 
-    - name: Run the playbook with a mistyped limit of another token
+    - name: Run the playbook with a misspelled key in another token's entry
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
       vars:
         mistyped: {replicad_tokens: [{name: anna, roles: [reader], certificate: anna, stream: [billing]}]}
@@ -23,10 +23,10 @@
         playbook_arguments: ["--extra-vars={{ mistyped | to_json }}"]
         playbook_fails: true
 
-    - name: Check that it has refused the entry
+    - name: Check that the entry was rejected
       ansible.builtin.assert:
         that:
-          - "'anna in replicad_tokens has the unknown key stream' in played.words"
+          - "'anna in replicad_tokens has an unknown key stream' in played.words"
           - played.changes | sum == 0
         fail_msg: "{{ played.text }}"
         quiet: true
@@ -38,18 +38,18 @@
       delegate_to: localhost
       run_once: true
 
-    - name: Run the playbook tokens without that file
+    - name: Run the tokens playbook without that file
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
       vars:
         playbook: tokens
         playbook_fails: true
 
-    - name: Check that it has refused to revoke the token
+    - name: Check that the token was not revoked
       ansible.builtin.assert:
         that:
           - "'would revoke journal-web-1' in played.words"
           - played.changes | sum == 0
-          - (replicad_fleet_dir ~ '/archiver.secret') is not exists # writing the tokens creates none
+          - (replicad_fleet_dir ~ '/archiver.secret') is not exists # writing the tokens must not create it
         fail_msg: "{{ played.text }}"
         quiet: true
 
@@ -60,9 +60,9 @@
         playbook_arguments: ["--limit=web-1"]
         playbook_fails: true
 
-    - name: Check that it has named the node
+    - name: Check that the skipped node is reported
       ansible.builtin.assert:
-        that: "'log-1: it was not part of this run' in played.words"
+        that: "'log-1: not included in this run' in played.words"
         fail_msg: "{{ played.text }}"
         quiet: true
 
@@ -82,13 +82,13 @@
   gather_facts: false
   any_errors_fatal: true
   tasks:
-    - name: Reserve more than the disk has
+    - name: Set the disk reserve higher than the disk size
       ansible.builtin.shell: >-
         echo 'limits: {disk_reserve: 1000GiB}' >>/etc/replicad.yaml && systemctl restart --no-block replicad
       when: inventory_hostname == 'log-1'
       changed_when: true
 
-    - name: Wait until the node refuses posts
+    - name: Wait until the node rejects posts
       ansible.builtin.uri:
         url: http://127.0.0.1:9469/readyz
         status_code: 503
@@ -144,7 +144,7 @@
       ansible.builtin.include_tasks: tasks/write.yml
       vars: {words: after the reboot}
 
-    - name: Leave the gateway down, much longer than systemd restarts a service by default
+    - name: Keep the gateway down well beyond systemd's default restart limit
       ansible.builtin.pause:
         minutes: 5
 

@@ -11,7 +11,7 @@
       changed_when: false
       failed_when: verify_tokens.stdout | length > 0
 
-    - name: Check that the package has opened no port
+    - name: Check that the package did not open any ports
       ansible.builtin.command: ss --no-header --listening --tcp --numeric 'sport = 19531 or sport = 19532'
       register: verify_ports
       changed_when: false
@@ -37,7 +37,7 @@
       ansible.builtin.include_tasks: tasks/wait.yml
       vars: {words: at the end}
 
-    - name: Check that the log has each entry once, in the host's stream, and no token
+    - name: Check that each entry is stored once in the host's stream, with tokens redacted
       ansible.builtin.assert:
         that:
           - verify_entries | map(attribute='_BOOT_ID') | unique | length == 2
@@ -55,7 +55,7 @@
         verify_posted: "{{ verify_texts | map('from_json') | map(attribute='__CURSOR') }}"
         verify_lost: "{{ verify_entries | map(attribute='__CURSOR') | difference(verify_posted) }}"
 
-    - name: Check that the token may not read
+    - name: Check that the token has no read access
       ansible.builtin.uri:
         url: https://{{ hostvars['log-1'].ansible_host }}:8443/v1/records
         headers:

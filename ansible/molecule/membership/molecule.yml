@@ -1,6 +1,6 @@
 ---
-# Add and remove nodes while a client posts. The files in fleets/ say which hosts are in the cluster. Shared settings:
-# .config/molecule/config.yml
+# Add and remove nodes while a client posts. The files in fleets/ define the cluster membership at each step.
+# Shared settings: .config/molecule/config.yml
 ansible:
   executor:
     args:

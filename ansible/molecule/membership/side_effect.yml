@@ -6,7 +6,7 @@
     - name: Start a client
       ansible.builtin.include_tasks: ../shared/tasks/load_start.yml
 
-- name: Check that impossible changes are refused
+- name: Check that impossible changes are rejected
   hosts: log-1
   gather_facts: false
   tasks:
@@ -29,7 +29,7 @@
         expected_texts:
           - "log-9 is not a node in the inventory"
 
-    - name: Remove the master of a cluster that elects none
+    - name: Remove the master of a cluster with manual failover
       ansible.builtin.include_tasks: tasks/change.yml
       vars:
         playbook: remove_worker
@@ -57,7 +57,7 @@
         worker: log-2
         playbook_killed_at: Stop and disable the worker
 
-    - name: Check that it is still listed without a vote
+    - name: Check that it is still listed as a non-voter
       ansible.builtin.include_tasks: tasks/nodes.yml
       vars:
         nodes: {log-1: true, log-2: false, log-3: true}
@@ -97,10 +97,10 @@
         worker: log-4
         playbook_fails: true
         expected_texts:
-          - "log-4 reaches no master at 198.18.70.11:50052, 198.18.70.13:50052"
-          - "so it gets no vote yet"
+          - "log-4 cannot reach a master at 198.18.70.11:50052, 198.18.70.13:50052"
+          - "so it is not a voter yet"
 
-    - name: Check that it has no vote
+    - name: Check that it is not a voter
       ansible.builtin.include_tasks: tasks/nodes.yml
       vars:
         nodes: {log-1: true, log-3: true, log-4: false}
@@ -122,7 +122,7 @@
         expected_texts:
           - "is on log-1, log-3, log-4"
 
-    - name: Check that it has a vote
+    - name: Check that it is a voter
       ansible.builtin.include_tasks: tasks/nodes.yml
       vars:
         nodes: {log-1: true, log-3: true, log-4: true}
@@ -155,7 +155,7 @@
   hosts: log-1
   gather_facts: false
   tasks:
-    - name: Read the process id
+    - name: Read the process ID
       ansible.builtin.systemd_service:
         name: replicad
       register: killed
@@ -170,7 +170,7 @@
     - name: Wait until the node has caught up
       ansible.builtin.include_tasks: ../shared/tasks/wait_recovered.yml
 
-    - name: Check that all four have a vote
+    - name: Check that all four nodes are voters
       ansible.builtin.include_tasks: tasks/nodes.yml
       vars:
         nodes: {log-1: true, log-2: true, log-3: true, log-4: true}
@@ -194,7 +194,7 @@
         worker: log-4
         playbook_killed_at: Write the configuration
 
-    - name: Check that it still has its vote
+    - name: Check that it is still a voter
       ansible.builtin.include_tasks: tasks/nodes.yml
       vars:
         nodes: {log-1: true, log-2: true, log-3: true, log-4: true}
@@ -217,7 +217,7 @@
         that: left.status.ActiveState == 'inactive' and left.status.UnitFileState == 'disabled'
         quiet: true
 
-    - name: Check that no post failed and every acknowledged post is in every log once
+    - name: Check that no post failed and every acknowledged post is in every log exactly once
       ansible.builtin.include_tasks: ../shared/tasks/load_stop.yml
 
     - name: Run deploy again
@@ -227,7 +227,7 @@
         fleet: first
         unchanged: true
 
-- name: Replace the host that began the log
+- name: Replace the host that initialized the log
   hosts: log-1
   gather_facts: false
   tasks:
@@ -263,5 +263,5 @@
         expected_texts:
           - "is on log-1, log-2, log-3"
 
-    - name: Check that no post failed and every acknowledged post is in every log once
+    - name: Check that no post failed and every acknowledged post is in every log exactly once
       ansible.builtin.include_tasks: ../shared/tasks/load_stop.yml

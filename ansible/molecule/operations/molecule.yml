@@ -1,6 +1,6 @@
 ---
-# Run every playbook once, as an operator does. Failures during these runs are in the other scenarios. Shared settings:
-# .config/molecule/config.yml
+# Run every playbook once, as an operator would. The other scenarios cover failures during these runs.
+# Shared settings: .config/molecule/config.yml
 ansible:
   playbooks:
     create: ../upgrade/create.yml

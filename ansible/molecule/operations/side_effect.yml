@@ -24,7 +24,7 @@
         - {playbook: add_worker, arguments: [--extra-vars=worker=log-3]}
         - playbook: status
 
-    - name: Check that no post failed and every acknowledged post is in every log once
+    - name: Check that no post failed and every acknowledged post is in every log exactly once
       ansible.builtin.include_tasks: ../shared/tasks/load_stop.yml
 
 - name: Lose all nodes and restore the log from a backup
@@ -54,7 +54,7 @@
         playbook: restore
         playbook_arguments: ["--extra-vars=replicad_restore_confirm=prod backup={{ backups.files[0].path }}"]
 
-    - name: Check that every acknowledged post is in every log once
+    - name: Check that every acknowledged post is in every log exactly once
       ansible.builtin.command:
         argv: "{{ load_program + ['check'] + load_arguments }}"
         chdir: "{{ lab_project }}"

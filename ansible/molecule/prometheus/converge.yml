@@ -1,3 +1,3 @@
 ---
-- name: Write the files for Prometheus
+- name: Write the Prometheus files
   ansible.builtin.import_playbook: replicad.cluster.prometheus

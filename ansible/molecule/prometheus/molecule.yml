@@ -1,6 +1,6 @@
 ---
-# Write the files for Prometheus into a directory of this machine, and check them with promtool. Boots no hosts. Shared
-# settings: .config/molecule/config.yml
+# Write the Prometheus files to a local directory and check them with promtool. No hosts are booted.
+# Shared settings: .config/molecule/config.yml
 ansible:
   playbooks:
     prepare: prepare.yml

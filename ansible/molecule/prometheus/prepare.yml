@@ -1,5 +1,5 @@
 ---
-- name: Begin with only a CA
+- name: Start with only a CA
   hosts: replicad_scrapers
   gather_facts: false
   tasks:

@@ -1,18 +1,18 @@
 ---
-- name: Check the files for Prometheus
+- name: Check the Prometheus files
   hosts: replicad_scrapers
   gather_facts: false
   roles:
     - role: replicad.cluster.replicad_prometheus
   tasks:
-    - name: Make a prometheus.yml of the printed lines
+    - name: Create prometheus.yml from the printed snippet
       ansible.builtin.copy:
         content: "{{ replicad_prometheus_lines.msg }}"
         dest: "{{ lab_dir }}/prometheus.yml"
         mode: "0644"
 
-    # promtool only warns of a missing file of targets.
-    - name: Check it and the files that it names
+    # promtool reports a missing targets file only as a warning.
+    - name: Check the configuration and the files that it references
       ansible.builtin.command: promtool check config {{ lab_dir }}/prometheus.yml
       changed_when: false
       register: verify_config

@@ -1,5 +1,5 @@
 ---
-# Turn retention on, and replace a host after the log has lost its first records. Shared settings:
-# .config/molecule/config.yml
+# Enable retention, and replace a host after the oldest records have been deleted.
+# Shared settings: .config/molecule/config.yml
 scenario:
   name: retention

@@ -10,7 +10,7 @@
       token: "{{ lookup('ansible.builtin.file', replicad_fleet_dir ~ '/operator.token') }}"
   vars:
     with_retention: ['--extra-vars={"replicad_retention": {"keep": "1d"}}']
-    # The hosts share the controller's clock, so the test gives each node a mark from two days ago instead.
+    # The hosts share the controller's clock, so instead of advancing it, backdate each node's time marks by two days.
     older_marks: |
       import json, sys, time
       size = int(sys.argv[1]) + 1
@@ -32,7 +32,7 @@
         arguments: [list, --min-offset, "{{ retention_old.objects[0].offset }}", -n, "1"]
         read_only: true
 
-    - name: Restart the node, so that it marks the record
+    - name: Restart the node so that it writes a time mark for the record
       ansible.builtin.systemd_service:
         name: replicad
         state: restarted
@@ -51,7 +51,7 @@
         name: replicad
         state: stopped
 
-    - name: Make the marks older
+    - name: Backdate the marks
       ansible.builtin.command:
         argv: [python3, -c, "{{ older_marks }}", "{{ retention_old.objects[0].offset }}"]
       changed_when: true
@@ -67,7 +67,7 @@
         playbook: deploy
         playbook_arguments: "{{ with_retention }}"
 
-    - name: Wait until all nodes have dropped the record
+    - name: Wait until all nodes have deleted the record
       replicad.cluster.cli:
         arguments: [status]
         read_only: true
@@ -76,7 +76,7 @@
       retries: 60
       delay: 1
 
-    - name: Replace the host log-3 by one without the package or data
+    - name: Simulate replacing log-3 by removing its package and data
       when: inventory_hostname == 'log-3'
       ansible.builtin.shell: dpkg --remove replicad && rm -r /var/lib/replicad /etc/replicad.yaml
       changed_when: true
@@ -96,7 +96,7 @@
         arguments: [switchover, --to, log-3]
       when: inventory_hostname == 'log-3'
 
-    - name: Check that it has no old record
+    - name: Check that the old record is gone
       replicad.cluster.cli:
         arguments: [list, --from, "{{ retention_old.objects[0].offset }}"]
         read_only: true

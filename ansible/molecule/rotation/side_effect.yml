@@ -37,7 +37,7 @@
 
     - name: Check that the failed node is named
       ansible.builtin.assert:
-        that: "'The change of log-2 failed; the nodes after it were not changed' in played.words"
+        that: "'Failed to update log-2; the remaining nodes were not changed' in played.words"
         fail_msg: "{{ played.text }}"
         quiet: true
 
@@ -64,7 +64,7 @@
         fail_msg: "{{ played.text }}"
         quiet: true
 
-    - name: Check that each node has a new key and the old key ends at an offset
+    - name: Check that each node has a new key and that the old key has an end offset
       ansible.builtin.assert:
         that:
           - kept.former_keys | length == 1
@@ -93,7 +93,7 @@
       ansible.builtin.command: cp -pr /etc/replicad /root/before
       changed_when: true
 
-    - name: Read the process id
+    - name: Read the process ID
       ansible.builtin.systemd_service:
         name: replicad
       register: before
@@ -110,7 +110,7 @@
       vars:
         playbook: rotate_certs
 
-    - name: Read the process id again
+    - name: Read the process ID again
       ansible.builtin.systemd_service:
         name: replicad
       register: after
@@ -138,21 +138,21 @@
         playbook_arguments: [--extra-vars=replicad_pki_ca_stage=drop]
         playbook_fails: true
 
-    - name: Check that it is refused
+    - name: Check that it is rejected
       ansible.builtin.assert:
         that: "'no new CA exists yet. Set it to trust' in played.words"
         fail_msg: "{{ played.text }}"
         quiet: true
 
-    - name: Run the stage trust, and kill the run between two nodes
+    - name: Run the trust stage, and kill the run between two nodes
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
       vars:
         playbook: rotate_certs
         playbook_arguments: [--extra-vars=replicad_pki_ca_stage=trust]
-        playbook_killed_at: Install the CA's certificate
+        playbook_killed_at: Install the CA certificate
         playbook_killed_time: 2
 
-    - name: Run the stage trust
+    - name: Run the trust stage
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
       vars:
         playbook: rotate_certs
@@ -164,7 +164,7 @@
     - name: Start a client that trusts both CAs
       ansible.builtin.include_tasks: ../shared/tasks/load_start.yml
 
-    - name: Run the stage issue, and kill the run between two nodes
+    - name: Run the issue stage, and kill the run between two nodes
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
       vars:
         playbook: rotate_certs
@@ -175,24 +175,24 @@
     - name: Check that posts continue
       ansible.builtin.include_tasks: ../shared/tasks/load_continues.yml
 
-    - name: Run the stage issue
+    - name: Run the issue stage
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
       vars:
         playbook: rotate_certs
         playbook_arguments: [--extra-vars=replicad_pki_ca_stage=issue]
 
-    - name: Run the stage drop, and kill the run between two nodes
+    - name: Run the drop stage, and kill the run between two nodes
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
       vars:
         playbook: rotate_certs
         playbook_arguments: [--extra-vars=replicad_pki_ca_stage=drop]
-        playbook_killed_at: Install the CA's certificate
+        playbook_killed_at: Install the CA certificate
         playbook_killed_time: 2
 
     - name: Check that posts continue
       ansible.builtin.include_tasks: ../shared/tasks/load_continues.yml
 
-    - name: Run the stage drop
+    - name: Run the drop stage
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
       vars:
         playbook: rotate_certs
@@ -201,17 +201,17 @@
     - name: Check that posts continue
       ansible.builtin.include_tasks: ../shared/tasks/load_continues.yml
 
-    - name: Check that no post failed and every acknowledged post is in every log once
+    - name: Check that no post failed and every acknowledged post is in every log exactly once
       ansible.builtin.include_tasks: ../shared/tasks/load_stop.yml
 
-- name: Check that old certificates are refused
+- name: Check that old certificates are rejected
   hosts: log-3
   gather_facts: false
   vars:
     nodes: "{{ groups['replicad'] | map('extract', hostvars, 'ansible_host') }}"
     attempt: replicad-cli list --limit 1 --timeout 3s --output json
   tasks:
-    - name: Check that a certificate of the old CA is refused and one of the new CA is accepted
+    - name: Check that certificates are accepted from the new CA but not from the old one
       ansible.builtin.command: "{{ attempt }} --address {{ item[0] }}:50152 --ca /etc/replicad/ca.crt"
       environment:
         REPLICAD_CERTIFICATE: "{{ item[1].directory }}/tls.crt"

@@ -1,5 +1,5 @@
 ---
-# Checks of a running cluster, for the verify.yml of every scenario.
+# Common checks for a running cluster, imported by the scenarios' verify.yml.
 - name: Check the sandbox of each node
   hosts: replicad
   gather_facts: false
@@ -16,7 +16,7 @@
           - verify_unit.status.UnitFileState == 'enabled'
         quiet: true
 
-    - name: Check the exposure of the unit
+    - name: Check the unit's security exposure score
       ansible.builtin.command: systemd-analyze security replicad.service # --threshold would need systemd 250
       register: verify_exposure
       failed_when: "verify_exposure.stdout is not search('exposure level for replicad.service: (0[.].|1[.][0-5]) ')"
@@ -69,7 +69,7 @@
       register: verify_lists
       no_log: true # the output is long
 
-    # Audit records can follow at any time.
+    # Audit records can be appended at any time.
     - name: Check that all nodes have the same records up to the message
       ansible.builtin.assert:
         that:
@@ -90,7 +90,7 @@
         success_codes: [0]
       register: verify_status
 
-    - name: Check that a worker refuses a post and names the master
+    - name: Check that a worker rejects a post and names the master
       ansible.builtin.command:
         argv:
           - "{{ lab_python }}"
@@ -102,12 +102,12 @@
         chdir: "{{ lab_project }}"
       delegate_to: localhost
       changed_when: false
-      register: verify_refused
+      register: verify_rejected
       failed_when: >-
-        verify_refused.stdout is search('^OK')
-        or verify_status.objects[0].master not in verify_refused.stdout
+        verify_rejected.stdout is search('^OK')
+        or verify_status.objects[0].master not in verify_rejected.stdout
 
-    - name: Check that a missing or wrong token is refused
+    - name: Check that a missing or wrong token is rejected
       replicad.cluster.cli:
         arguments: [list]
         addresses: ["{{ item[0] }}"]
@@ -127,7 +127,7 @@
       register: verify_ca
       failed_when: verify_ca.rc != 7
 
-    - name: Check that no refused message is in the log
+    - name: Check that no rejected message is in the log
       replicad.cluster.cli:
         arguments: [list, --from, "{{ verify_post.objects[0].offset + 1 }}"]
         addresses: "{{ verify_addresses }}"

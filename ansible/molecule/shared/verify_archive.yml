@@ -1,5 +1,5 @@
 ---
-- name: Check that a new record reaches each archive, and is proved there
+- name: Check that a new record reaches each archive and can be verified there
   hosts: replicad_archivers
   gather_facts: false
   module_defaults:
@@ -31,7 +31,7 @@
         dest: /root/policy
         mode: "0644"
 
-    - name: Wait until the archive proves the record
+    - name: Wait until archive verification covers the record
       ansible.builtin.command: "{{ verify_command }}"
       register: verify_archive
       until: verify_archive.rc == 0 and (verify_archive.stdout | from_json).proved_size > verify_posted.objects[0].offset

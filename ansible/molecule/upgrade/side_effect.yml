@@ -100,13 +100,13 @@
         playbook: upgrade
         playbook_fails: true
 
-    - name: Check that the output has the failed node, the reason and the remedy
+    - name: Check that the output includes the failed node, the reason and the remedy
       ansible.builtin.assert:
         that: part in played.words
         fail_msg: "{{ part }} is not in: {{ played.text }}"
         quiet: true
       loop:
-        - The change of log-2 failed; the nodes after it were not changed
+        - Failed to update log-2; the remaining nodes were not changed
         - the new version has a fault
         - To return to the old version
         - run the same playbook again
@@ -140,7 +140,7 @@
         playbook_arguments: ["--limit=log-1,log-3", --extra-vars=replicad_majority_timeout=2]
         playbook_fails: true
 
-    - name: Check that nothing was changed by it
+    - name: Check that nothing was changed
       ansible.builtin.assert:
         that:
           - "'log-3 cannot be restarted now, because no majority would remain' in played.words"
@@ -168,7 +168,7 @@
       ansible.builtin.shell: dpkg --unpack /root/*.deb
       changed_when: true
 
-- name: Hold the lock of apt's downloads
+- name: Hold apt's download lock
   hosts: log-1
   gather_facts: false
   tasks:
@@ -283,5 +283,5 @@
     - name: Check that posts continue
       ansible.builtin.include_tasks: ../shared/tasks/load_continues.yml
 
-    - name: Check that no post failed and every acknowledged post is in every log once
+    - name: Check that no post failed and every acknowledged post is in every log exactly once
       ansible.builtin.include_tasks: ../shared/tasks/load_stop.yml

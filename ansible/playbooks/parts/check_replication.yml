@@ -1,12 +1,12 @@
 ---
-# Post a message with w=all and list it on every node. Other playbooks import this one.
-- name: Check that the cluster replicates
+# Post a message with w=all and read it back from every node. Imported by other playbooks.
+- name: Check replication
   hosts: "{{ replicad_node_pattern | default('replicad') }}"
   any_errors_fatal: true
   gather_facts: false
   become: true
   tasks:
-    - name: Post and list a message
+    - name: Post a message and read it back
       ansible.builtin.import_role:
         name: replicad.cluster.replicad
         tasks_from: check_replication

@@ -1,7 +1,7 @@
 ---
-# Deploy the HTTP gateways and the archivers, or give them the current nodes and certificates. Other playbooks import this one.
+# Deploy the HTTP gateways and archivers, or update their node lists and certificates. Imported by other playbooks.
 - name: Deploy the gateways one at a time
-  # The group is optional, and Ansible warns of a pattern with an unknown group.
+  # The group is optional, and Ansible warns about patterns with unknown groups.
   hosts: "{{ replicad_gateway_pattern | default('replicad_gateways') if 'replicad_gateways' in groups else '!all' }}"
   any_errors_fatal: true
   serial: 1

@@ -1,5 +1,5 @@
 ---
-# Set up the hosts that send their journals. Other playbooks import this one.
+# Set up the hosts that send their journals. Imported by other playbooks.
 - name: Check that each host has a gateway
   # The group is optional, and Ansible warns about patterns with unknown groups.
   hosts: "{{ 'replicad_journals' if 'replicad_journals' in groups else '!all' }}"
@@ -10,12 +10,12 @@
         name: replicad.cluster.replicad_journal
         tasks_from: check
 
-- name: Give the nodes the tokens
+- name: Install the tokens on the nodes
   hosts: "{{ 'replicad' if 'replicad_journals' in groups else '!all' }}"
   gather_facts: false
   become: true
   tasks:
-    # The last play names the nodes that fail here.
+    # The last play reports any nodes that fail here.
     - name: Write and reload the tokens file # noqa: ignore-errors
       ansible.builtin.import_role:
         name: replicad.cluster.replicad
@@ -28,15 +28,15 @@
   gather_facts: false
   become: true
   tasks:
-    # The check comes last: a host needs its new token even if a node was missed, because the others refuse the old one.
-    - name: Set up the hosts, and report missed nodes
+    # Check last. Even if one node was not updated, a host needs its new token because the others reject the old one.
+    - name: Set up the hosts and report nodes that were not updated
       block:
         - name: Set up the host
           ansible.builtin.include_role:
             name: replicad.cluster.replicad_journal
           when: "'replicad_journals' in group_names"
       always:
-        - name: Check that no node was missed
+        - name: Check that all nodes were updated
           ansible.builtin.import_role:
             name: replicad.cluster.replicad
             tasks_from: check_tokens

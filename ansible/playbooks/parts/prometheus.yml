@@ -1,7 +1,7 @@
 ---
-# Write the files for Prometheus. Other playbooks import this one.
-- name: Write the files for Prometheus
-  # The group is optional, and Ansible warns of a pattern with an unknown group.
+# Write the Prometheus files. Imported by other playbooks.
+- name: Write the Prometheus files
+  # The group is optional, and Ansible warns about patterns with unknown groups.
   hosts: "{{ replicad_prometheus_pattern | default('replicad_scrapers') if 'replicad_scrapers' in groups else '!all' }}"
   gather_facts: false
   become: true

@@ -1,4 +1,4 @@
-"""The action of the fleet_cluster module. It runs on the controller."""
+"""Action plugin that implements the fleet_cluster module on the controller."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ OPTIONS = {"directory": {"type": "str", "required": True}, "log_id": {"type": "s
 
 
 class ActionModule(ActionBase):
-    """Loaded by Ansible."""
+    """Updates cluster.yml in the fleet directory."""
 
     _requires_connection = False
 

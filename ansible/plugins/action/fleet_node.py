@@ -1,4 +1,4 @@
-"""The action of the module fleet_node. It runs on the controller."""
+"""Action plugin that implements the fleet_node module on the controller."""
 
 from __future__ import annotations
 
@@ -17,15 +17,15 @@ OPTIONS = {
 
 
 class ActionModule(ActionBase):
-    """Loaded by Ansible."""
+    """Applies an event to a node's record in the fleet directory."""
 
     _requires_connection = False
 
     def run(self, tmp=None, task_vars=None):
         result = super().run(tmp, task_vars)
-        given = json.loads(json.dumps(self.validate_argument_spec(OPTIONS)[1]))  # YAML cannot dump Ansible's types
+        options = json.loads(json.dumps(self.validate_argument_spec(OPTIONS)[1]))  # YAML cannot dump Ansible's types
         try:
-            arguments = given["directory"], given["node"], given["event"], given["value"]
+            arguments = options["directory"], options["node"], options["event"], options["value"]
             return {**result, "changed": record_event(*arguments, check_mode=self._task.check_mode)}
         except (OSError, ValueError) as error:
-            return {**result, "failed": True, "msg": f"{given['node']}: {error}"}
+            return {**result, "failed": True, "msg": f"{options['node']}: {error}"}

@@ -1,4 +1,4 @@
-"""The action of the preflight module. It runs on the controller."""
+"""Action plugin that implements the preflight module on the controller."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ CONVERTERS = {"bool": check_type_bool, "list": check_type_list, "str": str}  # -
 
 
 class ActionModule(ActionBase):
-    """Loaded by Ansible."""
+    """Runs the preflight check and displays its warnings."""
 
     _requires_connection = False
 

@@ -1,4 +1,4 @@
-"""Run host_info, and report a host that cannot be inspected instead of removing it from the run."""
+"""Action plugin that runs host_info without removing a failed or unreachable host from the play."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from ansible.plugins.action import ActionBase
 
 
 class ActionModule(ActionBase):
-    """Loaded by Ansible."""
+    """Runs host_info and returns any failure as ``error``."""
 
     def run(self, tmp=None, task_vars=None):
         super().run(tmp, task_vars)

@@ -1,4 +1,4 @@
-"""The filters of replicad.cluster.backup: choose a node, and find old backups."""
+"""Filters for the backup playbook, which select the source node and find backups to delete."""
 
 from __future__ import annotations
 
@@ -9,10 +9,11 @@ from ..module_utils.data_dir import log_id_of
 
 
 def backup_source(peers, hosts, rows, node=""):
-    """Return the node to back up: ``node``, or the worker with the most records; {} if none is possible.
+    """Return the node to back up, or {} if there is no candidate.
 
-    ``hosts`` are the reachable hosts, ``rows`` the output of `replicad-cli status`. The master is chosen only if no
-    worker answers, and a node that does not answer only if no other does.
+    Unless ``node`` names one, the worker with the most records is preferred. The master is chosen only if no worker
+    responds, and an unresponsive node only as a last resort. ``hosts`` lists the reachable hosts, and ``rows`` is the
+    output of `replicad-cli status`.
     """
     sizes = {row["node"]: row["size"] or 0 for row in rows if row["reachable"]}
     masters = {row["node"] for row in rows if row["role"] == "master"}
@@ -24,11 +25,11 @@ def backup_source(peers, hosts, rows, node=""):
 
 
 def old_backups(directory, cluster, nodes, keep, newest):
-    """Return the backups of a cluster in a directory except for the newest ``keep``; with 0, none.
+    """Return all but the newest ``keep`` backups of a cluster. If ``keep`` is 0, return none.
 
-    The files are named CLUSTER-NODE-TIME.backup. ``nodes`` are all current and former nodes: without them, backups of
-    a cluster whose name begins with this one's and a dash would match too. Even all names can be identical, so only
-    backups of the same log as the file ``newest`` count.
+    Files are named CLUSTER-NODE-TIME.backup. NODE must be in ``nodes``, the list of current and former nodes, so that
+    cluster "prod" does not match the backups of "prod-eu". Because two clusters can even use identical names, a backup
+    must also have the same log ID as the file ``newest``.
     """
     wanted = re.compile(f"{re.escape(cluster)}-(?:{'|'.join(map(re.escape, nodes))})-([0-9]{{8}}T[0-9]{{6}}Z)\\.backup")
     named = [(match[1], path) for path in Path(directory).glob("*.backup") if (match := wanted.fullmatch(path.name))]
@@ -38,7 +39,7 @@ def old_backups(directory, cluster, nodes, keep, newest):
 
 
 class FilterModule:
-    """Loaded by Ansible."""
+    """Registers the filters with Ansible."""
 
     def filters(self):
         return {"backup_source": backup_source, "old_backups": old_backups}

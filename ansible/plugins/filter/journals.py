@@ -1,4 +1,4 @@
-"""Filters for the hosts that send their journals."""
+"""Filters for the hosts that upload their systemd journals."""
 
 from __future__ import annotations
 
@@ -6,14 +6,14 @@ import re
 from hashlib import sha256
 from pathlib import Path
 
-NAME_CHARS = 64  # of a principal
-JOURNAL_STREAM = "replicad_journal_stream"  # the variable with the stream of a host
+NAME_CHARS = 64  # maximum length of a principal's name
+JOURNAL_STREAM = "replicad_journal_stream"  # the host variable that selects the stream
 
 
 def journal_name(host):
-    """Return the name of a host's principal. It has a prefix, because no principal may have the name of a node.
+    """Return a host's principal name, which is prefixed because it must not equal a node name.
 
-    If the host's name must be changed to be valid, a hash keeps it apart from others.
+    If the host name has to be sanitized or shortened, a hash is appended to keep the result unique.
     """
     name = f"journal-{host}"
     if len(name) <= NAME_CHARS and re.fullmatch("[a-z0-9._-]+", name):
@@ -22,7 +22,7 @@ def journal_name(host):
 
 
 def journal_token_file(host, fleet_dir):
-    """Return the file on the controller with a host's token."""
+    """Return the path of a host's token file on the controller."""
     return str(Path(fleet_dir) / "journals" / f"{journal_name(host)}.token")
 
 
@@ -40,7 +40,7 @@ def journal_principals(hosts, hostvars, fleet_dir):
 
 
 class FilterModule:
-    """Loaded by Ansible."""
+    """Registers the filters with Ansible."""
 
     def filters(self):
         return {

@@ -12,7 +12,7 @@ from ..module_utils.credentials import principal_fingerprint
 from ..module_utils.id_key import id_key_fingerprint
 from ..plugin_utils.fleet import fleet_node, fleet_nodes, is_encrypted
 
-# As in the role's defaults, which hostvars do not contain.
+# Copies of the role defaults, which are not visible in hostvars.
 PORT = 50052
 MUTUAL_PORT = 50152
 METRICS_PORT = 9469
@@ -22,15 +22,19 @@ GATEWAY_PORT = 8443
 MASTER = "replicad_master"
 WORKERS = "replicad_workers"
 
-EXAMPLE = "+PUT-THE-LINE-OF-"  # in packaging/examples
+EXAMPLE = "+PUT-THE-LINE-OF-"  # the placeholder key in packaging/examples
 
 
 def peers(groups, hostvars, fleet_dir):
-    """Return a dict for each node, the master first, including hosts that are down or excluded with --limit.
+    """Return a dict for each node, master first, including hosts that are down or excluded with --limit.
 
-    ``public_key`` is "" if the fleet directory does not have it. ``stage`` is "joining" or "leaving" while a node is
-    added or removed; it has no vote then. ``rotating``: its signing key is being replaced. ``source_addresses``: the
-    addresses from which it calls the others. ``metrics_address`` is "" if other hosts cannot read its metrics.
+    The less obvious keys are:
+
+    - ``public_key``: empty if the key is not in the fleet directory.
+    - ``stage``: "joining" or "leaving" while the node is being added or removed, during which it does not vote.
+    - ``rotating``: whether its signing key is being rotated.
+    - ``source_addresses``: the addresses from which it connects to other nodes.
+    - ``metrics_address``: empty if its metrics are not reachable from other hosts.
     """
     return [peer for peer in inventory_nodes(groups, hostvars, fleet_dir) if peer["stage"] != "left"]
 
@@ -67,20 +71,20 @@ def _peer(host, role, variables, fleet_dir):
 
 
 def rolling_order(groups, without=""):
-    """Return the hosts for a rolling change, the inventory's master last. Ansible rejects an empty list."""
+    """Return the hosts in rolling order, inventory master last, or ["!all"] because Ansible rejects an empty list."""
     return [host for group in (WORKERS, MASTER) for host in groups.get(group, ()) if host != without] or ["!all"]
 
 
 def leading_host(groups, hostvars, without):
-    """Return the first host, except for ``without``, whose node may be the master; "" if there is no other host."""
+    """Return the first master-eligible host other than ``without``, or "" if there is no other host."""
     hosts = [host for group in (MASTER, WORKERS) for host in groups.get(group, ()) if host != without]
     voters = [host for host in hosts if _is_true(hostvars[host].get("replicad_voter", True))]
-    willing = [host for host in voters if int(hostvars[host].get("replicad_priority", PRIORITY))]
-    return [*willing, *voters, *hosts, ""][0]
+    electable = [host for host in voters if int(hostvars[host].get("replicad_priority", PRIORITY))]
+    return [*electable, *voters, *hosts, ""][0]
 
 
 def gateways(groups, hostvars):
-    """Return HOST:PORT of each gateway that other hosts can call with the cluster's CA."""
+    """Return HOST:PORT for each gateway that listens on the network with a certificate from the cluster CA."""
     found = []
     for host in groups.get("replicad_gateways", ()):
         variables = hostvars[host]
@@ -97,12 +101,12 @@ def _address(host, variables):
 
 
 def current_nodes(fleet_dir):
-    """Return the names of the nodes that the fleet directory records and that have not been removed."""
+    """Return the names of the nodes in the fleet directory, excluding removed ones."""
     return [name for name, record in fleet_nodes(fleet_dir).items() if record.get("stage") != "left"]
 
 
 def removed_nodes(fleet_dir):
-    """Return the removed nodes for the section ``former_nodes`` of the configuration."""
+    """Return the configuration's ``former_nodes`` section, which lists the removed nodes."""
     found = []
     for name, known in fleet_nodes(fleet_dir).items():
         if known.get("stage") == "left":
@@ -128,8 +132,8 @@ def node_names(text):
 
 
 def config_entries(peers_list):
-    """Return the peers for the section ``nodes`` of the configuration, without default values."""
-    made = []
+    """Return the configuration's ``nodes`` section, omitting default values."""
+    entries = []
     for peer in peers_list:
         entry = {key: peer[key] for key in ("name", "address", "mutual_address", "public_key")}
         if peer["former_keys"]:
@@ -138,17 +142,17 @@ def config_entries(peers_list):
             entry["voter"] = False
         if peer["priority"] != PRIORITY:
             entry["priority"] = peer["priority"]
-        made.append(entry)
-    return made
+        entries.append(entry)
+    return entries
 
 
 def bracketed(host):
-    """Return the host for HOST:PORT, an IPv6 address in brackets."""
+    """Format a host for use in HOST:PORT by enclosing an IPv6 address in brackets."""
     return f"[{host}]" if ":" in host and not host.startswith("[") else host
 
 
 def on_network(host):
-    """Return whether other hosts can reach a port that listens on this address; False for ""."""
+    """Return whether a listen address is reachable from other hosts. An empty address is not."""
     try:
         return not ipaddress.ip_address(host.strip("[]")).is_loopback
     except ValueError:
@@ -170,17 +174,17 @@ def alternative_names(hosts):
 
 
 def firewall_hint(tables, port):
-    """Return what to check if nodes do not connect, from the output of `nft list table` on each host."""
+    """Return troubleshooting advice for nodes that cannot connect, based on each host's `nft list table` output."""
     callers = {
         result["replicad_wait_host"]: re.findall(r"([0-9a-f.:]+) (?:timeout \S+ )?expires", result.get("stdout", ""))
         for result in tables
     }
     found = [f"on {host} from {', '.join(addresses)}" for host, addresses in callers.items() if addresses]
     if not found:
-        return f"Check that the nodes reach each other on port {port}, and read journalctl -u replicad on each host"
+        return f"Check that the nodes can reach each other on port {port}, and see journalctl -u replicad on each host"
     return (
-        f"replicad-firewall.service refused calls to port {port}: {'; '.join(found)}. If one of these addresses is a"
-        " node's, add it to replicad_node_networks and run the same playbook again"
+        f"replicad-firewall.service blocked traffic to port {port}: {'; '.join(found)}. If one of these addresses"
+        " belongs to a node, add it to replicad_node_networks and run the same playbook again"
     )
 
 
@@ -189,7 +193,7 @@ def _is_true(value):
 
 
 class FilterModule:
-    """Loaded by Ansible."""
+    """Registers the filters with Ansible."""
 
     def filters(self):
         return {

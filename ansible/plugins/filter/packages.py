@@ -24,14 +24,14 @@ FIRST_WITH_RUNTIME = [0, 6]
 
 @dataclass
 class Plan:
-    """What tasks/install.yml does on one host."""
+    """The installation plan that tasks/install.yml carries out on one host."""
 
-    packages: list  # that the host needs or already has, except for the runtime
-    missing: list  # those that are not completely installed
-    installed: str  # the version of the others; several if they differ
-    version: str = ""  # to install; empty for the newest in apt
-    files: list = field(default_factory=list)  # to copy from the controller and install
-    names: list = field(default_factory=list)  # to install from a repository, as NAME or NAME=VERSION
+    packages: list  # required or already present, excluding the runtime
+    missing: list  # the packages that are not fully installed
+    installed: str  # the installed version, or a space-separated list if the packages differ
+    version: str = ""  # the version to install; empty for the newest one in apt
+    files: list = field(default_factory=list)  # .deb files to copy from the controller and install
+    names: list = field(default_factory=list)  # packages to install from a repository, as NAME or NAME=VERSION
     problem: str = ""  # why nothing can be installed, with the remedy
 
 
@@ -96,7 +96,7 @@ def _choose_sources(plan, host, *, deb_dir, version, is_upgrade):
 
 
 def _local_files(directory, names, architecture):
-    """Return the file of each package. Raises ValueError unless they all exist, in a single version."""
+    """Map each package to its .deb file. Raises ValueError unless all files exist and have the same version."""
     files = {name: _debs(directory, name, architecture) for name in names}
     versions = {_version(file) for candidates in files.values() for file in candidates}
     source = f"replicad_deb_dir ({directory} on the controller)"
@@ -132,7 +132,7 @@ def _reject_old_release(version, source):
     if _predates_runtime(version):
         raise ValueError(
             f"{source} selects replicad {version}, but this collection installs only 0.6 or later. To return to 0.5,"
-            ' see "Go back" in docs/operate/upgrade.md'
+            ' see "Downgrade" in docs/operate/upgrade.md'
         )
 
 
@@ -150,7 +150,7 @@ def _version(file):
 
 
 class FilterModule:
-    """Loaded by Ansible."""
+    """Registers the filters with Ansible."""
 
     def filters(self):
         return {"package_plan": package_plan}

@@ -1,13 +1,14 @@
-"""The filter that finds the current stage of a CA change."""
+"""Filter that determines the current stage of a CA rotation."""
 
 from __future__ import annotations
 
 
 def stage(files):
-    """Return a ``description`` and the ``possible`` stages.
+    """Return a ``description`` of the current state and the ``possible`` stages to run next.
 
     Args:
-        files: The decrypted content of ca.key, ca-next.key and ca-next.crt by file name, if they exist.
+        files: The decrypted contents of ca.key, ca-next.key and ca-next.crt, keyed by file name. Missing files are
+            omitted.
     """
     if "ca.key" not in files:
         return {
@@ -25,7 +26,7 @@ def stage(files):
 
 
 class FilterModule:
-    """Loaded by Ansible."""
+    """Registers the filters with Ansible."""
 
     def filters(self):
         return {"ca_stage": stage}

@@ -1,4 +1,4 @@
-"""The filter of replicad.cluster.status: the state of the hosts beside the output of `replicad-cli status`."""
+"""Filter for the status playbook, which combines host state with the output of `replicad-cli status`."""
 
 from __future__ import annotations
 
@@ -8,21 +8,22 @@ NODE_COLUMNS = ("role", "state", "version", "size", "lag", "health")
 
 
 def status_report(peers, hosts, nodes, *, disk_free_percent, error=""):
-    """Return ``lines``, a table with a row for each node, and ``problems``, each with its remedy.
+    """Return ``lines``, a table with one row per node, and ``problems``, including their remedies.
 
-    ``hosts`` has for each reachable host ``unit`` (ActiveState), ``status_text`` and ``free`` (of the data disk, in
-    percent). ``nodes`` is the output of `replicad-cli status`, and ``error`` its message if there is none.
+    ``hosts`` maps each reachable host to its ``unit`` (ActiveState), ``status_text`` and ``free`` (percentage of free
+    space on the data disk). ``nodes`` is the output of `replicad-cli status`, and ``error`` is that command's error
+    message if it produced no output.
     """
     by_name = {node["node"]: node for node in nodes}
-    table, problems = [("node", *NODE_COLUMNS, "unit", "disk free", "certificate until", "note")], []
+    table, problems = [("node", *NODE_COLUMNS, "unit", "disk free", "cert expires", "note")], []
     for peer in peers:
         name, host, node = peer["name"], hosts.get(peer["host"], {}), by_name.get(peer["name"], {})
         table.append((name, *_cells(host, node)))
         problems += [f"{name}: {problem}" for problem in _host_problems(host, node, disk_free_percent)]
         if nodes and not node:
-            problems.append(f"{name}: it is not in the cluster's configuration; run replicad.cluster.add_worker")
+            problems.append(f"{name}: missing from the cluster configuration; run replicad.cluster.add_worker")
     if not nodes:
-        problems.append(f"cluster: {error or 'no node answers'}")
+        problems.append(f"cluster: {error or 'no node responded'}")
     elif (verdict := nodes[0]["verdict"])["condition"] != "ok":
         problems.append(f"cluster: {verdict['summary']}; {verdict['remedy']}")
     widths = [max(map(len, column)) for column in zip(*table, strict=True)]
@@ -30,11 +31,11 @@ def status_report(peers, hosts, nodes, *, disk_free_percent, error=""):
 
 
 def _cells(host, node):
-    node = {**node, "state": node.get("state") or "does not answer"}
+    node = {**node, "state": node.get("state") or "no response"}
     expires_s = (node.get("certificate_expires_ms") or 0) / 1000
     return (
         *("" if node.get(column) is None else str(node[column]) for column in NODE_COLUMNS),
-        host.get("unit", "not reached"),
+        host.get("unit", "unreachable"),
         f"{host['free']} %" if "free" in host else "",
         f"{datetime.datetime.fromtimestamp(expires_s, datetime.UTC):%Y-%m-%d}" if expires_s else "",
         node.get("note", ""),
@@ -43,8 +44,8 @@ def _cells(host, node):
 
 def _host_problems(host, node, disk_free_percent):
     if not host:
-        also = "" if node.get("reachable", True) else " and the node does not answer; start the host"
-        yield f"SSH does not reach its host{also}"
+        also = "" if node.get("reachable", True) else " and the node is not responding; start the host"
+        yield f"the host is unreachable over SSH{also}"
     elif host["unit"] != "active":
         text = f" ({host['status_text']})" if host.get("status_text") else ""
         yield f"replicad.service is {host['unit']}{text}; on its host, check journalctl -u replicad and start it"
@@ -53,7 +54,7 @@ def _host_problems(host, node, disk_free_percent):
 
 
 class FilterModule:
-    """Loaded by Ansible."""
+    """Registers the filters with Ansible."""
 
     def filters(self):
         return {"status_report": status_report}

@@ -1,4 +1,4 @@
-"""Calls of replicad-cli, and waits for a state of the cluster. The judgements are those of `replicad-cli status`."""
+"""Run replicad-cli and wait for the cluster to reach a state. Health is evaluated by `replicad-cli status`."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import time
 
 from .host import CA, ModuleError
 
-POLL_S = 0.2  # between two calls, each of which starts a process
+POLL_S = 0.2  # delay between polls, each of which spawns a process
 ACCESS = {
     "addresses": {"type": "list", "elements": "str", "required": True},
     "token": {"type": "str", "required": True, "no_log": True},
@@ -15,7 +15,7 @@ ACCESS = {
 
 
 class Status:
-    """The output of `replicad-cli status`: ``nodes``, or the message ``error`` if no node answers."""
+    """The output of `replicad-cli status`: the ``nodes``, or an ``error`` message if no node responded."""
 
     def __init__(self, nodes, error=""):
         self.nodes = nodes
@@ -27,32 +27,32 @@ class Status:
         self.behind = [node for node in self.nodes if node["voter"] and not node["in_sync"]]
 
     def of(self, name):
-        """Return the row of a node; {} if no node lists it."""
+        """Return a node's status row, or {} if it is not listed."""
         return next((node for node in self.nodes if node["node"] == name), {})
 
     def is_new(self, names):
-        """Return whether exactly these nodes answer, and none of them has a record."""
+        """Return whether the cluster consists of exactly these nodes, and all of them report an empty log."""
         is_empty = bool(self.nodes) and self.nodes[0]["verdict"].get("reason") == "new_cluster"
         return is_empty and sorted(node["node"] for node in self.nodes) == sorted(names)
 
     def __str__(self):
         if not self.nodes:
-            return self.error or "no node answers"
+            return self.error or "no node responded"
         behind = ", ".join(node["node"] for node in self.behind) or "none"
         return f"{self.nodes[0]['verdict']['summary']}; voters that are not in sync: {behind}"
 
 
 class Cluster:
-    """The nodes at these addresses, as this host sees them. The token is in no command line, log or file."""
+    """Access to the cluster from this host. The token never appears in a command line, log or file."""
 
     def __init__(self, host, addresses, token, ca=CA):
         self._host, self._addresses, self._token, self._ca = host, addresses, token, ca
 
     def call(self, *arguments, addresses=None, success_codes=(0,)):
-        """Return the command's exit code ``rc``, and its JSON ``objects`` and ``error``. Raises ModuleError."""
-        given = {"AUTH_TOKEN": self._token, "REPLICAD_ADDRESS": ",".join(addresses or self._addresses)}
-        given["REPLICAD_CA"] = self._ca if given["REPLICAD_ADDRESS"] else ""
-        env = {name: value for name, value in given.items() if value}  # an empty value would count as a token
+        """Run replicad-cli and return its exit code ``rc``, JSON ``objects`` and ``error``. Raises ModuleError."""
+        variables = {"AUTH_TOKEN": self._token, "REPLICAD_ADDRESS": ",".join(addresses or self._addresses)}
+        variables["REPLICAD_CA"] = self._ca if variables["REPLICAD_ADDRESS"] else ""
+        env = {name: value for name, value in variables.items() if value}  # an empty value would count as a token
         done = self._host.run("replicad-cli", *arguments, "--output", "json", env=env)
         error = [{}, *_objects(done.stderr)][-1]
         result = {"rc": done.returncode, "objects": _objects(done.stdout), "error": error}
@@ -63,14 +63,14 @@ class Cluster:
         return result
 
     def status(self):
-        """Return the Status."""
+        """Query the cluster and return its Status."""
         found = self.call("status", success_codes=range(13))
         return Status(found["objects"], found["error"].get("message", ""))
 
     def wait(self, until, timeout_s, status=None):
-        """Return the first Status for which ``until`` is true, or the last one after the timeout.
+        """Poll until the Status satisfies ``until`` or the timeout expires, and return the latest Status.
 
-        ``status`` is a current one, which saves a call.
+        Pass a current ``status`` to skip the first query.
         """
         deadline, status = time.monotonic() + timeout_s, status or self.status()
         while not until(status) and time.monotonic() < deadline:
@@ -79,15 +79,15 @@ class Cluster:
         return status
 
     def wait_for_master(self, timeout_s, status=None):
-        """Return a Status with an open master. Raises ModuleError."""
+        """Wait for an active master and return the Status. Raises ModuleError on timeout."""
         status = self.wait(lambda status: status.has_master, timeout_s, status)
         if not status.has_master:
-            raise ModuleError(f"There is no open master. {status}", timed_out=True)
+            raise ModuleError(f"There is no active master. {status}", timed_out=True)
         return status
 
 
 def _objects(text):
-    """Return the JSON objects among the lines."""
+    """Parse the lines that are JSON objects, ignoring all others."""
     found = []
     for line in text.splitlines():
         try:

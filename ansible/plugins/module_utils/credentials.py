@@ -19,7 +19,7 @@ def _fingerprint(kind, text):
 
 
 def principal_fingerprint(entry):
-    """Return the fingerprint of a principal's ``token``, ``hash`` or ``certificate``. A token equals its hash."""
+    """Fingerprint a principal's ``token``, ``hash`` or ``certificate``. A token and its hash yield the same value."""
     if "token" in entry:
         return _fingerprint("token", f"sha256:{sha256(str(entry['token']).encode()).hexdigest()}")
     return _fingerprint("token", str(entry.get("hash") or entry.get("certificate")))

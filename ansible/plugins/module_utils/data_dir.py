@@ -11,7 +11,7 @@ UNKNOWN_LOG = "unknown"  # a log exists or has existed, but its ID could not be 
 
 
 def data_dir_of(config):
-    """Return the data directory in the text of a configuration, or ""."""
+    """Return the data_dir setting from the contents of a configuration file, or ""."""
     match = re.search(r"^data_dir: *(.*?) *(?: #.*)?$", config, re.MULTILINE)
     return str(PurePath(match[1].strip("'\""))) if match else ""
 

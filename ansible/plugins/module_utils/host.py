@@ -1,4 +1,4 @@
-"""The host on which a module runs: its commands, its packages and the node's unit. Needs only the standard library."""
+"""Access to the managed host's commands, packages and replicad unit, using only the standard library."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ TOKENS = "/etc/replicad/tokens.yaml"
 CA = "/etc/replicad/ca.crt"
 UNIT = "replicad.service"
 RUNTIME = "replicad-runtime"
-OLD_LIBRARY = "python3-replicad"  # of release 0.5; it stays installed for users' programs
+OLD_LIBRARY = "python3-replicad"  # from release 0.5; left installed because users' programs may import it
 PACKAGES = (RUNTIME, OLD_LIBRARY, "replicad", "replicad-cli", "replicad-gateway", "replicad-archive")
 BUNDLED_PYTHON = "/usr/lib/replicad/bin/python3"
 USAGES = {"serverAuth": "1.3.6.1.5.5.7.3.1", "clientAuth": "1.3.6.1.5.5.7.3.2"}  # RFC 5280, section 4.2.1.12
-OLDEST_RELEASE = "0.5"  # that this release can upgrade from, and run next to
+OLDEST_RELEASE = "0.5"  # the oldest release that this one can upgrade from and interoperate with
 RUNNING = ("active", "reloading")
 _PROPERTIES = "LoadState,ActiveState,UnitFileState,NeedDaemonReload,StatusText,ExecMainStartTimestamp"
 
@@ -32,21 +32,21 @@ class ModuleError(Exception):
 
 
 class Host:
-    """Runs commands. In check mode, the callers run only those that change nothing."""
+    """Runs commands on the managed host. In check mode, callers must run only read-only commands."""
 
     def __init__(self, *, check_mode=False, root="/"):
         self.check_mode, self._root = check_mode, Path(root)
 
     def path(self, name):
-        """Return the file with this absolute name."""
+        """Resolve an absolute path against the host's root directory."""
         return self._root / name.lstrip("/")
 
     def text(self, name):
-        """Return the content of a file; "" if there is none."""
+        """Return the contents of a file, or "" if it does not exist."""
         return self.path(name).read_text(encoding="utf-8", errors="replace") if self.path(name).exists() else ""
 
     def run(self, *argv, env=None):
-        """Return the command's CompletedProcess; its exit code is 127 if the program is missing."""
+        """Run a command and return its CompletedProcess. The exit code is 127 if the program is missing."""
         environment = {**os.environ, "LC_ALL": "C.UTF-8", **(env or {})}
         try:
             return subprocess.run(
@@ -58,15 +58,15 @@ class Host:
             )
 
     def output(self, *argv, env=None):
-        """Return what the command prints. Raises ModuleError if it fails."""
+        """Run a command and return its standard output. Raises ModuleError if it fails."""
         done = self.run(*argv, env=env)
         if done.returncode:
-            raise ModuleError(done.stderr.strip() or f"{argv[0]} ended with exit code {done.returncode}")
+            raise ModuleError(done.stderr.strip() or f"{argv[0]} exited with code {done.returncode}")
         return done.stdout
 
     @property
     def has_node(self):
-        """Whether the node's package is installed."""
+        """Whether the replicad package is installed."""
         return self.path("/usr/bin/replicad").exists()
 
     @property
@@ -80,12 +80,12 @@ class Host:
         return any(self.path("/var/lib/dpkg/updates").glob("*"))
 
     def packages(self, names=PACKAGES):
-        """Return the status and the version of each of the packages that has a version in dpkg."""
+        """Map each package to its dpkg status and version, omitting packages without a version."""
         shown = self.run("dpkg-query", "--show", "--showformat=${Package} ${db:Status-Status} ${Version}\n", *names)
         return {row[0]: (row[1], row[2]) for row in map(str.split, shown.stdout.splitlines()) if len(row) == 3}
 
     def unit(self):
-        """Return properties of the node's unit, and as ``started_s`` when its process began; 0 if it never did."""
+        """Return the replicad unit's properties and ``started_s``, its process start time (0 if never started)."""
         # --timestamp=unix would need systemd 251.
         lines = self.output("systemctl", "show", f"--property={_PROPERTIES}", UNIT, env={"TZ": "UTC"}).splitlines()
         shown = dict(line.split("=", 1) for line in lines if "=" in line)
@@ -109,8 +109,8 @@ def run_module(options, work, *, needs_cryptography=False):
     from ansible.module_utils.common.respawn import has_respawned, respawn_module  # noqa: PLC0415
 
     module = AnsibleModule(options, supports_check_mode=True)
-    # Setting ansible_python_interpreter for the task would lose against --extra-vars. Hosts with release 0.5 have no
-    # bundled Python, but its packages install python3-cryptography.
+    # A task-level ansible_python_interpreter would be overridden by --extra-vars, so respawn instead. Release 0.5 does
+    # not bundle Python, but its packages install python3-cryptography.
     if needs_cryptography and Path(BUNDLED_PYTHON).exists() and not has_respawned():
         respawn_module(BUNDLED_PYTHON)
     os.umask(0o022)  # with a hardened umask, the service could not enter the directories that we create
@@ -120,4 +120,5 @@ def run_module(options, work, *, needs_cryptography=False):
         module.fail_json(msg=str(error), **error.result)
     if not module._diff:
         result.pop("diff", None)
-    module.exit_json(**{"changed": False, "failed": False, **result})  # else each exit code but 0 in "rc" is a failure
+    # Without "failed", Ansible treats any nonzero "rc" as a failure.
+    module.exit_json(**{"changed": False, "failed": False, **result})

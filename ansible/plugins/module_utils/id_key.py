@@ -1,4 +1,4 @@
-"""The fingerprint of the gateways' id key, as in replicad/security/id_key.py. The controller need not have replicad."""
+"""The ID key fingerprint, copied from replicad/security/id_key.py because the controller may not have replicad."""
 
 from __future__ import annotations
 
@@ -8,5 +8,5 @@ GATEWAY_ID_KEY = "/etc/replicad-gateway/id.key"
 
 
 def id_key_fingerprint(text):
-    """Return the fingerprint of the key in the text of a key file; "" for no text."""
+    """Return the fingerprint of a key file's contents, or "" if they are empty."""
     return f"sha256:{sha256(text.strip().encode()).hexdigest()[:16]}" if text else ""

@@ -1,4 +1,4 @@
-"""Reload a running node. The result is read from the journal: the daemon reloads after systemctl has returned."""
+"""Reload a running node. The daemon reloads after systemctl returns, so the outcome is read from the journal."""
 
 from __future__ import annotations
 
@@ -10,13 +10,14 @@ from .host import CONFIG, TOKENS, UNIT, ModuleError
 
 TIMEOUT_S = 30
 POLL_S = 0.05
-SILENT_S = 2.0  # how long to wait if log.level hides the event of a successful reload
+SILENT_S = 2.0  # how long to wait if log.level suppresses the `reloaded` event
 
 
 def reload(host, unit):
-    """Return whether the node has applied a change, and the reasons why it needs a restart. Raises ModuleError.
+    """Reload the node. Return whether it applied a change, and any reasons for a restart. Raises ModuleError.
 
-    Call this even if no file has changed: an earlier run may have ended between writing a file and the reload.
+    Call this even if no file has changed, because an earlier run may have been interrupted after writing a file but
+    before reloading.
     """
     if unit["ActiveState"] == "activating":
         files = [name for name in (CONFIG, TOKENS) if host.path(name).exists()]
@@ -25,14 +26,14 @@ def reload(host, unit):
     events = _reload_events(host)
     faults = [each["MESSAGE"] for each in events if each["EVENT"] == "reload_refused"]
     if faults and host.run("replicad", "--config", CONFIG, "--check-config").returncode:
-        raise ModuleError(f"the node keeps its old configuration, because the new one has errors: {'; '.join(faults)}")
+        raise ModuleError(f"the node kept its old configuration because the new one is invalid: {'; '.join(faults)}")
     keys = dict.fromkeys(each.get("KEY", "") for each in events if each["EVENT"] == "needs_restart")
     applied = any(int(each.get("TAKEN", 0)) for each in events if each["EVENT"] == "reloaded")
     return applied, [*(f"{key} needs a restart" for key in keys), *faults]
 
 
 def _reload_events(host):
-    """Reload the unit, and return what the daemon logs about it."""
+    """Reload the unit and return the events that the daemon logs in response."""
     last = host.output("journalctl", "--lines=1", "--output=json", "--quiet").splitlines()
     after = f"--after-cursor={json.loads(last[-1])['__CURSOR']}" if last else "--boot"
 

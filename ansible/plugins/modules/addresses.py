@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""Look up the nodes' addresses and the source addresses of calls to them."""
+"""Look up the nodes' addresses and the source addresses used to reach them."""
 
 from __future__ import annotations
 
@@ -7,13 +7,13 @@ import socket
 
 DOCUMENTATION = r"""
 module: addresses
-short_description: Look up the nodes' addresses, and the source addresses of calls to them
+short_description: Look up the nodes' addresses and the source addresses used to reach them
 description:
   - Resolves each node's name on this host and asks the kernel for the source address of a connection to it.
   - Sends no packets. Addresses changed by NAT are not detected.
 options:
   nodes:
-    description: The nodes as HOST:PORT. An unknown name has no addresses.
+    description: The nodes as HOST:PORT. Unknown names are ignored.
     type: list
     elements: str
     required: true
@@ -29,35 +29,35 @@ addresses:
   description: All IPv4 and IPv6 addresses of the nodes.
   type: list
 sources:
-  description: The source addresses of connections to them.
+  description: The source addresses that this host uses to reach the nodes.
   type: list
 """
 
 
 def addresses_of(node):
-    """Return the socket family and address for each address of HOST:PORT; [] for an unknown name."""
+    """Resolve HOST:PORT to (socket family, address) pairs. An unknown name yields an empty list."""
     host, port = node.rsplit(":", 1)
     try:
         found = socket.getaddrinfo(host.strip("[]"), int(port), type=socket.SOCK_DGRAM)
     except socket.gaierror as error:
-        if error.errno == socket.EAI_AGAIN:  # the name server failed: the name may exist
+        if error.errno == socket.EAI_AGAIN:  # temporary DNS failure, so the name may exist
             raise
         return []
     return [(family, address) for family, _, _, _, address in found]
 
 
 def source_of(family, address):
-    """Return the source address of a connection to ``address``; None without a route."""
+    """Return the source address for a connection to ``address``, or None if there is no route."""
     with socket.socket(family, socket.SOCK_DGRAM) as probe:
         try:
-            probe.connect(address)  # a datagram socket: the kernel selects the route and sends nothing
+            probe.connect(address)  # on a datagram socket, this selects a route without sending anything
         except OSError:
             return None
         return probe.getsockname()[0]
 
 
 def plain_addresses(addresses):
-    """Sort and deduplicate addresses, without the interface name of link-local ones."""
+    """Sort and deduplicate addresses, stripping the interface name from link-local ones."""
     return sorted({address.split("%")[0] for address in addresses if address})
 
 

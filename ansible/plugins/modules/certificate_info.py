@@ -11,16 +11,16 @@ from ..module_utils.host import USAGES, run_module
 
 DOCUMENTATION = r"""
 module: certificate_info
-short_description: Report whether a TLS key and its certificate can stay
-description: Changes nothing. Runs on replicad's bundled Python.
+short_description: Check whether a TLS key and certificate need to be replaced
+description: This module is read-only. It runs on replicad's bundled Python.
 options:
   key: {description: The key file., type: str, required: true}
   certificate: {description: The certificate file., type: str, required: true}
   owner: {description: The only user who may read the key., type: str, required: true}
-  ca: {description: The CA bundle in PEM. Its first certificate must be the issuer., type: str, required: true}
+  ca: {description: The PEM CA bundle. Its first certificate must be the issuer., type: str, required: true}
   names: {description: "The alternative names, as DNS:NAME or IP:ADDRESS.", type: list, elements: str, required: true}
   usages: {description: The extended key usages., type: list, elements: str, required: true}
-  renew_days: {description: The days for which it must still be valid., type: int, required: true}
+  renew_days: {description: The minimum remaining validity in days., type: int, required: true}
 author: replicad maintainers
 """
 EXAMPLES = r"""
@@ -46,14 +46,14 @@ OPTIONS = {
 
 def certificate_info(host, *, key, certificate, owner, **wanted):
     if not (host.path(key).exists() and host.path(certificate).exists()):
-        return {"problem": "there is none"}
+        return {"problem": "the key or certificate is missing"}
     found = host.path(key).stat()
     if stat.S_IMODE(found.st_mode) != 0o600 or found.st_uid not in _uids(owner):
         return {"problem": f"the key is not private to {owner}"}
     try:
         return {"problem": _problem(host.text(key), host.text(certificate), **wanted)}
     except (ImportError, TypeError, ValueError) as error:
-        return {"problem": f"it cannot be read: {error}"}
+        return {"problem": f"cannot parse the key or certificate: {error}"}
 
 
 def _uids(name):
@@ -64,7 +64,7 @@ def _uids(name):
 
 
 def _problem(key_text, certificate_text, *, ca, names, usages, renew_days):
-    from cryptography import x509  # noqa: PLC0415 - in check mode, a host may lack it
+    from cryptography import x509  # noqa: PLC0415 - may not be installed in check mode
     from cryptography.hazmat.primitives.serialization import load_pem_private_key  # noqa: PLC0415
 
     def extension(holder, kind):
@@ -76,14 +76,15 @@ def _problem(key_text, certificate_text, *, ca, names, usages, renew_days):
         return "the key does not match the certificate"
     signer, issuer_id = extension(own, x509.AuthorityKeyIdentifier), extension(issuer, x509.SubjectKeyIdentifier)
     if own.issuer != issuer.subject or (issuer_id and (not signer or signer.key_identifier != issuer_id.digest)):
-        return "another CA has issued it"
+        return "the certificate was issued by a different CA"
     alternatives = extension(own, x509.SubjectAlternativeName) or ()
     if {f"{'IP' if isinstance(each, x509.IPAddress) else 'DNS'}:{each.value}" for each in alternatives} != set(names):
-        return "it has other names"
+        return "the subject alternative names do not match"
     if {each.dotted_string for each in extension(own, x509.ExtendedKeyUsage) or ()} != set(map(USAGES.get, usages)):
-        return "it has other usages"
-    ends = getattr(own, "not_valid_after_utc", None) or own.not_valid_after.replace(tzinfo=datetime.UTC)
-    return "it expires soon" if ends < datetime.datetime.now(datetime.UTC) + datetime.timedelta(renew_days) else ""
+        return "the extended key usages do not match"
+    expires = getattr(own, "not_valid_after_utc", None) or own.not_valid_after.replace(tzinfo=datetime.UTC)
+    is_expiring = expires < datetime.datetime.now(datetime.UTC) + datetime.timedelta(renew_days)
+    return "the certificate expires soon" if is_expiring else ""
 
 
 if __name__ == "__main__":

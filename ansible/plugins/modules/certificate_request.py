@@ -31,7 +31,7 @@ EXAMPLES = r"""
     usages: [serverAuth, clientAuth]
 """
 RETURN = r"""
-csr: {description: The request in PEM; missing in check mode., type: str}
+csr: {description: The request in PEM format; not returned in check mode., type: str}
 """
 OPTIONS = {
     **{name: {"type": "str", "required": True, "no_log": False} for name in ("key", "owner", "common_name")},

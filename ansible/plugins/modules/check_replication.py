@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""Post a message, and list it on each node."""
+"""Post a test message and read it back from each node."""
 
 from __future__ import annotations
 
@@ -11,21 +11,23 @@ from ..module_utils.host import ModuleError, run_module
 
 DOCUMENTATION = r"""
 module: check_replication
-short_description: Check that the cluster replicates
-description: The message's id depends only on its text, so a second run adds no record.
+short_description: Check replication
+description: Posts a test message and reads it back. Its ID is derived from its text, so a rerun does not add a record.
 options:
   text: {description: The message., type: str, required: true}
   addresses: {description: The HOST:PORT of all nodes., type: list, elements: str, required: true}
-  token: {description: A token with the roles reader and writer., type: str, required: true}
+  token: {description: A token with the reader and writer roles., type: str, required: true}
   nodes:
-    description: The address of each node that must have it, by name. Unless these are all, a majority acknowledges it.
+    description: >-
+      The addresses of the nodes to check, keyed by name. The write concern is C(all) if every node is listed, and
+      C(majority) otherwise.
     type: dict
     required: true
-  timeout: {description: Seconds to wait for the acknowledgement., type: int, default: 30}
+  timeout: {description: Seconds to wait for the acknowledgment., type: int, default: 30}
 author: replicad maintainers
 """
 EXAMPLES = r"""
-- name: Check that the cluster replicates
+- name: Check replication
   replicad.cluster.check_replication:
     text: hello
     addresses: ["node-1:50052", "node-2:50052"]
@@ -33,7 +35,7 @@ EXAMPLES = r"""
     nodes: {node-1: "node-1:50052", node-2: "node-2:50052"}
 """
 RETURN = r"""
-summary: {description: The message's offset and the nodes that have it., type: str}
+summary: {description: The message's offset and the nodes on which it was found., type: str}
 """
 OPTIONS = {
     "text": {"type": "str", "required": True},
@@ -46,9 +48,10 @@ OPTIONS = {
 def check_replication(host, *, text, addresses, token, nodes, timeout):
     concern = "all" if len(nodes) == len(addresses) else "majority"
     if host.check_mode:
-        return {"summary": f"would post a message with w={concern} and list it on each node"}
+        return {"summary": f"would post a message with w={concern} and read it back from each node"}
     cluster = Cluster(host, addresses, token)
-    # It sorts before generated ids, which therefore need no duplicate check on disk (replicad/core/recent_ids.py).
+    # This ID sorts before generated IDs, so they can still skip the on-disk duplicate check
+    # (replicad/core/recent_ids.py).
     message_id = f"0-deploy-{hashlib.sha256(text.encode()).hexdigest()[:16]}"
 
     def post(own_id):
@@ -58,7 +61,7 @@ def check_replication(host, *, text, addresses, token, nodes, timeout):
     def check_node(name, offset):
         arguments = ("list", "--from", offset, "--min-offset", offset, "--limit", "1")
         if [each.get("text") for each in cluster.call(*arguments, addresses=[nodes[name]])["objects"]] != [text]:
-            raise ModuleError(f"{name} has another record at offset {offset}")
+            raise ModuleError(f"{name} has a different record at offset {offset}")
 
     def check(offset):
         with ThreadPoolExecutor(4) as threads:
@@ -71,12 +74,12 @@ def check_replication(host, *, text, addresses, token, nodes, timeout):
         except ModuleError:
             if not posted["duplicate"]:
                 raise
-            # The message is from an earlier run, and retention may just have dropped it on some node.
+            # The message is from an earlier run, so retention may have just deleted it on some node.
             posted = post(f"{message_id}-{posted['offset']}")
             check(posted["offset"])
     except ModuleError as error:
         raise ModuleError(
-            f"The test message is not on all nodes. {error}. {cluster.status()}", timed_out=True
+            f"The test message was not replicated to all nodes. {error}. {cluster.status()}", timed_out=True
         ) from error
     summary = f"the message at offset {posted['offset']} is on {', '.join(nodes)}"
     return {"changed": not posted["duplicate"], "summary": summary}

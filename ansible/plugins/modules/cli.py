@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""Run replicad-cli on the host without showing the token in a command line, log or file."""
+"""Run replicad-cli on the host without exposing the token in a command line, log or file."""
 
 from __future__ import annotations
 
@@ -15,17 +15,17 @@ description:
 options:
   arguments: {description: The command and its options., type: list, elements: str, required: true}
   addresses:
-    description: Nodes to connect to, as HOST:PORT. Leave it empty for a command that needs no node.
+    description: Nodes to connect to, as HOST:PORT. Leave empty for commands that run offline.
     type: list
     elements: str
     default: []
   ca: {description: CA bundle on the host., type: str, default: /etc/replicad/ca.crt}
-  token: {description: Token of the caller., type: str, default: ""}
-  read_only: {description: Whether the command changes nothing., type: bool, default: false}
+  token: {description: The token to authenticate with., type: str, default: ""}
+  read_only: {description: Whether the command is read-only., type: bool, default: false}
   success_codes:
     description:
       - Exit codes that count as success.
-      - C(status) exits with 12 if posts cannot commit or the log has forked; RV(objects) has the nodes.
+      - C(status) exits with 12 if posts cannot commit or the log has forked; RV(objects) still lists the nodes.
     type: list
     elements: int
     default: [0, 12]
@@ -38,7 +38,7 @@ EXAMPLES = r"""
     addresses: ["node-1.example.org:50052"]
     token: "{{ replicad_operator_token }}"
     read_only: true
-  register: answer
+  register: result
 """
 RETURN = r"""
 rc: {description: Exit code., type: int}

@@ -8,13 +8,13 @@ from ..module_utils.host import run_module
 
 DOCUMENTATION = r"""
 module: cluster_info
-short_description: Read the status of the cluster
-description: Changes nothing. It is no error if no node answers, unless the module waits for a master.
+short_description: Read the cluster status
+description: This module is read-only. Unless it is waiting for a master, it succeeds even if no node responds.
 options:
   addresses: {description: The HOST:PORT of the nodes., type: list, elements: str, required: true}
   token: {description: A token that may read the status., type: str, required: true}
   wait_for:
-    description: V(master) waits for an open master, or fails. V(voters) gives the running voters time to catch up.
+    description: V(master) waits for an active master or fails. V(voters) allows running voters time to catch up.
     type: str
     choices: [master, voters]
   timeout: {description: Seconds to wait., type: int, default: 120}
@@ -29,8 +29,8 @@ EXAMPLES = r"""
 """
 RETURN = r"""
 nodes: {description: The output of `replicad-cli status --output json`., type: list}
-master: {description: The master among them; empty if there is none., type: dict}
-error: {description: Why no node answers., type: str}
+master: {description: The master's status; empty if there is no master., type: dict}
+error: {description: The error message if no node responded., type: str}
 """
 OPTIONS = {
     **ACCESS,

@@ -17,21 +17,21 @@ from ..module_utils.reload import reload as reload_node
 
 DOCUMENTATION = r"""
 module: configure
-short_description: Write the files of a node
+short_description: Write a node's configuration, tokens and CA bundle
 description:
-  - Replaces each given file in one step, after replicad has checked the new text.
-  - Creates the data directory that the configuration names, and lets the unit write to it.
-  - Fails without a change if the log is in another directory.
+  - Replaces each specified file atomically. The configuration and tokens are validated by replicad first.
+  - Creates the configured data directory and grants the unit write access to it.
+  - Fails without changing anything if the existing log is in a different directory.
 options:
-  ca: {description: The text of /etc/replicad/ca.crt., type: str}
-  tokens: {description: "The text of /etc/replicad/tokens.yaml, which has only hashes.", type: str}
+  ca: {description: The contents of /etc/replicad/ca.crt., type: str}
+  tokens: {description: "The contents of /etc/replicad/tokens.yaml, which stores only hashes.", type: str}
   revoked:
     description: Fingerprints of credentials that other nodes have revoked, for this node's history.
     type: list
     elements: str
     default: []
-  config: {description: The text of /etc/replicad.yaml., type: str}
-  reload: {description: Whether to reload the node if it runs. It is not restarted., type: bool, default: false}
+  config: {description: The contents of /etc/replicad.yaml., type: str}
+  reload: {description: Whether to reload the node if it is running. It is never restarted., type: bool, default: false}
 author: replicad maintainers
 """
 EXAMPLES = r"""
@@ -86,29 +86,29 @@ def configure(host, *, ca, tokens, config, reload, revoked=()):
             unit = host.unit()
         if unit["ActiveState"] in RUNNING:
             applied, reasons = reload_node(host, unit)
-            if refused := [reason for reason in reasons if not reason.endswith("needs a restart")]:
-                raise ModuleError(f"the node has refused the reload: {'; '.join(refused)}; run replicad.cluster.deploy")
+            if errors := [reason for reason in reasons if not reason.endswith("needs a restart")]:
+                raise ModuleError(f"the node rejected the reload: {'; '.join(errors)}; run replicad.cluster.deploy")
     changed = [each["after_header"] for each in files.diff]
     return {"changed": applied or bool(changed), "files": changed, "diff": files.diff}
 
 
 def _extend_history(host, revoked=()):
-    """Add the installed credentials to the history. This does not count as a change of the node."""
+    """Add the installed credentials to the history. This does not mark the task as changed."""
     history = {*host.text(HISTORY).split(), *installed_credentials(host), *revoked}
     if history:
         _Files(host).write(HISTORY, "".join(f"{fingerprint}\n" for fingerprint in sorted(history)), mode=0o600)
 
 
 class _Files:
-    """Changes files, except in check mode. ``diff`` has an entry for each change."""
+    """Writes files, except in check mode, and records each change in ``diff``."""
 
     def __init__(self, host):
         self._host, self.diff = host, []
 
     def write(self, name, text, *, group="root", mode=0o644, check=()):
-        """Replace a file. ``check`` is a command that gets the new file, and must succeed."""
+        """Replace a file atomically. The ``check`` command is run on the new file first and must succeed."""
         path, before, wanted = self._host.path(name), self._host.text(name), (*self._ids("root", group), mode)
-        if (before, _access(path)) == (text, wanted) or not self._note(name, before, text):
+        if (before, _access(path)) == (text, wanted) or not self._record_change(name, before, text):
             return
         path.parent.mkdir(mode=0o755, exist_ok=True)
         new = path.with_name(f".{path.name}.{os.getpid()}")
@@ -120,28 +120,28 @@ class _Files:
                 os.fsync(file.fileno())
             if check and (done := self._host.run(*check, str(new))).returncode:
                 reason = (done.stderr.strip() or done.stdout.strip()).replace(str(new), name)
-                raise ModuleError(f"{name} was not changed, because the new text has errors: {reason}")
+                raise ModuleError(f"{name} was not changed: the new content is invalid: {reason}")
             new.replace(path)
         finally:
             new.unlink(missing_ok=True)
-        directory = os.open(path.parent, os.O_RDONLY)  # a revoked token must not return after a loss of power
+        directory = os.open(path.parent, os.O_RDONLY)  # a revoked token must not reappear after a power failure
         os.fsync(directory)
         os.close(directory)
 
     def prepare_data_dir(self, name):
-        """Create a data directory other than the package's, and let the unit write to it."""
+        """Create a custom data directory and grant the unit write access to it."""
         if name == DATA_DIR:
-            if self._host.path(DROP_IN).exists() and self._note(DROP_IN, self._host.text(DROP_IN), ""):
+            if self._host.path(DROP_IN).exists() and self._record_change(DROP_IN, self._host.text(DROP_IN), ""):
                 self._host.path(DROP_IN).unlink()
             return
         path, wanted = self._host.path(name), (*self._ids("replicad", "replicad"), 0o700)
-        if _access(path) != wanted and self._note(name, "", ""):
+        if _access(path) != wanted and self._record_change(name, "", ""):
             path.mkdir(parents=True, exist_ok=True)
             _set_access(path, *wanted)
         self.write(DROP_IN, DROP_IN_TEXT.format(name))
 
-    def _note(self, name, before, after):
-        """Record a change, and return whether to make it."""
+    def _record_change(self, name, before, after):
+        """Record a change in the diff and return whether to apply it."""
         before, after = (re.sub(r"(sha256:\w{8})\w+", r"\1...", text) for text in (before, after))
         self.diff.append({"before_header": name, "after_header": name, "before": before, "after": after})
         return not self._host.check_mode

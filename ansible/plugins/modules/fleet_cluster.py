@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""The documentation of plugins/action/fleet_cluster.py."""
+"""Documentation stub. The module is implemented in plugins/action/fleet_cluster.py."""
 
 DOCUMENTATION = r"""
 module: fleet_cluster

@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""Report what a host has of replicad."""
+"""Report the state of replicad on a host."""
 
 from __future__ import annotations
 
@@ -16,44 +16,44 @@ from ..module_utils.system import system_problem
 
 DOCUMENTATION = r"""
 module: host_info
-short_description: Report the packages, the configuration and the unit of a host
-description: Changes nothing. The host needs no package of replicad.
+short_description: Report a host's replicad packages, configuration and unit state
+description: This module is read-only and works even if replicad is not installed.
 options:
   data_dir: {description: The data directory., type: str, required: true}
   archive_dir: {description: The archiver's directory., type: str, default: ""}
 author: replicad maintainers
 """
 EXAMPLES = r"""
-- name: Read the state of the host
+- name: Inspect the host
   replicad.cluster.host_info:
     data_dir: /var/lib/replicad
   register: replicad_host
 """
 RETURN = r"""
-versions: {description: The version of each installed package of replicad., type: dict}
+versions: {description: The version of each installed replicad package., type: dict}
 unpacked: {description: "The packages that have files on the host, even if incompletely installed.", type: list}
 held: {description: The packages that are on hold., type: list}
 architecture: {description: "The Debian architecture, such as amd64.", type: str}
 system_problem: {description: Why the operating system is not supported; empty if it is., type: str}
 has_pip_archiver: {description: Whether the archiver's virtual environment from release 0.5 exists., type: bool}
 has_unusable_tls_key: {description: Whether the bundled gRPC cannot use the node's TLS key., type: bool}
-config: {description: The text of the node's configuration; empty without one., type: str}
-ca: {description: The text of the node's CA bundle; empty without one., type: str}
-gateway_id_key: {description: The fingerprint of the gateway's id key; empty without one., type: str}
+config: {description: The contents of the node's configuration file; empty if it is missing., type: str}
+ca: {description: The contents of the node's CA bundle; empty if it is missing., type: str}
+gateway_id_key: {description: The fingerprint of the gateway's ID key; empty if there is no key., type: str}
 unit: {description: The ActiveState of the node's unit., type: str}
 has_unit: {description: Whether that unit is installed., type: bool}
 status_text: {description: The unit's status line., type: str}
 has_firewall: {description: Whether replicad-firewall.service is installed., type: bool}
-has_log: {description: Whether the data directory has a log., type: bool}
+has_log: {description: Whether the data directory contains a log., type: bool}
 log_id: {description: "The log ID; empty if no log has started, and C(unknown) if it is unreadable.", type: str}
 principals: {description: "The name of each installed token, by fingerprint.", type: dict}
 revoked: {description: The fingerprints of revoked tokens and CAs., type: list}
 has_history: {description: Whether the node keeps a credential history yet., type: bool}
-clients: {description: "The fingerprint of the credential of the gateway, archiver and journal uploader.", type: dict}
+clients: {description: "Credential fingerprints for the gateway, archiver and journal uploader.", type: dict}
 client_addresses: {description: The node addresses that the gateway and the archiver use., type: dict}
 data_dir_problem: {description: Why the node cannot use O(data_dir); empty if it can., type: str}
-archive_dir_problem: {description: The same for O(archive_dir); missing without that option., type: str}
-free: {description: The free space of its disk in percent; missing without the directory., type: int}
+archive_dir_problem: {description: Why the archiver cannot use O(archive_dir); returned only if it is set., type: str}
+free: {description: The percentage of free space on the data disk; returned only if O(data_dir) exists., type: int}
 """
 OPTIONS = {"data_dir": {"type": "str", "required": True}, "archive_dir": {"type": "str", "default": ""}}
 # The DER object identifiers of rsaEncryption, P-256 and P-384, which replicad/security/certificates.py accepts.
@@ -96,7 +96,7 @@ def host_info(host, *, data_dir, archive_dir):
         info["archive_dir_problem"] = problem
     if directory.exists():
         disk = shutil.disk_usage(directory)
-        info["free"] = 100 * disk.free // (disk.used + disk.free)  # without root's reserve, as df counts
+        info["free"] = 100 * disk.free // (disk.used + disk.free)  # like df, excludes blocks reserved for root
     return info
 
 

@@ -7,14 +7,14 @@ from ..module_utils.host import OLDEST_RELEASE, RUNNING, RUNTIME, ModuleError, i
 
 DOCUMENTATION = r"""
 module: installed
-short_description: Check what an upgrade must do on a host
+short_description: Check whether a host needs to be upgraded or restarted
 description:
-  - Detects an interrupted installation, a missing restart and a stopped node. Changes nothing.
-  - Fails if replicad is not installed, if the wanted version is older, or if either version is unsupported.
+  - Detects an interrupted installation, a pending restart or a stopped node. This module is read-only.
+  - Fails if replicad is not installed, if the target version is older, or if either version is unsupported.
 options:
   packages: {description: "The packages, which must have the same version.", type: list, elements: str, required: true}
-  wanted: {description: The wanted version. Default is the newest version in apt., type: str, default: ""}
-  downgrade: {description: Whether the wanted version may be older., type: bool, default: false}
+  wanted: {description: The target version. Defaults to the newest version in apt., type: str, default: ""}
+  downgrade: {description: Whether the target version may be older., type: bool, default: false}
 author: replicad maintainers
 """
 EXAMPLES = r"""
@@ -25,10 +25,10 @@ EXAMPLES = r"""
   register: here
 """
 RETURN = r"""
-version: {description: The installed version; several if the packages differ., type: str}
-wanted: {description: The wanted version., type: str}
+version: {description: The installed version; a space-separated list if the packages differ., type: str}
+wanted: {description: The target version., type: str}
 stale: {description: Whether the node's process is older than the installed files., type: bool}
-up_to_date: {description: Whether nothing needs to be changed., type: bool}
+up_to_date: {description: Whether the target version is fully installed and running., type: bool}
 """
 OPTIONS = {
     "packages": {"type": "list", "elements": "str", "required": True},
@@ -52,8 +52,8 @@ def installed(host, *, packages, wanted, downgrade):
     for version in filter(None, (*versions, wanted)):
         if not is_supported(version):
             raise ModuleError(f"replicad {version} is not supported. Use the {OLDEST_RELEASE} collection for it")
-    whole = [name for name, (status, _) in found.items() if status == "installed"]
-    complete = len(versions) == 1 and len(whole) == len(packages) and not host.is_dpkg_interrupted
+    configured = [name for name, (status, _) in found.items() if status == "installed"]
+    complete = len(versions) == 1 and len(configured) == len(packages) and not host.is_dpkg_interrupted
     unit = host.unit()
     lists = [host.path(f"{LISTS}/{name}.list") for name in ("replicad", RUNTIME)]
     runs = unit["ActiveState"] in RUNNING
@@ -68,7 +68,7 @@ def installed(host, *, packages, wanted, downgrade):
 
 
 def _candidate(host):
-    """Return the version that apt would install; "" for none."""
+    """Return the version that apt would install, or "" if there is no candidate."""
     rows = map(str.split, host.run("apt-cache", "policy", "replicad").stdout.splitlines())
     return next((row[1] for row in rows if row[:1] == ["Candidate:"] and row[1] != "(none)"), "")
 

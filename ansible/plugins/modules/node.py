@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""Start, reload or restart a node while the cluster accepts posts."""
+"""Start, reload or restart a node while the cluster continues to accept posts."""
 
 from __future__ import annotations
 
@@ -13,38 +13,39 @@ from ..module_utils.reload import reload
 
 DOCUMENTATION = r"""
 module: node
-short_description: Bring a node to its current configuration
+short_description: Start, reload or restart a node to apply its configuration
 description:
   - Enables and starts the node, or reloads it. If a change needs a restart, a master first hands over to another voter.
-  - Then waits until the node is in sync. If the cluster had no master before, the node may need the next nodes to elect
-    one, so the module does not wait for that.
+  - Then waits until the node is in sync. If the cluster had no master beforehand, the module does not wait for one,
+    because an election may require nodes that have not been started yet.
 options:
   name: {description: Name of the node., type: str, required: true}
   addresses: {description: The HOST:PORT of all nodes., type: list, elements: str, required: true}
-  token: {description: A token with the role admin., type: str, required: true}
+  token: {description: A token with the admin role., type: str, required: true}
   state:
     description:
       - V(restarted) always restarts the node. V(master) only makes it the master.
-      - V(restartable) only checks that the node may restart now. V(drained) also lets a master hand over.
+      - V(restartable) only checks that a restart is safe. V(drained) also switches over if the node is the master.
     type: str
     choices: [started, restarted, master, restartable, drained]
     default: started
   majority:
     description:
-      - Before a restart, V(required) demands a majority of other voters, and V(preferred) only lets them catch up.
-      - V(preserved) demands one only while there is a master, because otherwise the restart may be the repair.
+      - Before a restart, V(required) fails unless the other voters form a majority.
+      - V(preferred) allows them time to catch up, but restarts the node regardless.
+      - V(preserved) requires a majority only while there is a master, because a restart may be what ends an outage.
     type: str
     choices: [required, preserved, preferred, ignored]
     default: ignored
   new_cluster:
-    description: The names of all nodes. If they all answer and none has a record, this node begins the log.
+    description: The names of all nodes. If all of them report an empty log, this node initializes the log.
     type: list
     elements: str
     default: []
   had_master: {description: "Whether to wait for a master, as after a drain step.", type: bool, default: false}
   lead: {description: Whether to make this node the master at the end., type: bool, default: false}
-  majority_timeout: {description: Seconds to wait for that majority., type: int, default: 60}
-  ready_timeout: {description: "Seconds to wait for an answer, or for a master.", type: int, default: 120}
+  majority_timeout: {description: Seconds to wait for a majority before a restart., type: int, default: 60}
+  ready_timeout: {description: Seconds to wait for a response or for a master., type: int, default: 120}
   sync_timeout: {description: Seconds to wait until the node has caught up., type: int, default: 600}
 author: replicad maintainers
 """
@@ -58,11 +59,11 @@ EXAMPLES = r"""
     majority: required
 """
 RETURN = r"""
-actions: {description: What was done., type: list}
-master: {description: The master that this host reaches at the end; empty if there is none., type: str}
+actions: {description: The actions that were performed., type: list}
+master: {description: The master as seen from this host when the module finishes; empty if there is none., type: str}
 log_id: {description: The ID of that master's log., type: str}
-had_master: {description: Whether the cluster had an open master before the restart., type: bool}
-timed_out: {description: Whether the module failed because it waited in vain for other nodes., type: bool}
+had_master: {description: Whether the cluster had an active master before the restart., type: bool}
+timed_out: {description: Whether the module timed out waiting for other nodes., type: bool}
 """
 OPTIONS = {
     "name": {"type": "str", "required": True},
@@ -87,7 +88,7 @@ def node(host, *, name, addresses, token, state, majority, had_master, new_clust
         return {"changed": state == "restarted" or host.unit()["ActiveState"] not in RUNNING, "master": ""}
     own, status = _Node(host, Cluster(host, addresses, token), name, **timeouts), None
     with host.path("/run/replicad-ansible.lock").open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)  # the module of an interrupted run may still work
+        fcntl.flock(lock, fcntl.LOCK_EX)  # the module may still be running from an interrupted playbook
         if state == "restartable":
             own.wait_until_restartable(majority)
         elif state == "master":
@@ -97,7 +98,7 @@ def node(host, *, name, addresses, token, state, majority, had_master, new_clust
         else:
             had_master = own.apply(majority, restart=state == "restarted") or had_master
             status = own.wait_in_sync(needs_master=had_master)
-            status = own.begin_log(status, new_cluster) if new_cluster else status
+            status = own.initialize_log(status, new_cluster) if new_cluster else status
             status = own.lead(status) if lead else status
     master = status.master if status else {}
     return {
@@ -110,25 +111,25 @@ def node(host, *, name, addresses, token, state, majority, had_master, new_clust
 
 
 class _Node:
-    """The steps of the module. Each raises ModuleError; ``actions`` lists the changes."""
+    """The module's individual steps. Each raises ModuleError on failure and records its changes in ``actions``."""
 
     def __init__(self, host, cluster, name, *, majority_timeout, ready_timeout, sync_timeout):
         self._host, self._cluster, self._name, self.actions = host, cluster, name, []
         self._majority_s, self._ready_s, self._sync_s = majority_timeout, ready_timeout, sync_timeout
 
     def wait_until_restartable(self, majority):
-        """Return a current status."""
+        """Wait until the ``majority`` policy allows a restart, and return the current status."""
 
         def can_restart(status):
             if majority == "preserved":
-                return not status.has_master or self._is_spare(status)
+                return not status.has_master or self._is_dispensable(status)
             return status.of(self._name).get("can_restart", status.has_master)
 
-        def is_at_its_best(status):
+        def is_fully_synced(status):
             return majority == "preferred" and status.has_master and not status.behind
 
         timeout_s = 0 if majority == "ignored" else self._majority_s
-        status = self._cluster.wait(lambda status: can_restart(status) or is_at_its_best(status), timeout_s)
+        status = self._cluster.wait(lambda status: can_restart(status) or is_fully_synced(status), timeout_s)
         if majority in ("required", "preserved") and not can_restart(status):
             raise ModuleError(
                 f"{self._name} cannot be restarted now, because no majority would remain. {status}. Bring the other"
@@ -136,17 +137,18 @@ class _Node:
             )
         return status
 
-    def _is_spare(self, status):
-        """Return whether the cluster keeps its majority even if the new configuration prevents the node's start."""
+    def _is_dispensable(self, status):
+        """Return whether the cluster would keep its majority if the node failed to start with its new configuration."""
         if status.master["node"] == self._name and status.behind:
-            # can_restart assumes that a master comes back, but it is as indispensable as any other voter.
+            # can_restart assumes that a master will come back. Here, treat the master like any other voter.
             return all(row.get("can_restart", True) for row in status.nodes)
         return status.of(self._name).get("can_restart", True)
 
     def drain(self, majority):
-        """Let a master hand over, so that posts wait only for that. Return whether there was a master.
+        """Switch over if this node is the master, so that posts need not wait for the restart.
 
-        The daemon does this by itself only with automatic failover. If it fails, the master restarts without it.
+        The daemon switches over on shutdown only with automatic failover. If the switchover fails, the restart proceeds
+        anyway. Returns whether the cluster had a master.
         """
         status = self.wait_until_restartable(majority)
         if status.of(self._name).get("successor") and not self._host.check_mode:
@@ -157,7 +159,7 @@ class _Node:
 
     def apply(self, majority, *, restart):
         """Start, reload or restart the unit. Return whether there was a master before a restart."""
-        unit, had_master, reasons = self._host.unit(), False, ["it was asked for"] if restart else []
+        unit, had_master, reasons = self._host.unit(), False, ["explicitly requested"] if restart else []
         if unit["NeedDaemonReload"] == "yes":
             self._host.output("systemctl", "daemon-reload")
         if unit["UnitFileState"] != "enabled":
@@ -174,35 +176,38 @@ class _Node:
         return had_master
 
     def _start(self, verb, action):
-        """Wait for the start, also for one that has begun already. It has no time limit while it makes progress."""
-        self._host.run("systemctl", "reset-failed", UNIT)  # or systemd may refuse: too many starts
+        """Start the unit, or wait for a start in progress. There is no timeout as long as startup makes progress."""
+        self._host.run("systemctl", "reset-failed", UNIT)  # avoids systemd's start rate limit
         if self._host.run("systemctl", verb, UNIT).returncode or self._host.unit()["ActiveState"] not in RUNNING:
             raise self._not_ready("it did not start")
         self.actions.append(action)
 
     def wait_in_sync(self, *, needs_master):
-        """Return a status in which this node is in sync, or has no master to catch up with."""
+        """Wait until this node is in sync, unless there is no master to catch up with, and return the status."""
         status = self._cluster.wait(lambda status: status.has_master if needs_master else status.nodes, self._ready_s)
         if not (status.has_master if needs_master else status.nodes):
-            raise self._not_ready(f"there is no open master ({status})" if status.nodes else status, timed_out=True)
+            raise self._not_ready(f"there is no active master ({status})" if status.nodes else status, timed_out=True)
         if status.master.get("node", self._name) != self._name:
             status = self._cluster.wait(lambda status: status.of(self._name).get("in_sync"), self._sync_s, status)
             if not (row := status.of(self._name)).get("in_sync"):
                 raise self._not_ready(f"it is not in sync ({row.get('note') or status})", timed_out=True)
         return status
 
-    def begin_log(self, status, names):
-        """Return a status with a master. All nodes must report that they are empty: any one may have the only log."""
+    def initialize_log(self, status, names):
+        """Initialize the log if the cluster is new, wait for a master, and return the status.
+
+        Every node must report an empty log, because any of them could hold the only copy of an existing one.
+        """
         status = self._cluster.wait(lambda status: status.has_master or status.is_new(names), self._ready_s, status)
         if not status.is_new(names):
             return self._cluster.wait_for_master(0, status)
         self._host.output("systemctl", "stop", UNIT)
         self._host.output("replicad-cli", "init", "--config", CONFIG)
-        self._start("start", "began the log")
+        self._start("start", "initialized the log")
         return self._cluster.wait_for_master(self._ready_s)
 
     def lead(self, status):
-        """Return a status after this node has become the master. It may have to catch up first."""
+        """Make this node the master, waiting for it to catch up if necessary, and return the status."""
         status, deadline = self._cluster.wait_for_master(self._ready_s, status), time.monotonic() + self._sync_s
         while status.master.get("node") != self._name:
             try:
@@ -220,7 +225,7 @@ class _Node:
         unit = self._host.unit()
         log = self._host.run("journalctl", f"--unit={UNIT}", "--lines=10", "--output=cat", "--quiet").stdout
         state = f"{unit['ActiveState']} {unit['StatusText']}".strip()
-        return ModuleError(f"{self._name} is not ready: {reason}. Its unit is {state}. Its log ends:\n{log}", **result)
+        return ModuleError(f"{self._name} is not ready: {reason}. Unit state: {state}. Recent logs:\n{log}", **result)
 
 
 if __name__ == "__main__":

@@ -100,7 +100,7 @@ def _remove(host, names, *, purge):
 
 
 def _resume_dpkg(host):
-    """apt-get refuses to run after dpkg was killed. If this step fails, apt-get repairs or reports the rest."""
+    """Resume an interrupted dpkg run, which would block apt-get. apt-get repairs or reports any remaining errors."""
     if host.is_dpkg_interrupted:
         _run(host, "dpkg", "--configure", "--pending", "--force-confold")
 

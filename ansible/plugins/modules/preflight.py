@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""The documentation of plugins/action/preflight.py."""
+"""Documentation stub. The module is implemented in plugins/action/preflight.py."""
 
 DOCUMENTATION = r"""
 module: preflight

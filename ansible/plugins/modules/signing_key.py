@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""Create a node's signing key unless it has one."""
+"""Create a node's signing key if it does not exist."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from ..module_utils.host import run_module
 
 DOCUMENTATION = r"""
 module: signing_key
-short_description: Create a node's signing key, and return its public key
+short_description: Create a node's signing key and return its public key
 description: An existing key is never replaced.
 options:
   node: {description: Name of the node., type: str, required: true}

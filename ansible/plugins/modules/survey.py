@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""The documentation of plugins/action/survey.py."""
+"""Documentation stub. The module is implemented in plugins/action/survey.py."""
 
 DOCUMENTATION = r"""
 module: survey

@@ -44,12 +44,12 @@ def _read_record(path, required):
 
 
 def fleet_cluster(fleet_dir):
-    """Return the record of the cluster, or {} for a new or 0.5 directory. Raises ValueError."""
+    """Return the cluster record, or {} if the directory is new or from release 0.5. Raises ValueError."""
     return _read_record(Path(fleet_dir) / CLUSTER_FILE, required=("cluster", "log_id", "addresses", "fingerprints"))
 
 
 def write_cluster(fleet_dir, record, *, check_mode=False):
-    """Replace the record of the cluster, and return whether it changed."""
+    """Replace the cluster record and return whether it changed."""
     record = json.loads(json.dumps(record))  # PyYAML cannot dump Ansible's types
     changed = record != fleet_cluster(fleet_dir)
     if changed and not check_mode:
@@ -71,7 +71,7 @@ def update_cluster(fleet_dir, *, log_id=None, check_mode=False):
 
 
 def fleet_node(fleet_dir, name):
-    """Return the record of a node, or {}. Raises ValueError."""
+    """Return a node's record, or {} if there is none. Raises ValueError."""
     return _read_record(_node_file(fleet_dir, name), required=("public_key",))
 
 
@@ -106,10 +106,10 @@ def key_limits(records):
 
 
 def record_event(fleet_dir, name, event, value=None, *, check_mode=False):
-    """Apply one of EVENTS to the record of a node, and return whether that changes it. Raises ValueError."""
+    """Apply one of EVENTS to a node's record and return whether it changed. Raises ValueError."""
     known = fleet_node(fleet_dir, name)
     if not known and event not in ("key", "joining", "restored", "new_log", "recovered"):
-        return check_mode and event == "sources"  # check mode has not stored the key
+        return check_mode and event == "sources"  # in check mode, the key was never recorded
     if (record := EVENTS[event](known, value)) != known and not check_mode:
         heading = f"# Public keys and addresses of {name} for all nodes' configurations. Not secret.\n"
         _write(_node_file(fleet_dir, name), heading + yaml.safe_dump(record, sort_keys=False), 0o644, replace=True)
@@ -117,7 +117,7 @@ def record_event(fleet_dir, name, event, value=None, *, check_mode=False):
 
 
 def create_token(path, *, prefix="rpcd_", check_mode=False):
-    """Create a file with a new token unless it exists, and return whether it was missing."""
+    """Generate a token file if it does not exist, and return whether it was missing."""
     if (is_missing := not Path(path).exists()) and not check_mode:
         token = "".join(secrets.choice(string.ascii_letters + string.digits) for _ in range(43))
         return _write(Path(path), f"{prefix}{token}\n", 0o600, replace=False)
@@ -125,7 +125,7 @@ def create_token(path, *, prefix="rpcd_", check_mode=False):
 
 
 def create_id_key(path, *, check_mode=False):
-    """Create a file with a new id key unless it exists, and return whether it was missing."""
+    """Generate an ID key file if it does not exist, and return whether it was missing."""
     if Path(path).exists():
         return False
     return check_mode or _write(Path(path), f"{secrets.token_hex(32)}\n", 0o600, replace=False)
@@ -136,7 +136,7 @@ def _node_file(fleet_dir, name):
 
 
 def _write(path, text, mode, *, replace):
-    """Write a file in one step. Return False if another process has created it, and it must not be replaced."""
+    """Write a file atomically. Without ``replace``, return False if another process created the file first."""
     path.parent.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     path.parent.mkdir(mode=0o700, exist_ok=True)
     new = path.with_name(f".{path.name}.{os.getpid()}")
@@ -158,12 +158,12 @@ def _without(known, key):
 
 
 def _key(known, public_key):
-    """The host has this key. During a rotation, that may be the former one."""
+    """Record the host's key, or check it against the record. Former keys are accepted to allow for a rotation."""
     if not known:
         return {"public_key": public_key, "former_keys": []}
     if public_key not in (each["public_key"] for each in (known, *known.get("former_keys", []))):
         raise ValueError(
-            "the signing key on this host is not the one that the cluster knows. Restore /etc/replicad/node.key from a"
+            "the signing key on this host does not match the recorded public key. Restore /etc/replicad/node.key from a"
             " backup of the host. If it is lost, run replicad.cluster.remove_worker, then replicad.cluster.add_worker,"
             " both with -e worker=HOST"
         )
@@ -171,7 +171,7 @@ def _key(known, public_key):
 
 
 def _new_log(known, public_key):
-    """The host has this key for a new log. Its previous key is set aside, because old backups still need it."""
+    """Record the host's key for a new log. The previous key is kept because old backups still need it."""
     if not known or public_key in key_limits({"": known}):
         return _key(known, public_key)
     previous = [known["public_key"], *known.get("previous_log_keys", [])]
@@ -179,7 +179,7 @@ def _new_log(known, public_key):
 
 
 def _restored(known, public_key):
-    """The host has this key before a restore. Lost keys stay valid until the end of the backup is known."""
+    """Record the host's key before a restore. Lost keys have no end offset until the backup's size is known."""
     if not known:
         return _key(known, public_key)
     lost = [key for key in (known["public_key"], *known.get("previous_log_keys", [])) if key != public_key]
@@ -188,12 +188,12 @@ def _restored(known, public_key):
 
 
 def _recovered(known, record):
-    """The nodes' configurations have newer keys than the fleet directory."""
+    """Adopt the keys from the nodes' configurations, which are newer than the fleet directory."""
     return {key: known[key] for key in ("source_addresses", "previous_log_keys") if key in known} | record
 
 
 def _keys_end(known, size):
-    """Lost keys have signed no record from this offset on."""
+    """Limit the validity of lost keys to offsets below ``size``."""
     if known.get("rotating"):
         return known
     return {
@@ -203,20 +203,20 @@ def _keys_end(known, size):
 
 
 def _joining(known, public_key):
-    """The key and the stage are one write, so that no configuration gives the node a vote too early."""
+    """Record the key and the stage in a single write, so that no configuration makes the node a voter too early."""
     if "left_at" in known and known["public_key"] != public_key:
         known = _keys_end(_restored(_without(known, "rotating"), public_key), known["left_at"])
     return {"public_key": public_key, "former_keys": known.get("former_keys", []), "stage": "joining"}
 
 
 def _leaving(known, size, stage="leaving"):
-    """The node's keys stay valid up to this size of the log. A repeated run does not go back to an earlier stage."""
+    """Record the removal stage and the log size at which the node's keys expire. A rerun never moves back a stage."""
     is_later = STAGES.index(stage) > STAGES.index(known.get("stage", ""))
     return {**known, "stage": stage, "left_at": size} if is_later else known
 
 
 def _rotated(known, result):
-    """``result`` is the output of a step of `replicad-cli keys rotate`."""
+    """Record the keys in ``result``, the output of a `replicad-cli keys rotate` step."""
     former = [{key: value for key, value in each.items() if value is not None} for each in result["former_keys"]]
     return {**known, "public_key": result["public_key"], "former_keys": former, "rotating": True}
 

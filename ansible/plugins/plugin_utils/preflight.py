@@ -1,6 +1,6 @@
 """The check that every playbook runs before it changes anything.
 
-It compares the inventory and the fleet directory with the files on the hosts. It never calls a node, so it needs no
+It compares the inventory and the fleet directory with the files on the hosts. It sends no RPCs, so it needs no
 master, majority or valid token. Two records make the comparison possible:
 
 - cluster.yml in the fleet directory identifies the cluster and its log, and lists the fingerprint of every generated

@@ -65,7 +65,7 @@ class Site:
         self.configs = {host: config for host, config in configs.items() if config}
 
     def group(self, name):
-        """Return the hosts of the group replicad_NAME."""
+        """Return the hosts in the replicad_NAME group."""
         return list(self.groups.get(f"replicad_{name}", []))
 
     def text(self, path):
@@ -124,7 +124,7 @@ class Site:
 
     @cached_property
     def token_files(self):
-        """The file of each principal whose token the playbooks generate."""
+        """The path of each generated token file, keyed by principal."""
         files = {"operator": Path(self.settings.operator_token_file)}
         if self.group("archivers"):
             files["archiver"] = self.directory / "archiver.secret"

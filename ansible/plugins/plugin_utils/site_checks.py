@@ -16,7 +16,10 @@ from .site import is_generated
 
 CLIENT_GROUPS = ("gateways", "archivers", "journals", "scrapers")
 GUIDE = "docs/operate/fleet.md"
-SEPARATE = "Each cluster needs its own, not a copy: set replicad_fleet_dir to this cluster's, or to a new directory"
+SEPARATE = (
+    "Each cluster needs its own fleet directory, not a copy: set replicad_fleet_dir to this cluster's directory or to"
+    " a new one"
+)
 
 
 def wrong_cluster(site):
@@ -57,7 +60,7 @@ def _other_hosts(site):
                 f" same cluster has moved to this inventory's addresses, {override}"
             )
     else:
-        # Release 0.5 recorded only the addresses from which nodes call each other.
+        # Release 0.5 recorded only the nodes' source addresses.
         matches = any(node["address"].rpartition(":")[0] in node["source_addresses"] for node in site.nodes.values())
         if not site.configured and not matches:
             yield (
@@ -161,7 +164,7 @@ def stale_ca(site):
 
 
 def newer_node_records(site):
-    """Return the records in the nodes' configurations that contain a key, or a key's end, that the fleet lacks."""
+    """Return the node records in the deployed configurations whose keys or end offsets are missing from the fleet."""
     records = site.node_records | fleet.records_of({"former_nodes": site.settings.former_nodes})
     newer = {}
     for host in site.configured:
@@ -294,8 +297,8 @@ def partial_decommission(site):
     selected = [host for host in running if host in site.in_run]
     if selected and selected != running and not site.settings.roll_anyway:
         yield (
-            f"The rest of the cluster still counts on {listed(selected)}. Run replicad.cluster.remove_worker"
-            f" -e worker={selected[0]} first. If the cluster may lose its majority, add -e replicad_roll_anyway=true"
+            f"The rest of the cluster still depends on {listed(selected)}. Run replicad.cluster.remove_worker"
+            f" -e worker={selected[0]} first. To accept losing the majority, add -e replicad_roll_anyway=true"
         )
 
 

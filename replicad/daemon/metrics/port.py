@@ -83,10 +83,10 @@ class MetricsPort:
             if request.path not in PATHS:
                 raise NotFound("no such path; use /metrics, /livez, /readyz or /syncz")
             if request.path in _PROBES:
-                self._on_loop(self._probe(_PROBES[request.path]), tuning.loop_answer_s)
+                self._on_loop(self._probe(_PROBES[request.path]), tuning.loop_response_s)
                 return Response(HTTPStatus.OK, b"ok\n")
             # The response to an invalid token may be deliberately delayed.
-            values = self._on_loop(self._collect_metrics(request), tuning.loop_answer_s + tuning.auth_delay_s)
+            values = self._on_loop(self._collect_metrics(request), tuning.loop_response_s + tuning.auth_delay_s)
             return Response(HTTPStatus.OK, exposition.text_of(self._metrics, values), exposition.CONTENT_TYPE)
         except ServiceError as exc:
             return Response(exc.code, f"{exc.message}\n".encode())

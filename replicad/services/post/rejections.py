@@ -14,7 +14,7 @@ from replicad.errors import Forbidden
 from replicad.log.record import Messages
 from replicad.log.results import FrameResult, Run
 from replicad.log.streams import stream_of
-from replicad.security.roles import id_refusal
+from replicad.security.roles import forbidden_id_error
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,5 +63,5 @@ def rejection_of(principal: Principal, ids: Sequence[str]) -> PartialRejection |
     allowed = [index for index, stream in enumerate(streams) if stream not in others]
     rejected = [index for index, stream in enumerate(streams) if stream in others]
     if not allowed:
-        raise id_refusal(principal)
-    return PartialRejection(allowed, rejected, id_refusal(principal))
+        raise forbidden_id_error(principal)
+    return PartialRejection(allowed, rejected, forbidden_id_error(principal))

@@ -89,11 +89,6 @@ def _tree_before(connection: sqlite3.Connection, head: Batch, cache: LeafHashCac
         return None
 
 
-def _kept_offsets(connection: sqlite3.Connection, size: int = MAX_INT64) -> range:
-    """Return the retained offsets below ``size``."""
-    return range(stored_start_offset(connection), min(size, intact_state(connection).size))
-
-
 def _cut_to(block: EncodedBlock, offsets: range) -> EncodedBlock:
     """Trim the block to the given offset range."""
     if offsets.start <= block.first_offset and block.end <= offsets.stop:

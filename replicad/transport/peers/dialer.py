@@ -35,7 +35,7 @@ from replicad.net.backoff import backoff_s
 from replicad.net.calls import is_cancelled, next_message
 from replicad.node.runtime import Runtime
 from replicad.process.logger import Logger
-from replicad.security.roles import NODE_REFUSAL
+from replicad.security.roles import NODE_CERTIFICATE_REQUIRED
 from replicad.transport.peers.calls import connected, token_metadata
 from replicad.transport.peers.outbox import BatchEncoder, Outbox
 from replicad.transport.peers.port_watch import PortWatch
@@ -236,7 +236,7 @@ def _is_unknown_node_rejection(error: aio.AioRpcError) -> bool:
 
     The message text is part of the protocol, because the status code alone could also indicate an expired certificate.
     """
-    return NODE_REFUSAL in (error.details() or "")
+    return NODE_CERTIFICATE_REQUIRED in (error.details() or "")
 
 
 class Peers:

@@ -1,4 +1,4 @@
-"""The access checks on a real port with TLS: a Log service whose Status returns the name of the caller."""
+"""A minimal TLS server for testing access checks. Its RPCs return the name of the authenticated principal."""
 
 from __future__ import annotations
 
@@ -29,34 +29,37 @@ HOUR = datetime.timedelta(hours=1)
 
 
 @dataclass(frozen=True)
-class Issued:
-    """A certificate and its key, PEM."""
+class IssuedCertificate:
+    """A PEM-encoded certificate and its private key."""
 
     key: bytes
     certificate: bytes
 
 
 class TestCa:
-    """A CA of one test."""
+    """A throwaway in-memory certificate authority."""
 
-    __test__ = False  # for pytest: not a test itself
+    __test__ = False  # prevents pytest from collecting this class
 
     def __init__(self) -> None:
         self._key = ec.generate_private_key(ec.SECP256R1())
         self._name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "test CA")])
-        made = self._builder(self._name, self._key).add_extension(x509.BasicConstraints(ca=True, path_length=0), True)
-        self.pem = made.sign(self._key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
+        builder = self._builder(self._name, self._key)
+        builder = builder.add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
+        self.pem = builder.sign(self._key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
 
-    def issue(self, names: Sequence[x509.GeneralName], *, common_name: str = "x") -> Issued:
+    def issue(self, names: Sequence[x509.GeneralName], *, common_name: str = "x") -> IssuedCertificate:
         key = ec.generate_private_key(ec.SECP256R1())
         subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
-        builder = self._builder(subject, key).add_extension(x509.SubjectAlternativeName(list(names)), False)
+        builder = self._builder(subject, key).add_extension(x509.SubjectAlternativeName(list(names)), critical=False)
         pem = builder.sign(self._key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
-        form = (serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
-        return Issued(key.private_bytes(*form), pem)
+        key_pem = key.private_bytes(
+            serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+        )
+        return IssuedCertificate(key_pem, pem)
 
     def _builder(self, subject: x509.Name, key: ec.EllipticCurvePrivateKey) -> x509.CertificateBuilder:
-        now = datetime.datetime.now(datetime.timezone.utc)  # noqa: UP017 - as the library's own examples have it
+        now = datetime.datetime.now(datetime.UTC)
         return (
             x509.CertificateBuilder()
             .subject_name(subject)
@@ -70,21 +73,25 @@ class TestCa:
 
 @asynccontextmanager
 async def gated_server(config: Config, ca: TestCa, *, mutual: bool, tuning: Tuning | None = None) -> AsyncIterator[str]:
-    """Its address. Status needs the role reader, Replicate (here a unary call) the role node."""
+    """Run the server and yield its address.
 
-    async def who(call: Call) -> bytes:
+    Status requires the ``reader`` role. Replicate, which is a unary RPC here, requires the ``node`` role.
+    """
+
+    async def principal_name(call: Call) -> bytes:
         return call.principal.name.encode()
 
     gate = Gate(LiveConfig(config, tuning), FairScheduler(), tls=None, logger=get_logger("test"))
     server = aio.server()
     for service, method, role in (("Log", "Status", Role.READER), ("Replication", "Replicate", Role.NODE)):
-        handler: Any = grpc.stream_unary_rpc_method_handler(gate.unary(replace(rpcs.FULL_STATUS, roles=(role,)), who))
+        rpc = replace(rpcs.FULL_STATUS, roles=(role,))
+        handler: Any = grpc.stream_unary_rpc_method_handler(gate.unary(rpc, principal_name))
         server.add_generic_rpc_handlers(
             (grpc.method_handlers_generic_handler(f"replicad.wire.v1.{service}", {method: handler}),)
         )
-    own = ca.issue([x509.DNSName("localhost")])
-    pair = [(own.key, own.certificate)]
-    credentials = grpc.ssl_server_credentials(pair, ca.pem if mutual else None, require_client_auth=mutual)
+    issued = ca.issue([x509.DNSName("localhost")])
+    key_pairs = [(issued.key, issued.certificate)]
+    credentials = grpc.ssl_server_credentials(key_pairs, ca.pem if mutual else None, require_client_auth=mutual)
     port = server.add_secure_port("localhost:0", credentials)
     await server.start()
     try:

@@ -1,6 +1,6 @@
-"""An attacker between a master and a worker, who can change, drop and delay frames.
+"""A man-in-the-middle attacker that can modify, drop and delay the frames that a master sends to a worker.
 
-The master connects to the attacker's port instead of the worker's.
+The master must be configured with the attacker's address in place of the worker's.
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ from replicad.wire.v1 import replication_pb2 as pb
 from tests.support.fake_master import REPLICATE
 from tests.support.rawlog import OPTIONS
 
-#: Maps an Append of the master to the frames that the worker gets instead.
-Meddle = Callable[[pb.MasterFrame], Iterable[pb.MasterFrame]]
+#: Maps an Append frame from the master to the frames that the worker receives in its place.
+Tamper = Callable[[pb.MasterFrame], Iterable[pb.MasterFrame]]
 
 
 def honest(frame: pb.MasterFrame) -> Iterable[pb.MasterFrame]:
@@ -27,12 +27,12 @@ def honest(frame: pb.MasterFrame) -> Iterable[pb.MasterFrame]:
 
 
 class Middleman:
-    """Listen at ``address``, forward everything to ``worker`` and back, and change every batch."""
+    """A proxy from ``address`` to ``worker`` that passes every batch through ``tamper``."""
 
     def __init__(self, address: str, worker: str) -> None:
         self._worker = worker
-        self.meddle: Meddle = honest
-        self.meddled = 0  # batches that were not forwarded unchanged
+        self.tamper: Tamper = honest
+        self.tampered = 0  # the number of batches that were not forwarded unchanged
         self._server = aio.server(options=OPTIONS)
         methods: dict[str, Any] = {"Replicate": grpc.stream_stream_rpc_method_handler(self._replicate)}
         handler = grpc.method_handlers_generic_handler("replicad.wire.v1.Replication", methods)
@@ -53,23 +53,24 @@ class Middleman:
         async with aio.insecure_channel(self._worker, options=OPTIONS) as channel:
             replicate: aio.StreamStreamMultiCallable[bytes, bytes] = channel.stream_stream(REPLICATE)
             call = replicate(metadata=metadata)
-            onward = asyncio.create_task(self._onward(context, call))
+            forwarding = asyncio.create_task(self._forward_to_worker(context, call))
             try:
-                with contextlib.suppress(aio.AioRpcError):  # an error from the worker ends the master's stream
+                with contextlib.suppress(aio.AioRpcError):  # a worker error closes the master's stream
                     while (data := await call.read()) is not aio.EOF:
                         await context.write(data)
             finally:
-                onward.cancel()
+                forwarding.cancel()
                 call.cancel()
 
-    async def _onward(self, context: Any, call: Any) -> None:
-        with contextlib.suppress(aio.AioRpcError, asyncio.InvalidStateError):  # the worker has hung up
+    async def _forward_to_worker(self, context: Any, call: Any) -> None:
+        with contextlib.suppress(aio.AioRpcError, asyncio.InvalidStateError):  # the worker closed the stream
             while (data := await context.read()) is not aio.EOF:
                 frame = pb.MasterFrame.FromString(cast(bytes, data))
                 frames = [frame]
                 if frame.WhichOneof("kind") == "append":
-                    frames = list(self.meddle(frame))
-                    self.meddled += frames != [frame]
-                for each in frames:
-                    await call.write(each.SerializeToString())
+                    frames = list(self.tamper(frame))
+                    if frames != [frame]:
+                        self.tampered += 1
+                for outgoing in frames:
+                    await call.write(outgoing.SerializeToString())
             await call.done_writing()

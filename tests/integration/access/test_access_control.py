@@ -29,8 +29,8 @@ from replicad.wire.errors import error_of_call
 from replicad.wire.v1 import log_pb2
 from tests.support.commandline import CommandLine
 from tests.support.daemon import Daemon, run
-from tests.support.forwarder import coming_from
-from tests.support.nodes import edit, reload, running_cluster
+from tests.support.forwarder import forwarding_from
+from tests.support.nodes import edit_config, reload, running_cluster
 from tests.support.rawlog import CALL_S, OPTIONS, TAIL_REQUEST, RawLog, RawPostStream, new_id
 from tests.support.results import all_posted_async
 from tests.support.shared_clusters import SharedClusters
@@ -171,7 +171,7 @@ async def is_let_in_by_the_rule(address: str, path: str, who: str) -> None:
         fault = error_of_call(error)
         assert isinstance(fault, Forbidden), (who, code, error)
         assert (code, fault.code) == (grpc.StatusCode.PERMISSION_DENIED, 403)
-        assert f"the role {' or '.join(rule)}" in fault.message
+        assert f"the {' or '.join(rule)} role" in fault.message
     else:
         assert code is grpc.StatusCode.UNAUTHENTICATED, who
         assert isinstance(error_of_call(error), Unauthorized)
@@ -320,7 +320,7 @@ async def test_an_invalid_tokens_file_is_reported_in_full_and_the_old_one_stays_
 async def test_an_invalid_tokens_file_fails_check_config_and_the_start(tmp_path: Path) -> None:
     with running_cluster(tmp_path / "cluster", nodes=1, start=()) as cluster:
         config = cluster.master.config_file
-        edit(cluster.master, tokens_file="tokens.yaml")
+        edit_config(cluster.master, tokens_file="tokens.yaml")
         for arguments in (["--check-config"], []):
             code, _, told = await asyncio.to_thread(run, "--config", str(config), *arguments)
             assert code == ExitCode.CONFIG
@@ -544,7 +544,7 @@ async def test_a_node_without_tokens_is_open_and_logs_that(tmp_path: Path) -> No
 
             open_to_all = cluster.master.config_file.read_text()
             tokens_file.add(tmp_path / "tokens.yaml", entries()[0])
-            edit(cluster.master, tokens_file=str(tmp_path / "tokens.yaml"))
+            edit_config(cluster.master, tokens_file=str(tmp_path / "tokens.yaml"))
             await asyncio.to_thread(daemon.reload)
             with pytest.raises(Unauthorized):
                 await log.status()
@@ -570,7 +570,7 @@ async def test_a_tls_node_without_tokens_refuses_all_clients_and_logs_that(tmp_p
 async def test_unauthenticated_calls_are_limited_in_number_and_time(one_node: Make) -> None:
     address = one_node(tuning={"anonymous_calls": 3}).address
     async with (
-        coming_from("127.0.0.2", address) as forwarder,
+        forwarding_from("127.0.0.2", address) as forwarder,
         aio.insecure_channel(address, options=OPTIONS) as channel,
         aio.insecure_channel(forwarder, options=OPTIONS) as elsewhere,
     ):

@@ -16,7 +16,7 @@ from replicad.client import AsyncClient
 from replicad.dev import DevCluster, DevNode
 from replicad.errors import ReplicadError
 from replicad.security.pki import CA_DAYS, LEAF_DAYS, Authority, StoredCertificate
-from tests.support.certificates import Shown, certificate_at, client_of, files_of, new_ca, now, refusal
+from tests.support.certificates import TlsIdentity, certificate_at, identity_of, issue_client, new_ca, now, rpc_status
 from tests.support.daemon import Daemon
 from tests.support.nodes import TOKEN, log_lines, running_cluster
 from tests.support.waiting import PACE_S, PATIENCE_S, eventually
@@ -53,7 +53,7 @@ class Load:
 
 
 @asynccontextmanager
-async def under_load(cluster: DevCluster, certificate: Shown) -> AsyncIterator[Load]:
+async def under_load(cluster: DevCluster, certificate: TlsIdentity) -> AsyncIterator[Load]:
     """Callers by token and callers by certificate, all the time."""
     load, bundle = Load(), str(certificate.ca)
     first = [node.address for node in cluster.nodes]
@@ -104,7 +104,7 @@ async def all_have_cas(cluster: DevCluster, cas: int) -> None:
 
 
 def last_status(daemon: Daemon) -> str:
-    return [value for name, value in daemon.told if name == "STATUS"][-1]
+    return [value for name, value in daemon.notifications if name == "STATUS"][-1]
 
 
 def renew_all(ca: Authority) -> list[StoredCertificate]:
@@ -115,7 +115,7 @@ def renew_all(ca: Authority) -> list[StoredCertificate]:
 async def test_certificates_and_then_the_ca_are_replaced_under_load_and_no_post_fails(tmp_path: Path) -> None:
     with running_cluster(tmp_path / "cluster", tls=True, settings=POLL | PATIENT) as cluster:
         ca = Authority.open(cluster.layout.pki)
-        client = client_of(ca, "loader")
+        client = issue_client(ca, "loader")
         async with under_load(cluster, client) as load:
             await all_have(cluster, renew_all(ca))
             await load.goes_on()
@@ -125,14 +125,16 @@ async def test_certificates_and_then_the_ca_are_replaced_under_load_and_no_post_
 
             kept = tmp_path / "kept"
             shutil.copytree(ca.directory, kept)
-            old = files_of(Authority.open(kept), "loader")
+            old = identity_of(Authority.open(kept), "loader")
             ca.add_ca(days=CA_DAYS, now=now(), force=False)
             await all_have_cas(cluster, 2)
             await load.goes_on()
             await all_have(cluster, renew_all(ca))
             await load.goes_on()
             mutual = cluster.master.mutual_address
-            assert await refusal(mutual, Shown(client.ca, old.certificate, old.key), token=TOKEN) == "OK", "an overlap"
+            assert await rpc_status(mutual, TlsIdentity(client.ca, old.certificate, old.key), token=TOKEN) == "OK", (
+                "an overlap"
+            )
 
             links = {
                 node.name: len(event_lines(cluster.master, "worker_replicating", peer=node.name))
@@ -152,10 +154,10 @@ async def test_certificates_and_then_the_ca_are_replaced_under_load_and_no_post_
             assert any("was removed; " in line for line in event_lines(cluster.master, "peer_lost"))
             await load.goes_on()
         assert not load.failed, load.failed[:3]
-        said = await refusal(mutual, Shown(client.ca, old.certificate, old.key), token=TOKEN)
+        said = await rpc_status(mutual, TlsIdentity(client.ca, old.certificate, old.key), token=TOKEN)
         assert said.startswith("UNAVAILABLE: "), "of the CA that has gone"
-        assert "certificate verify failed" in (await refusal(mutual, old, token=TOKEN)).lower().replace("_", " ")
-        assert await refusal(mutual, files_of(ca, "loader"), token=TOKEN) == "OK"
+        assert "certificate verify failed" in (await rpc_status(mutual, old, token=TOKEN)).lower().replace("_", " ")
+        assert await rpc_status(mutual, identity_of(ca, "loader"), token=TOKEN) == "OK"
 
 
 async def test_the_old_certificate_stays_in_use_while_the_new_files_are_incomplete(
@@ -164,7 +166,7 @@ async def test_the_old_certificate_stays_in_use_while_the_new_files_are_incomple
     every_line = {"tuning": {"log_burst": 10_000}}  # each poll repeats the error
     with running_cluster(tmp_path / "cluster", tls=True, settings={**POLL, **PATIENT, **every_line}) as cluster:
         ca, node = Authority.open(cluster.layout.pki), cluster.master
-        client, files = client_of(ca, "loader"), files_of(ca, node.name)
+        client, files = issue_client(ca, "loader"), identity_of(ca, node.name)
         assert files.certificate
         assert files.key
         before = await certificate_at(node.address)
@@ -172,15 +174,15 @@ async def test_the_old_certificate_stays_in_use_while_the_new_files_are_incomple
         shutil.copytree(ca.directory, copy)
         entry = renew_all(Authority.open(copy))
         renewed = next(each.certificate for each in entry if each.name == node.name)
-        new = files_of(Authority.open(copy), node.name)
+        new = identity_of(Authority.open(copy), node.name)
         assert new.certificate
         assert new.key
         async with under_load(cluster, client) as load:
             assert not event_lines(node, "certificate_refused")
             steps: list[tuple[Path, bytes, str]] = [
-                (files.key, new.key.read_bytes(), "tls.key: .* does not belong to the certificate"),
-                (files.certificate, new.certificate.read_bytes()[:300], "tls.certificate: .* damaged or incomplete"),
-                (files.certificate, b"", "tls.certificate: .*: contains no certificate"),
+                (files.key, new.key.read_bytes(), "tls.key: .* does not match the certificate"),
+                (files.certificate, new.certificate.read_bytes()[:300], "tls.certificate: .* corrupt or incomplete"),
+                (files.certificate, b"", "tls.certificate: .*: contains no PEM certificate"),
             ]
             for path, content, fault in steps:
                 path.write_bytes(content)
@@ -231,10 +233,10 @@ async def test_a_client_uses_a_renewed_certificate_on_its_next_connection(tmp_pa
     with running_cluster(tmp_path / "cluster", nodes=1, tls=True) as cluster:
         ca, mine = Authority.open(cluster.layout.pki), tmp_path / "mine"
         mine.mkdir()
-        strange = client_of(new_ca(tmp_path / "other"), "billing")
-        good = client_of(ca, "billing")
+        strange = issue_client(new_ca(tmp_path / "other"), "billing")
+        good = issue_client(ca, "billing")
 
-        def put(shown: Shown) -> None:
+        def put(shown: TlsIdentity) -> None:
             for name, path in (("key", shown.key), ("crt", shown.certificate), ("ca", good.ca)):
                 assert path
                 draft = mine / ".draft"
@@ -252,7 +254,7 @@ async def test_a_client_uses_a_renewed_certificate_on_its_next_connection(tmp_pa
             key=str(mine / "key"),
         ) as client:
             post = asyncio.create_task(client.post("as soon as I may"))
-            assert (await refusal(cluster.master.mutual_address, strange, token=TOKEN)).startswith("UNAVAILABLE: ")
+            assert (await rpc_status(cluster.master.mutual_address, strange, token=TOKEN)).startswith("UNAVAILABLE: ")
             assert not post.done()
             put(good)
             assert (await post).offset == 1

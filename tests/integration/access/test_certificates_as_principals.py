@@ -15,7 +15,7 @@ from replicad.config.role import Role
 from replicad.config.tuning import Tuning
 from replicad.net import guard
 from replicad.security.roles import hash_of
-from tests.integration.access.gated_server import Issued, TestCa, gated_server
+from tests.integration.access.gated_server import IssuedCertificate, TestCa, gated_server
 from tests.support.waiting import PATIENCE_S, eventually
 from tests.unit.config.test_model import sample
 
@@ -30,7 +30,7 @@ PRINCIPALS = (
 CONFIG = replace(parse(sample(), env={}), principals=PRINCIPALS, tokens_file="/tokens")
 
 
-async def ask(address: str, ca: TestCa, shown: Issued | None, path: str, token: str = "") -> str:
+async def ask(address: str, ca: TestCa, shown: IssuedCertificate | None, path: str, token: str = "") -> str:
     """Whom the server takes the caller for, or the status that it is refused with."""
     pair = (shown.key, shown.certificate) if shown else (None, None)
     credentials = grpc.ssl_channel_credentials(ca.pem, *pair)

@@ -19,8 +19,9 @@ from replicad.dev import DevCluster
 from replicad.errors import Applied, BadRequest, TooLarge
 from replicad.log.record import decode_headers
 from replicad.security import fernet_keys
-from tests.support.commandline import ROOT, CommandLine, lines_from
+from tests.support.commandline import CommandLine, read_lines
 from tests.support.nodes import TOKEN, wait_in_sync
+from tests.support.programs import ROOT
 from tests.support.rawlog import RawLog, new_id
 from tests.support.results import all_posted, all_posted_async
 from tests.support.stored_blocks import stored_bytes
@@ -314,39 +315,41 @@ def cli(cluster: DevCluster, tmp_path: Path) -> CommandLine:
 
 
 def test_the_cli_generates_a_key_encrypts_and_decrypts(cli: CommandLine, tmp_path: Path) -> None:
-    cli.good("keys", "generate-fernet", "--out", "team.key")
+    cli.succeeds("keys", "generate-fernet", "--out", "team.key")
     secret = SECRET.decode()
     [posted] = cli.objects("post", "--encrypt", "--fernet-key-file", "team.key", "--header", "kind=cargo", secret)
     at = ("--from", str(posted["offset"]), "--limit", "1")
 
-    without = cli.good("list", *at).out.rstrip("\n").split("\t")
+    without = cli.succeeds("list", *at).out.rstrip("\n").split("\t")
     assert without[6].startswith("(encrypted) gAAAA")
     assert without[5].startswith("kind=cargo,replicad:encrypted=fernet:")
     [plain] = cli.objects("list", *at)
     assert (plain["encrypted"], plain["decrypted"], "text" in plain) == (True, False, False)
     assert base64.b64decode(plain["payload"]).startswith(b"gAAAA")
 
-    by_option = cli.good("list", *at, "--fernet-key-file", "team.key").out
-    by_file = cli.but(REPLICAD_FERNET_KEY_FILE="team.key").good("list", *at).out
+    by_option = cli.succeeds("list", *at, "--fernet-key-file", "team.key").out
+    by_file = cli.with_env(REPLICAD_FERNET_KEY_FILE="team.key").succeeds("list", *at).out
     key = (tmp_path / "team.key").read_text().strip()
     keys = f"{NEW_KEY},{key}"
-    by_variable = cli.but(FERNET_KEY=keys).good("list", *at).out
+    by_variable = cli.with_env(FERNET_KEY=keys).succeeds("list", *at).out
     assert by_option == by_file == by_variable
     assert by_option.rstrip("\n").split("\t")[5:] == ["kind=cargo", secret]
-    [opened] = cli.but(FERNET_KEY=keys).objects("list", *at)
+    [opened] = cli.with_env(FERNET_KEY=keys).objects("list", *at)
     assert (opened["encrypted"], opened["decrypted"], opened["text"]) == (True, True, secret)
 
-    with cli.but(FERNET_KEY=key).started("tail", "--from", str(posted["offset"])) as process:
-        [line] = lines_from(process.stdout, 1)
+    with cli.with_env(FERNET_KEY=key).started("tail", "--from", str(posted["offset"])) as process:
+        [line] = read_lines(process.stdout, 1)
         assert line.split("\t")[6] == secret
         assert key.encode() not in Path(f"/proc/{process.pid}/cmdline").read_bytes()
 
-    again = cli.but(FERNET_KEY=key).good("post", "--encrypt", "--id", posted["id"], "--header", "kind=cargo", secret)
+    again = cli.with_env(FERNET_KEY=key).succeeds(
+        "post", "--encrypt", "--id", posted["id"], "--header", "kind=cargo", secret
+    )
     assert "duplicate" in again.out
-    error = cli.but(FERNET_KEY=NEW_KEY).fails(6, "post", "--encrypt", "--id", posted["id"], secret)
+    error = cli.with_env(FERNET_KEY=NEW_KEY).fails(6, "post", "--encrypt", "--id", posted["id"], secret)
     assert (error["name"], error["applied"]) == ("ID_CONFLICT", "unknown")
     assert error["remedy"].startswith("provide all encryption keys")
-    error = cli.but(FERNET_KEY=key).fails(6, "post", "--encrypt", "--id", posted["id"], "other")
+    error = cli.with_env(FERNET_KEY=key).fails(6, "post", "--encrypt", "--id", posted["id"], "other")
     assert (error["name"], error["applied"], error["offset"]) == ("ID_CONFLICT", "no", posted["offset"])
 
 
@@ -355,7 +358,7 @@ def test_lines_are_encrypted_one_by_one_and_a_run_is_resumed_after_a_change_of_k
     stdin = b"\n".join(lines) + b"\n"
     first_id = "01a207f3-5112-77b6-8e0f-0000000000fe"  # no other test on this cluster uses it
     arguments = ("post", "--lines", "--encrypt", "--id", first_id, "--timeout", "10m")  # no notes that it waits
-    with_old, rotated = cli.but(FERNET_KEY=OLD_KEY), cli.but(FERNET_KEY=f"{NEW_KEY},{OLD_KEY}")
+    with_old, rotated = cli.with_env(FERNET_KEY=OLD_KEY), cli.with_env(FERNET_KEY=f"{NEW_KEY},{OLD_KEY}")
     first = with_old.objects(*arguments, stdin=stdin)
     assert not any(posted["duplicate"] for posted in first)
     few = b"\n".join(lines[:200]) + b"\n"
@@ -368,7 +371,7 @@ def test_lines_are_encrypted_one_by_one_and_a_run_is_resumed_after_a_change_of_k
     assert [texts[posted["offset"]] for posted in first] == lines
     assert cli.objects("list", "--from", str(start), "--limit", "1")[0]["decrypted"] is False
 
-    new_alone = cli.but(FERNET_KEY=NEW_KEY).run(*arguments, "--output", "json", stdin=few)
+    new_alone = cli.with_env(FERNET_KEY=NEW_KEY).run(*arguments, "--output", "json", stdin=few)
     assert (new_alone.error["name"], new_alone.error["line"], new_alone.error["applied"]) == (
         "ID_CONFLICT",
         1,
@@ -393,7 +396,7 @@ def test_a_missing_or_malformed_key_stops_the_command_before_anything_is_posted(
     assert (ran.code, "chmod 600 wide.key" in ran.err) == (3, True)
     assert "requires --encrypt" in cli.fails(2, "post", "--fernet-key-file", "wide.key", "x")["message"]
     for command in (("post", "--encrypt", "x"), ("list",), ("tail",)):
-        error = cli.but(FERNET_KEY=f"{NEW_KEY},{OLD_KEY[:-4]}").fails(3, *command)
+        error = cli.with_env(FERNET_KEY=f"{NEW_KEY},{OLD_KEY[:-4]}").fails(3, *command)
         assert "FERNET_KEY: key 2 of 2" in error["message"]
         assert "keys generate-fernet" in error["message"]
         assert OLD_KEY[:8] not in json.dumps(error)

@@ -25,20 +25,20 @@ from replicad.security.keyring import keys_of, node_key
 from replicad.security.pki import Authority
 from replicad.security.signing_key import generate, load_signer
 from replicad.storage.verify import verify_directory
-from tests.support.certificates import client_of
-from tests.support.commandline import CommandLine, Ran
-from tests.support.fake_master import FakeMaster, History, signer_of
+from tests.support.certificates import issue_client
+from tests.support.commandline import CommandLine, CommandResult
+from tests.support.fake_master import FakeMaster, MasterLog, signer_of
 from tests.support.nodes import (
     TOKEN,
     log_lines,
     raw_logs,
     reload,
     running_cluster,
-    verified,
+    verify_node,
     wait_in_sync,
 )
 from tests.support.rawlog import RawLog, new_id
-from tests.support.tuned_node import READY_AT_ONCE
+from tests.support.tuned_node import READY_IMMEDIATELY
 from tests.support.waiting import PACE_S, PATIENCE_S, eventually
 
 
@@ -48,7 +48,7 @@ def cluster(tmp_path: Path) -> Iterator[DevCluster]:
         yield made
 
 
-def run(cluster: DevCluster, node: DevNode, *step: str) -> Ran:
+def run(cluster: DevCluster, node: DevNode, *step: str) -> CommandResult:
     """A step of the tool, on that node."""
     return CommandLine.of(cluster).run("keys", "rotate", *step, "--config", str(node.config_file), "--output", "json")
 
@@ -180,8 +180,8 @@ async def test_the_masters_and_a_workers_key_are_replaced_step_by_step_and_no_po
 async def verifies_up_to(cluster: DevCluster, node: DevNode, until: int) -> None:
     """Check that each directory verifies, and that it fails if the key's limit is one record lower."""
     for each in cluster.nodes:
-        await asyncio.to_thread(verified, cluster, each)
-        assert CommandLine({}).good("verify", "--config", str(each.config_file)).out.startswith("intact but ")
+        await asyncio.to_thread(verify_node, cluster, each)
+        assert CommandLine({}).succeeds("verify", "--config", str(each.config_file)).out.startswith("intact but ")
     if until:
         config = load_config(node.config_file, env={})
         keys = {each.name: keys_of(each) for each in config.nodes}
@@ -202,7 +202,7 @@ async def test_with_tls_rotation_uses_the_configured_ca_and_a_token_or_certifica
     with running_cluster(
         tmp_path / "cluster", tls=True, settings={"failover": "manual", "tokens_file": str(tokens)}
     ) as cluster:
-        shown = client_of(Authority.open(cluster.layout.pki), "rotator")
+        shown = issue_client(Authority.open(cluster.layout.pki), "rotator")
         by_certificate = {"REPLICAD_CERTIFICATE": str(shown.certificate), "REPLICAD_KEY": str(shown.key)}
         for env in ({"AUTH_TOKEN": TOKEN}, {"REPLICAD_CA": str(shown.ca), **by_certificate}):
             config = str(cluster.nodes[0].config_file)
@@ -252,7 +252,7 @@ async def test_a_worker_refuses_an_unknown_key_backs_off_and_recovers_on_reload(
     count = sum(1 + int((re.search(r" left_out=(\d+)", line) or ["0", "0"])[1]) for line in tries)
     assert count <= 5 + passed_s / 0.25, "after the first few, one in 500 ms, less a jitter of up to half"
     for each in cluster.nodes:
-        await asyncio.to_thread(verified, cluster, each)
+        await asyncio.to_thread(verify_node, cluster, each)
 
 
 def _reason(line: str) -> str:
@@ -355,7 +355,9 @@ async def test_a_key_file_that_the_config_does_not_trust_is_refused(cluster: Dev
             assert (await logs["node-1"].post(b"goes on", w="all", timeout_s=PATIENCE_S)).nodes == 3
         assert "key_refused" in [each.reason for each in (await logs["node-1"].status()).problems]
         lines = [line for line in log_lines(master) if " event=key_refused " in line]
-        assert ["no such key file" in lines[0], "but the config has" in lines[1], "chmod 600" in lines[2]] == [True] * 3
+        assert ["no such key file" in lines[0], "but the config lists" in lines[1], "chmod 600" in lines[2]] == [
+            True
+        ] * 3
         assert all(f" key_id={signer.key_id}" in line for line in lines)
 
         key.unlink()
@@ -374,7 +376,7 @@ def _without(old: str, new: str) -> dict[str, Any]:
 
 async def test_a_forged_batch_of_a_stolen_old_key_is_refused_and_changes_nothing(tmp_path: Path) -> None:
     """A fake master has the old key. The worker refuses batches that it signs beyond `until`."""
-    with running_cluster(tmp_path / "cluster", start=(), settings={"tuning": READY_AT_ONCE}) as cluster:
+    with running_cluster(tmp_path / "cluster", start=(), settings={"tuning": READY_IMMEDIATELY}) as cluster:
         worker = cluster.node("node-2")
         stolen = signer_of(cluster.master)
         new_line = generate("node-1", tmp_path / "new")
@@ -382,7 +384,7 @@ async def test_a_forged_batch_of_a_stolen_old_key_is_refused_and_changes_nothing
         introduce(cluster, cluster.master, fields, to="node-2")
         await asyncio.to_thread(cluster.start, "node-2")
 
-        history = History(stolen)
+        history = MasterLog(stolen)
         async with RawLog(worker.address, token=TOKEN) as log:
             async with FakeMaster(worker.address, token=TOKEN) as thief:
                 await thief.promised(1)
@@ -390,7 +392,7 @@ async def test_a_forged_batch_of_a_stolen_old_key_is_refused_and_changes_nothing
                 for forged in (history.copy().batch(new_id(), new_id()),):  # one record of it would be beyond
                     before = await log.status()
                     await thief.send(AppendBatch(forged, 0))
-                    answer = await thief.refused()
+                    answer = await thief.rejection()
                     assert answer.reason == "revoked"
                     assert (
                         f"signed with key {stolen.key_id} of node-1, which is valid only below offset 4" in answer.text
@@ -407,6 +409,6 @@ async def test_a_forged_batch_of_a_stolen_old_key_is_refused_and_changes_nothing
                 await thief.promised(2)
                 forged = honest.copy(signer=stolen).batch(new_id(), epoch=2)
                 await thief.send(AppendBatch(forged, 0))
-                assert (await thief.refused()).reason == "revoked"
+                assert (await thief.rejection()).reason == "revoked"
             assert (await log.status()).size == 6
         assert [_reason(line) for line in log_lines(worker) if " event=refused " in line] == ["revoked"] * 2

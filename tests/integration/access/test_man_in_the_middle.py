@@ -14,8 +14,8 @@ import yaml
 
 from replicad.dev import DevCluster
 from replicad.wire.v1 import replication_pb2 as pb
-from tests.integration.access.middleman import Meddle, Middleman, honest
-from tests.support.nodes import events, log_lines, raw_logs, running_cluster, same_records, verified, wait_in_sync
+from tests.integration.access.middleman import Middleman, Tamper, honest
+from tests.support.nodes import events, log_lines, raw_logs, running_cluster, same_records, verify_node, wait_in_sync
 from tests.support.ports import free_ports
 from tests.support.rawlog import RawLog
 from tests.support.waiting import PATIENCE_S, eventually
@@ -41,7 +41,7 @@ def diverted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[DevClus
         yield cluster, address
         cluster.stop()
         for node in cluster.nodes:
-            verified(cluster, node)
+            verify_node(cluster, node)
 
 
 @pytest.fixture
@@ -68,7 +68,7 @@ def divert(cluster: DevCluster, address: str) -> None:
 # --- what he does with batches --------------------------------------------------------------------------------------
 
 
-def flip(field: str) -> Meddle:
+def flip(field: str) -> Tamper:
     """One bit in the last byte of this field of every batch; a body's is its last payload's."""
 
     def meddle(frame: pb.MasterFrame) -> Iterable[pb.MasterFrame]:
@@ -82,7 +82,7 @@ def flip(field: str) -> Meddle:
     return meddle
 
 
-def replay() -> Meddle:
+def replay() -> Tamper:
     """In place of every batch but the first, the first again."""
     first: list[pb.MasterFrame] = []
 
@@ -94,7 +94,7 @@ def replay() -> Meddle:
     return meddle
 
 
-def reorder() -> Meddle:
+def reorder() -> Tamper:
     """Every two batches in the wrong order."""
     held: list[pb.MasterFrame] = []
 
@@ -109,7 +109,7 @@ def reorder() -> Meddle:
     return meddle
 
 
-def withhold() -> Meddle:
+def withhold() -> Tamper:
     """Every other batch."""
     seen: list[None] = []
 
@@ -132,11 +132,11 @@ def withhold() -> Meddle:
     ],
 )
 async def test_tampered_batches_are_refused_delay_no_post_and_leave_no_trace(
-    scene: Scene, make: Callable[[], Meddle], reason: str
+    scene: Scene, make: Callable[[], Tamper], reason: str
 ) -> None:
     logs, middle = scene.logs, scene.middle
     start, told = (await logs["node-1"].status()).size, len(log_lines(scene.cluster.node(VICTIM)))
-    middle.meddle = make()
+    middle.tamper = make()
     for number in range(POSTS):  # a majority is the master and OTHER
         await logs["node-1"].post(b"meddled with %d" % number, w="majority")
 
@@ -144,12 +144,12 @@ async def test_tampered_batches_are_refused_delay_no_post_and_leave_no_trace(
         lines = log_lines(scene.cluster.node(VICTIM))[told:]
         return any(" event=refused " in line and f" reason={reason}" in line for line in lines)
 
-    await eventually(refused, what=f"{VICTIM} has refused for {reason}; {middle.meddled} meddled with")
+    await eventually(refused, what=f"{VICTIM} has refused for {reason}; {middle.tampered} meddled with")
     honest_records = {record.offset: record for record in (await logs["node-1"].list(level="local")).records}
     for record in (await logs[VICTIM].list(level="local")).records:
         assert record.payload == honest_records[record.offset].payload  # behind perhaps, never different
 
-    middle.meddle = honest
+    middle.tamper = honest
     await logs["node-1"].post(b"after", w="all", timeout_s=PATIENCE_S)
     await wait_in_sync(logs)
     records = await same_records(logs)
@@ -162,7 +162,7 @@ async def test_tampered_batches_are_refused_delay_no_post_and_leave_no_trace(
 async def test_withheld_frames_make_one_worker_lag_and_the_master_reports_it(scene: Scene) -> None:
     logs, middle = scene.logs, scene.middle
     refused = events(scene.cluster.node(VICTIM)).count("refused")
-    middle.meddle = lambda _: ()
+    middle.tamper = lambda _: ()
     posted = await logs["node-1"].post(b"withheld", w="majority")
 
     async def behind() -> bool:
@@ -171,7 +171,7 @@ async def test_withheld_frames_make_one_worker_lag_and_the_master_reports_it(sce
 
     await eventually(behind, what=f"the master's status has {VICTIM} behind")
     assert posted.offset not in [record.offset for record in (await logs[VICTIM].list(level="local")).records]
-    middle.meddle = honest
+    middle.tamper = honest
     await logs["node-1"].post(b"after", w="majority")  # a gap for VICTIM, which begins anew
     await wait_in_sync(logs)
     assert events(scene.cluster.node(VICTIM)).count("refused") > refused

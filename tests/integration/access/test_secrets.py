@@ -26,8 +26,8 @@ from replicad.dev import DevCluster
 from replicad.security import tokens_file
 from replicad.security.pki import Authority
 from replicad.security.roles import hash_of, new_token
-from tests.support.certificates import Shown, client_of
-from tests.support.commandline import CommandLine, Ran, lines_from
+from tests.support.certificates import TlsIdentity, issue_client
+from tests.support.commandline import CommandLine, CommandResult, read_lines
 from tests.support.daemon import run
 from tests.support.nodes import TOKEN, events, raw_logs, reload, running_cluster
 from tests.support.rawlog import CALL_S, OPTIONS, path_of
@@ -47,7 +47,7 @@ class Everything:
     def heard(self, where: str, what: bytes | str) -> None:
         self.said[f"{len(self.said)} {where}"] = what.encode() if isinstance(what, str) else what
 
-    def ran(self, ran: Ran, *arguments: str) -> Ran:
+    def ran(self, ran: CommandResult, *arguments: str) -> CommandResult:
         self.heard(" ".join(arguments), ran.out + ran.err)
         return ran
 
@@ -117,40 +117,40 @@ async def test_no_secret_is_in_any_log_error_status_output_or_command_line(
 ) -> None:
     everything, cli = Everything(), CommandLine.of(cluster)
     cli.cwd = tmp_path
-    made = cli.good("tokens", "create", "shop", "--role", "writer", "--role", "reader", "--file", str(tokens_path),
+    made = cli.succeeds("tokens", "create", "shop", "--role", "writer", "--role", "reader", "--file", str(tokens_path),
                     "--output", "json").objects[0]["token"]  # fmt: skip
     tokens = {"AUTH_TOKEN": TOKEN, "a token": made, "an expired token": EXPIRED}
     fernet = tmp_path / "team.key"
-    everything.ran(cli.good("keys", "generate-fernet", "--out", str(fernet)), "keys generate-fernet")
-    client = client_of(Authority.open(cluster.layout.pki), "billing")
+    everything.ran(cli.succeeds("keys", "generate-fernet", "--out", str(fernet)), "keys generate-fernet")
+    client = issue_client(Authority.open(cluster.layout.pki), "billing")
     for node in cluster.nodes:
         await reload(cluster, node.name)
 
     key = fernet.read_text().strip()
-    for shop in (cli.but(AUTH_TOKEN=made), cli):
-        everything.ran(shop.but(FERNET_KEY=key).good("post", "--encrypt", PAYLOAD), "post")
+    for shop in (cli.with_env(AUTH_TOKEN=made), cli):
+        everything.ran(shop.with_env(FERNET_KEY=key).succeeds("post", "--encrypt", PAYLOAD), "post")
         for arguments in (
             ("list",),
             ("status",),
             ("status", "--output", "json"),
             ("list", "--include-system", "--output", "json"),
         ):
-            everything.ran(shop.but(FERNET_KEY=key).good(*arguments), *arguments)
-    by_certificate = cli.but(
+            everything.ran(shop.with_env(FERNET_KEY=key).succeeds(*arguments), *arguments)
+    by_certificate = cli.with_env(
         AUTH_TOKEN="",
         REPLICAD_ADDRESS=cluster.master.mutual_address,
         REPLICAD_CERTIFICATE=str(client.certificate),
         REPLICAD_KEY=str(client.key),
     )
     for ran in (
-        cli.but(AUTH_TOKEN=EXPIRED).run("list"),
-        cli.but(AUTH_TOKEN=f"{made}x").run("post", "x"),
-        cli.but(AUTH_TOKEN=f"{made}\n").run("post", "x"),
-        cli.but(AUTH_TOKEN=made, REPLICAD_CA="").run("post", "--timeout", "1s", "x"),
-        cli.but(FERNET_KEY=f"{key}x").run("list"),
+        cli.with_env(AUTH_TOKEN=EXPIRED).run("list"),
+        cli.with_env(AUTH_TOKEN=f"{made}x").run("post", "x"),
+        cli.with_env(AUTH_TOKEN=f"{made}\n").run("post", "x"),
+        cli.with_env(AUTH_TOKEN=made, REPLICAD_CA="").run("post", "--timeout", "1s", "x"),
+        cli.with_env(FERNET_KEY=f"{key}x").run("list"),
         cli.run("list", "--fernet-key-file", str(cluster.layout.pki / "ca.key")),
         by_certificate.run("list"),
-        by_certificate.but(REPLICAD_KEY=str(cluster.layout.pki / "ca.key")).run("list"),
+        by_certificate.with_env(REPLICAD_KEY=str(cluster.layout.pki / "ca.key")).run("list"),
         cli.run("post", "--id", "replicad:epoch:1", "x"),
     ):
         assert ran.code, "each of these is an error, which is what is wanted here"
@@ -166,15 +166,15 @@ async def test_no_secret_is_in_any_log_error_status_output_or_command_line(
         ran = everything.ran(cli.run(*step), *step)
         assert ran.code == 0, ran
 
-    with cli.but(AUTH_TOKEN=made, FERNET_KEY=key).started("tail") as process:
-        lines_from(process.stdout, 1)
+    with cli.with_env(AUTH_TOKEN=made, FERNET_KEY=key).started("tail") as process:
+        read_lines(process.stdout, 1)
         looked_at(everything, process.pid, "replicad-cli")
         for name, pid in cluster.running().items():
             looked_at(everything, pid, name)
     async with raw_logs(cluster) as logs:
         for log in logs.values():
             everything.heard("Status", (await log.status()).SerializeToString())
-    credentials = Shown(Path(str(cluster.layout.ca_file))).credentials()
+    credentials = TlsIdentity(Path(str(cluster.layout.ca_file))).credentials()
     for token, method in itertools.product((f"{made}x", EXPIRED, TOKEN[:-1]), ("Status", "Post", "List")):
         async with aio.secure_channel(cluster.master.address, credentials, options=OPTIONS) as channel:
             ask: aio.UnaryStreamMultiCallable[bytes, bytes] = channel.unary_stream(path_of(method))

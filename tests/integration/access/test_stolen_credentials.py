@@ -46,9 +46,17 @@ from replicad.security.pki import LEAF_DAYS, Authority
 from replicad.security.signing_key import Signer, generate
 from replicad.storage.lock import ANOTHER_INSTANCE_NAME
 from replicad.storage.sqlite.batches import batches_from
-from tests.support.certificates import Shown, cas_like, client_of, files_of, node_of, now, refusal
+from tests.support.certificates import (
+    TlsIdentity,
+    equivalent_cas,
+    identity_of,
+    issue_client,
+    issue_node,
+    now,
+    rpc_status,
+)
 from tests.support.commandline import CommandLine
-from tests.support.fake_master import REPLICATE, FakeMaster, History, log_id_of, sign_anew, signer_of, tree_of
+from tests.support.fake_master import REPLICATE, FakeMaster, MasterLog, forge_signature, log_id_of, signer_of, tree_of
 from tests.support.fake_worker import fake_worker
 from tests.support.nodes import (
     TOKEN,
@@ -58,7 +66,7 @@ from tests.support.nodes import (
     reload,
     running_cluster,
     same_records,
-    verified,
+    verify_node,
     wait_in_sync,
 )
 from tests.support.rawlog import LOG, TAIL_REQUEST, RawLog, new_id
@@ -88,7 +96,7 @@ def own(tmp_path: Path) -> Iterator[DevCluster]:
 
 def as_node(cluster: DevCluster, name: str) -> grpc.ChannelCredentials:
     """Return the credentials of an attacker who has this node's certificate and TLS key."""
-    return files_of(Authority.open(cluster.layout.pki), name).credentials()
+    return identity_of(Authority.open(cluster.layout.pki), name).credentials()
 
 
 def thief_at(cluster: DevCluster, shown: grpc.ChannelCredentials) -> FakeMaster:
@@ -107,7 +115,7 @@ async def deposed(log: RawLog) -> None:
 
 async def promote_master(cluster: DevCluster) -> None:
     """Promote a node, as an operator does if the cluster has no master."""
-    await asyncio.to_thread(CommandLine.of(cluster).good, "promote", MASTER)
+    await asyncio.to_thread(CommandLine.of(cluster).succeeds, "promote", MASTER)
 
 
 def signers(node: DevNode) -> list[str]:
@@ -119,29 +127,29 @@ def signers(node: DevNode) -> list[str]:
 # --- a stolen worker: its signing key and its certificate -------------------------------------------------------------
 
 
-def rewritten(history: History) -> Batch:
+def rewritten(history: MasterLog) -> Batch:
     """Another first record, in the place of the one that is committed."""
-    return History(history.signer, epoch=history.epoch).batch(new_id())
+    return MasterLog(history.signer, epoch=history.epoch).batch(new_id())
 
 
-def forked(history: History) -> Batch:
+def forked(history: MasterLog) -> Batch:
     """A batch that rests on another past of the same length."""
-    other = History(history.signer, epoch=history.epoch)
+    other = MasterLog(history.signer, epoch=history.epoch)
     other.batch(*(new_id() for _ in range(history.tree.size)))
     return other.batch(new_id())
 
 
-def in_the_masters_name(history: History) -> Batch:
+def in_the_masters_name(history: MasterLog) -> Batch:
     return _renamed(history.copy().batch(new_id()), history.signer)
 
 
-def in_the_masters_name_and_epoch(history: History) -> Batch:
+def in_the_masters_name_and_epoch(history: MasterLog) -> Batch:
     return _renamed(history.copy().batch(new_id(), epoch=history.epoch - 1), history.signer)
 
 
 def _renamed(batch: Batch, signer: Signer) -> Batch:
     renamed = replace(batch, signer=MASTER)
-    return replace(renamed, signature=sign_anew(renamed, signer))
+    return replace(renamed, signature=forge_signature(renamed, signer))
 
 
 async def test_a_compromised_worker_signs_only_as_itself_and_changes_no_committed_record(
@@ -154,12 +162,12 @@ async def test_a_compromised_worker_signs_only_as_itself_and_changes_no_committe
         epoch = (await wait_in_sync(logs)).epoch + 1
         committed = await same_records(logs)
         await asyncio.to_thread(own.kill, STOLEN)
-        history = History(signer_of(own.node(STOLEN)), epoch=epoch)
+        history = MasterLog(signer_of(own.node(STOLEN)), epoch=epoch)
         history.tree = tree_of(own.node(VICTIM))
 
         async with thief_at(own, stolen) as thief:
             await thief.send(Prepare("dev", MASTER, epoch))
-            assert (await thief.refused()).reason == "certificate"
+            assert (await thief.rejection()).reason == "certificate"
         refused = (
             (rewritten, "gap"),
             (forked, "root"),
@@ -170,7 +178,7 @@ async def test_a_compromised_worker_signs_only_as_itself_and_changes_no_committe
             async with thief_at(own, stolen) as thief:
                 await thief.promised(epoch, master=STOLEN)
                 await thief.send(AppendBatch(forge(history), 0))
-                assert (await thief.refused()).reason == reason, forge
+                assert (await thief.rejection()).reason == reason, forge
         assert (await logs[VICTIM].list(level="local")).records == committed
 
         async with thief_at(own, stolen) as thief:
@@ -184,7 +192,7 @@ async def test_a_compromised_worker_signs_only_as_itself_and_changes_no_committe
         await promote_master(own)
         await asyncio.to_thread(own.start, STOLEN)
         # The thief's epoch names no history, so the master must begin a new one for checkpoints.
-        await asyncio.to_thread(CommandLine.of(own).good, "checkpoint", "--timeout", f"{PATIENCE_S}s")
+        await asyncio.to_thread(CommandLine.of(own).succeeds, "checkpoint", "--timeout", f"{PATIENCE_S}s")
         await logs[MASTER].post(b"afterwards", w="all", timeout_s=PATIENCE_S)
         await wait_in_sync(logs)
         records = await same_records(logs)
@@ -193,7 +201,7 @@ async def test_a_compromised_worker_signs_only_as_itself_and_changes_no_committe
     assert (found.id, found.author) == (forged_id, "token")  # an author of the thief's choice
     await asyncio.to_thread(own.stop)
     for node in own.nodes:
-        await asyncio.to_thread(verified, own, node)
+        await asyncio.to_thread(verify_node, own, node)
         by = signers(node)
         assert by[len(committed)] == STOLEN
         assert set(by[len(committed) + 1 :]) == {MASTER}
@@ -257,7 +265,7 @@ async def test_false_acks_of_a_compromised_worker_cost_one_copy(
     tmp_path: Path,
 ) -> None:
     with running_cluster(tmp_path / "cluster", tls=True, settings=SETTINGS, start=()) as cluster:
-        shown = files_of(Authority.open(cluster.layout.pki), VICTIM)
+        shown = identity_of(Authority.open(cluster.layout.pki), VICTIM)
         assert shown.certificate
         assert shown.key
         pair = [(shown.key.read_bytes(), shown.certificate.read_bytes())]
@@ -316,12 +324,12 @@ async def test_a_revoked_signing_key_adds_no_more_records(own: DevCluster, tmp_p
             node.config_file.write_text(yaml.safe_dump(config))
         await reload(own, MASTER, VICTIM)
 
-        history = History(thief_signer, epoch=level.epoch + 1)
+        history = MasterLog(thief_signer, epoch=level.epoch + 1)
         history.tree = tree_of(own.node(VICTIM))
         async with thief_at(own, as_node(own, STOLEN)) as thief:
             await thief.promised(history.epoch, master=STOLEN)
             await thief.send(AppendBatch(history.batch("forged"), 0))
-            assert (await thief.refused()).reason == "revoked"
+            assert (await thief.rejection()).reason == "revoked"
         shutil.copy(tmp_path / "new.key", own.node(STOLEN).directory / "key")
         await deposed(logs[MASTER])
         await promote_master(own)
@@ -337,13 +345,13 @@ async def test_a_revoked_signing_key_adds_no_more_records(own: DevCluster, tmp_p
 async def test_a_stolen_signing_key_alone_opens_no_stream(cluster: DevCluster) -> None:
     """Neither a token nor a client certificate helps the attacker."""
     ca = Authority.open(cluster.layout.pki)
-    victim, bundle = cluster.node(VICTIM), Shown(Path(str(cluster.layout.ca_file)))
+    victim, bundle = cluster.node(VICTIM), TlsIdentity(Path(str(cluster.layout.ca_file)))
     async with raw_logs(cluster) as logs:
         await logs[MASTER].post(b"committed", w="all")
         before = await wait_in_sync(logs)
-        history = History(signer_of(cluster.master), epoch=before.epoch + 1)
+        history = MasterLog(signer_of(cluster.master), epoch=before.epoch + 1)
         history.tree = tree_of(cluster.node(VICTIM))
-        ways = ((victim.address, bundle), (victim.mutual_address, client_of(ca, "no-node")))
+        ways = ((victim.address, bundle), (victim.mutual_address, issue_client(ca, "no-node")))
         for address, shown in ways:
             async with (
                 FakeMaster(address, token=TOKEN, credentials=shown.credentials()) as thief,
@@ -354,7 +362,7 @@ async def test_a_stolen_signing_key_alone_opens_no_stream(cluster: DevCluster) -
                 with suppress(aio.AioRpcError, asyncio.InvalidStateError):  # over, perhaps before all is said
                     await thief.send(Prepare("dev", MASTER, history.epoch), AppendBatch(history.batch(new_id()), 0))
                     await thief.receive()
-        assert (await refusal(victim.mutual_address, bundle, REPLICATE, token=TOKEN)).startswith("UNAVAILABLE: ")
+        assert (await rpc_status(victim.mutual_address, bundle, REPLICATE, token=TOKEN)).startswith("UNAVAILABLE: ")
         after = await wait_in_sync(logs)
         assert (after.size, after.root, after.epoch) == (before.size, before.root, before.epoch)
         assert (await logs[MASTER].post(b"it goes on", w="all")).nodes == 3
@@ -367,7 +375,7 @@ async def test_a_masters_key_with_another_nodes_certificate_adds_records_as_the_
     async with raw_logs(cluster) as logs:
         await logs[MASTER].post(b"committed", w="all")
         level = await wait_in_sync(logs)
-        history = History(signer_of(cluster.master), epoch=level.epoch)
+        history = MasterLog(signer_of(cluster.master), epoch=level.epoch)
         history.tree = tree_of(cluster.node(VICTIM))
         async with thief_at(cluster, as_node(cluster, STOLEN)) as thief:
             await thief.promised(level.epoch + 1, master=STOLEN)
@@ -382,14 +390,14 @@ async def test_a_stolen_certificate_adds_no_record_but_reads_all_and_costs_an_ep
     cluster: DevCluster, tmp_path: Path, how: str
 ) -> None:
     ca = Authority.open(cluster.layout.pki)
-    shown = files_of(ca, MASTER)
+    shown = identity_of(ca, MASTER)
     if how != "stolen":
         shutil.copytree(ca.directory, tmp_path / "thief")
-        shown = node_of(Authority.open(tmp_path / "thief"), MASTER)
+        shown = issue_node(Authority.open(tmp_path / "thief"), MASTER)
     async with raw_logs(cluster) as logs:
         posted = await logs[MASTER].post(SECRET, w="all")
         before = await wait_in_sync(logs)
-        history = History(Signer(MASTER, Ed25519PrivateKey.generate()), epoch=before.epoch + 1)
+        history = MasterLog(Signer(MASTER, Ed25519PrivateKey.generate()), epoch=before.epoch + 1)
         history.tree = tree_of(cluster.node(VICTIM))
         async with thief_at(cluster, shown.credentials()) as thief:
             cluster.send_signal(MASTER, signal.SIGSTOP)  # or it takes the worker back at once
@@ -399,11 +407,11 @@ async def test_a_stolen_certificate_adds_no_record_but_reads_all_and_costs_an_ep
             assert isinstance(supply, Supply)
             assert SECRET in [each for batch in supply.batches for each in decode_records(batch.body).payloads]
             await thief.send(AppendBatch(history.batch(new_id()), 0))
-            assert (await thief.refused()).reason == "signature"
+            assert (await thief.rejection()).reason == "signature"
         state = await logs[VICTIM].status()
         cluster.send_signal(MASTER, signal.SIGCONT)
         assert (state.size, state.root) == (before.size, before.root)
-        assert (await refusal(cluster.master.mutual_address, shown)).startswith("PERMISSION_DENIED: ")  # no client
+        assert (await rpc_status(cluster.master.mutual_address, shown)).startswith("PERMISSION_DENIED: ")  # no client
         await wait_in_sync(logs, size=before.size + 1)  # in its own name: it opens a higher epoch by itself
         assert (await logs[MASTER].post(b"it goes on", w="all", timeout_s=PATIENCE_S)).nodes == 3
 
@@ -412,9 +420,9 @@ async def test_idle_streams_of_a_removed_ca_end_within_seconds(tmp_path: Path) -
     """There are no revocation lists: only a new CA revokes a stolen certificate, so it must end its streams."""
     with running_cluster(tmp_path / "cluster", nodes=1, tls=True, settings=SETTINGS) as cluster:
         ca, node = Authority.open(cluster.layout.pki), cluster.master
-        client_of(ca, "thief")
+        issue_client(ca, "thief")
         shutil.copytree(ca.directory, tmp_path / "kept")
-        stolen = files_of(Authority.open(tmp_path / "kept"), "thief")
+        stolen = identity_of(Authority.open(tmp_path / "kept"), "thief")
         bundle = Path(str(cluster.layout.ca_file))
         async with (
             RawLog(node.mutual_address, token=TOKEN, credentials=stolen.credentials()) as log,
@@ -434,7 +442,8 @@ async def test_idle_streams_of_a_removed_ca_end_within_seconds(tmp_path: Path) -
                     ca.renew(entry, days=LEAF_DAYS, now=now())
             await bundle_taken(node, "2 CAs in the bundle")
             assert (
-                await refusal(node.mutual_address, Shown(bundle, stolen.certificate, stolen.key), token=TOKEN) == "OK"
+                await rpc_status(node.mutual_address, TlsIdentity(bundle, stolen.certificate, stolen.key), token=TOKEN)
+                == "OK"
             )
             assert not any(task.done() for task in ends), "an overlap"
 
@@ -443,9 +452,9 @@ async def test_idle_streams_of_a_removed_ca_end_within_seconds(tmp_path: Path) -
                 for code, details in await asyncio.gather(*ends):
                     assert code is grpc.StatusCode.UNAVAILABLE
                     assert "was removed" in details
-        stale = Shown(bundle, stolen.certificate, stolen.key)
-        assert (await refusal(node.mutual_address, stale, token=TOKEN)).startswith("UNAVAILABLE: ")
-        assert await refusal(node.mutual_address, files_of(ca, "thief"), token=TOKEN) == "OK"
+        stale = TlsIdentity(bundle, stolen.certificate, stolen.key)
+        assert (await rpc_status(node.mutual_address, stale, token=TOKEN)).startswith("UNAVAILABLE: ")
+        assert await rpc_status(node.mutual_address, identity_of(ca, "thief"), token=TOKEN) == "OK"
 
 
 async def test_cross_signed_cas_from_a_stolen_ca_key_delay_no_node_after_its_removal(
@@ -454,12 +463,12 @@ async def test_cross_signed_cas_from_a_stolen_ca_key_delay_no_node_after_its_rem
     """The CAs have all issued each other, so there are too many paths to search."""
     with running_cluster(tmp_path / "cluster", nodes=1, tls=True, settings=SETTINGS) as cluster:
         ca, node = Authority.open(cluster.layout.pki), cluster.master
-        client_of(ca, "thief")
+        issue_client(ca, "thief")
         shutil.copytree(ca.directory, tmp_path / "kept")
-        stolen = files_of(Authority.open(tmp_path / "kept"), "thief")
+        stolen = identity_of(Authority.open(tmp_path / "kept"), "thief")
         assert stolen.certificate
         with stolen.certificate.open("ab") as chain:
-            chain.writelines(cas_like(ca.directory / "ca.crt", ca.directory / "ca.key", count=24))
+            chain.writelines(equivalent_cas(ca.directory / "ca.crt", ca.directory / "ca.key", count=24))
         async with RawLog(node.mutual_address, token=TOKEN, credentials=stolen.credentials()) as log:
             tail: aio.UnaryStreamMultiCallable[bytes, bytes] = log.channel.unary_stream(f"{LOG}/Tail")
             idle = tail(TAIL_REQUEST, metadata=log.metadata)
@@ -474,7 +483,7 @@ async def test_cross_signed_cas_from_a_stolen_ca_key_delay_no_node_after_its_rem
             ca.drop_old_cas(force=False)
             async with asyncio.timeout(PATIENCE_S):
                 assert (await end)[0] is grpc.StatusCode.UNAVAILABLE
-                assert await refusal(node.mutual_address, files_of(ca, "thief"), token=TOKEN) == "OK"
+                assert await rpc_status(node.mutual_address, identity_of(ca, "thief"), token=TOKEN) == "OK"
 
 
 async def end_of(call: Any) -> tuple[grpc.StatusCode, str]:

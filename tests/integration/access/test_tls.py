@@ -15,7 +15,15 @@ from replicad.core.messages import Prepare
 from replicad.dev import DevCluster
 from replicad.security.pki import Authority
 from replicad.wire.frames import decode_worker_frame, encode_master_frame
-from tests.support.certificates import Shown, client_of, expired_client_of, files_of, new_ca, node_of, refusal
+from tests.support.certificates import (
+    TlsIdentity,
+    identity_of,
+    issue_client,
+    issue_expired_client,
+    issue_node,
+    new_ca,
+    rpc_status,
+)
 from tests.support.commandline import CommandLine
 from tests.support.daemon import Daemon, run
 from tests.support.nodes import TOKEN, events, log_lines, running_cluster
@@ -46,7 +54,7 @@ def other_ca(tmp_path_factory: pytest.TempPathFactory) -> Authority:
 
 
 async def test_a_post_reaches_all_nodes_through_either_port_of_any_node(cluster: DevCluster, ca: Authority) -> None:
-    client, bundle = client_of(ca, "billing"), cluster.layout.ca_file
+    client, bundle = issue_client(ca, "billing"), cluster.layout.ca_file
     assert client.certificate
     assert client.key
     async with AsyncClient(
@@ -77,7 +85,9 @@ async def test_status_shows_when_each_certificate_expires(cluster: DevCluster, c
 
 async def test_key_rotation_verifies_peers_with_the_configured_ca_bundle(cluster: DevCluster) -> None:
     where = ("--config", str(cluster.nodes[1].config_file), "--output", "json")
-    ran = await asyncio.to_thread(CommandLine.of(cluster).but(REPLICAD_CA="").run, "keys", "rotate", "status", *where)
+    ran = await asyncio.to_thread(
+        CommandLine.of(cluster).with_env(REPLICAD_CA="").run, "keys", "rotate", "status", *where
+    )
     assert (ran.code, ran.err) == (0, ""), ran
     [told] = ran.objects
     assert (told["unreachable"], told["unaware"], told["signs_with"]) == ([], [], told["key_id"])
@@ -87,20 +97,20 @@ async def test_key_rotation_verifies_peers_with_the_configured_ca_bundle(cluster
 async def test_replication_requires_a_node_certificate(cluster: DevCluster, ca: Authority, port: str) -> None:
     """Neither the token nor a client certificate is enough, even one with a node's name."""
     address = getattr(cluster.nodes[1], port)
-    callers = [Shown(Path(str(cluster.layout.ca_file)))] if port == "address" else []
-    callers.append(client_of(ca, "no-node"))
+    callers = [TlsIdentity(Path(str(cluster.layout.ca_file)))] if port == "address" else []
+    callers.append(issue_client(ca, "no-node"))
     directory = cluster.layout.directory / "impostor"
     shutil.copytree(ca.directory, directory, dirs_exist_ok=True)
     (directory / "node-1.crt").unlink()
-    callers.append(client_of(Authority.open(directory), "node-1"))
+    callers.append(issue_client(Authority.open(directory), "node-1"))
     for shown in callers:
-        said = await refusal(address, shown, REPLICATE, token=TOKEN)
+        said = await rpc_status(address, shown, REPLICATE, token=TOKEN)
         assert said == "UNAUTHENTICATED: this call requires the certificate of a node; use tls.mutual_listen"
 
 
 async def test_a_node_is_the_master_only_under_its_own_name(cluster: DevCluster, ca: Authority) -> None:
     """A compromised worker has a valid certificate and a key, but not those of the master."""
-    credentials = files_of(ca, "node-3").credentials()
+    credentials = identity_of(ca, "node-3").credentials()
     prepare = encode_master_frame(Prepare("dev", "node-1", 99))
     async with aio.secure_channel(cluster.nodes[1].mutual_address, credentials, options=OPTIONS) as channel:
         replicate: aio.StreamStreamMultiCallable[bytes, bytes] = channel.stream_stream(REPLICATE)
@@ -116,16 +126,16 @@ async def test_mutual_port_rejects_invalid_certificates(
     cluster: DevCluster, ca: Authority, other_ca: Authority
 ) -> None:
     bundle = Path(str(cluster.layout.ca_file))
-    stranger, expired = client_of(other_ca, "stranger"), expired_client_of(ca, "expired")
+    stranger, expired = issue_client(other_ca, "stranger"), issue_expired_client(ca, "expired")
     address = cluster.nodes[1].mutual_address
-    assert await refusal(address, client_of(ca, "friend"), token=TOKEN) == "OK"
-    for shown in (Shown(bundle), Shown(bundle, stranger.certificate, stranger.key), expired):
-        assert (await refusal(address, shown, token=TOKEN)).startswith("UNAVAILABLE: ")
+    assert await rpc_status(address, issue_client(ca, "friend"), token=TOKEN) == "OK"
+    for shown in (TlsIdentity(bundle), TlsIdentity(bundle, stranger.certificate, stranger.key), expired):
+        assert (await rpc_status(address, shown, token=TOKEN)).startswith("UNAVAILABLE: ")
 
 
 async def test_a_tls_error_names_its_cause(cluster: DevCluster, ca: Authority, other_ca: Authority) -> None:
     bundle, strange_bundle = str(cluster.layout.ca_file), str(other_ca.directory / "ca.crt")
-    stranger = client_of(other_ca, "stranger")
+    stranger = issue_client(other_ca, "stranger")
     node = cluster.nodes[1]
 
     async def said(address: str, *, ca: str = "", certificate: Path | None = None, key: Path | None = None) -> str:
@@ -151,9 +161,9 @@ async def test_a_tls_error_names_its_cause(cluster: DevCluster, ca: Authority, o
 
 
 async def test_without_a_token_the_first_port_answers_nothing(cluster: DevCluster) -> None:
-    shown = Shown(Path(str(cluster.layout.ca_file)))
-    assert (await refusal(cluster.nodes[0].address, shown)).startswith("UNAUTHENTICATED: missing token")
-    assert await refusal(cluster.nodes[0].address, shown, "/grpc.health.v1.Health/Check") == "OK"
+    shown = TlsIdentity(Path(str(cluster.layout.ca_file)))
+    assert (await rpc_status(cluster.nodes[0].address, shown)).startswith("UNAUTHENTICATED: missing token")
+    assert await rpc_status(cluster.nodes[0].address, shown, "/grpc.health.v1.Health/Check") == "OK"
 
 
 async def _forward(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, address: str) -> None:
@@ -179,7 +189,7 @@ def test_a_worker_of_another_ca_is_refused_until_it_has_a_valid_certificate(tmp_
         own = cluster.layout.pki
         theirs = tmp_path / "theirs"
         shutil.copytree(own, theirs)
-        shown = node_of(strange, "node-2")
+        shown = issue_node(strange, "node-2")
         for suffix, path in ((".crt", shown.certificate), (".key", shown.key)):
             assert path
             shutil.copy(path, theirs / f"node-2{suffix}")
@@ -210,7 +220,7 @@ def test_invalid_tls_files_fail_check_config_and_the_start(tmp_path: Path) -> No
         ca, config = Authority.open(cluster.layout.pki), cluster.master.config_file
         code, out, _ = run("--config", str(config), "--check-config")
         assert (code, out.split(": ")[1]) == (0, "valid")
-        files = files_of(ca, "node-1")
+        files = identity_of(ca, "node-1")
         assert files.key
         files.key.chmod(0o644)
         for arguments in (("--check-config",), ()):
@@ -220,7 +230,7 @@ def test_invalid_tls_files_fail_check_config_and_the_start(tmp_path: Path) -> No
             place, _, fault = line.partition(": ")
             assert place == str(config), line
             assert re.match(
-                r"tls\.key: .*/node-1\.key: group or others have permissions for it \(mode 0644\); chmod 600 ", fault
+                r"tls\.key: .*/node-1\.key: is accessible by group or others \(mode 0644\); chmod 600 ", fault
             )
 
 
@@ -228,7 +238,7 @@ async def test_an_expiring_certificate_is_reported_in_the_log_status_line_and_st
     tmp_path: Path,
 ) -> None:
     with running_cluster(tmp_path / "cluster", nodes=1, tls=True, start=()) as cluster:
-        node_of(Authority.open(cluster.layout.pki), "node-1", days=20)
+        issue_node(Authority.open(cluster.layout.pki), "node-1", days=20)
         with Daemon(cluster.master.config_file, env={"AUTH_TOKEN": TOKEN}) as daemon:
             await asyncio.to_thread(daemon.wait_ready)
             await asyncio.to_thread(daemon.wait_status, "certificate expires in 20.0 days, on ")
@@ -238,6 +248,6 @@ async def test_an_expiring_certificate_is_reported_in_the_log_status_line_and_st
 
             await eventually(told, what="certificate_expiry in the log")
             assert daemon.log.count("event=certificate_expiry ") == 1
-            ran = await asyncio.to_thread(CommandLine.of(cluster).good, "status")
+            ran = await asyncio.to_thread(CommandLine.of(cluster).succeeds, "status")
             assert "certificate expires in 20.0 days" in ran.out
             await asyncio.to_thread(daemon.terminate)

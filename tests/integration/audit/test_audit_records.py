@@ -24,18 +24,18 @@ from replicad.services.audit.queue import FILE_NAME
 from replicad.v1 import log_pb2 as public
 from replicad.wire.rpcs import AUDIT
 from replicad.wire.v1 import control_pb2
-from tests.support.certificates import HOSTS, Shown
+from tests.support.certificates import HOSTS, TlsIdentity
 from tests.support.commandline import CommandLine
-from tests.support.nodes import PATIENT, TOKEN, edit, events, reload, running_cluster, verified
+from tests.support.nodes import PATIENT, TOKEN, edit_config, events, reload, running_cluster, verify_node
 from tests.support.rawlog import OPTIONS
-from tests.support.tuned_node import READY_AT_ONCE, set_tuning
+from tests.support.tuned_node import READY_IMMEDIATELY, set_tuning
 from tests.support.waiting import PATIENCE_S, eventually_true
 
 NODES = ("node-1", "node-2", "node-3")
 WORDS = ["master", "nodes", "keys", "tokens", "logins"]
 ALICE = new_token()
 LONG_MS = int(PATIENCE_S * 1000)
-TUNING: dict[str, Any] = READY_AT_ONCE | {
+TUNING: dict[str, Any] = READY_IMMEDIATELY | {
     "own_commit_s": 0.0,  # the master appends, but its answer comes too early: nodes must send again
     "audit_retry_s": 0.02,
     "audit_retry_max_s": 0.5,
@@ -56,7 +56,7 @@ class Audited:
         directory, to = self.cluster.layout.pki, self.cluster.node(node)
         files = (directory / f"{as_node}.crt", directory / f"{as_node}.key") if as_node else ()
         address = yaml.safe_load(to.config_file.read_text())["tls"]["mutual_listen"] if as_node else to.address
-        with grpc.secure_channel(address, Shown(directory / "ca.crt", *files).credentials(), OPTIONS) as channel:
+        with grpc.secure_channel(address, TlsIdentity(directory / "ca.crt", *files).credentials(), OPTIONS) as channel:
             method: grpc.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(path)
             try:
                 metadata = (("authorization", f"Bearer {token}"),)
@@ -142,14 +142,14 @@ async def test_each_event_is_recorded_once_and_its_record_cannot_be_forged(tmp_p
         await _a_stop_and_audit_switched_off(audited)
         _read_as_a_user(audited)
         cluster.stop(timeout_s=PATIENCE_S)
-        verified(cluster, cluster.master)
+        verify_node(cluster, cluster.master)
 
 
 async def _changes_and_logins(audited: Audited) -> None:
     tokens_file.add(audited.tokens, Principal("shop", frozenset({Role.WRITER}), hash=hash_of(new_token())))
     for node in audited.cluster.nodes:
         nodes = yaml.safe_load(node.config_file.read_text())["nodes"]
-        edit(node, nodes=[*nodes[:2], nodes[2] | {"priority": 0}])
+        edit_config(node, nodes=[*nodes[:2], nodes[2] | {"priority": 0}])
     await reload(audited.cluster, *NODES)
     audited.expect("nodes", "tokens")
     assert audited.payloads("tokens", "node-2")[-1]["added"] == [{"name": "shop", "roles": ["writer"]}]
@@ -166,9 +166,9 @@ async def _a_switchover_and_a_killed_master(audited: Audited) -> None:
     audited.elected("node-2", "switchover")
     cluster.kill("node-2")
     for name in ("node-1", "node-3"):
-        edit(cluster.node(name), failover="automatic")
+        edit_config(cluster.node(name), failover="automatic")
         await reload(cluster, name)
-        edit(cluster.node(name), failover="manual")  # for the next start
+        edit_config(cluster.node(name), failover="manual")  # for the next start
     audited.elected("node-1", "election")
 
 
@@ -237,9 +237,9 @@ async def _a_stop_and_audit_switched_off(audited: Audited) -> None:
     cluster.stop("node-3", timeout_s=PATIENCE_S)
     assert audited.rejected_logins("node-3") == 6
     set_tuning(file, TUNING)
-    edit(cluster.node("node-3"), audit={"events": []})
+    edit_config(cluster.node("node-3"), audit={"events": []})
     cluster.start("node-3", timeout_s=PATIENCE_S)
-    edit(cluster.node("node-2"), audit={"events": ["master"]})
+    edit_config(cluster.node("node-2"), audit={"events": ["master"]})
     await reload(cluster, "node-2")
     audited.expect("audit", on=("node-2", "node-3"))
     assert audited.payloads("audit", "node-3")[-1].items() >= {"events": [], "before": WORDS}.items()

@@ -30,17 +30,17 @@ from replicad.v1 import log_pb2 as pb
 from replicad.wire import rpcs
 from replicad.wire.frames import decode_batch
 from replicad.wire.v1 import log_pb2 as internal
-from tests.support.certificates import Shown
-from tests.support.commandline import CommandLine, lines_from
+from tests.support.certificates import TlsIdentity
+from tests.support.commandline import CommandLine, read_lines
 from tests.support.gateway import running_gateway
 from tests.support.nodes import PATIENT, TOKEN, raw_logs, running_cluster, wait_in_sync
 from tests.support.public_log import PublicLog, failure
 from tests.support.rawlog import RawLog
-from tests.support.tuned_node import READY_AT_ONCE
+from tests.support.tuned_node import READY_IMMEDIATELY
 from tests.support.waiting import PATIENCE_S, eventually
 
 TOKENS = {name: new_token() for name in ("anna", "remote", "limited", "guesser", "quiet", "till", "shipper")}
-TUNING = READY_AT_ONCE | {
+TUNING = READY_IMMEDIATELY | {
     "audit_reads_s": 0.1,
     "audit_known_reads_s": 0.3,
     "audit_flush_s": 0.2,
@@ -73,7 +73,7 @@ async def admin(audited: DevCluster) -> AsyncIterator[AsyncClient]:
 
 
 def connect(cluster: DevCluster, address: str, name: str) -> RawLog:
-    return RawLog(address, token=TOKENS[name], credentials=Shown(cluster.layout.pki / "ca.crt").credentials())
+    return RawLog(address, token=TOKENS[name], credentials=TlsIdentity(cluster.layout.pki / "ca.crt").credentials())
 
 
 async def entries_of(admin: AsyncClient, name: str) -> list[dict[str, Any]]:
@@ -264,7 +264,7 @@ async def test_an_idle_cluster_comes_to_rest(audited: DevCluster, admin: AsyncCl
             "run", "--every", "1s", str(tmp_path / "files")
         ) as archiver,
     ):
-        lines_from(tail.stdout, 1)
+        read_lines(tail.stdout, 1)
         async with gateway.client() as page, page.stream("from=0&include_system=true"):
             first_seen: dict[int, float] = {}  # by the size of the log
 

@@ -1,4 +1,4 @@
-"""A Celery application whose broker is the current directory. Run as a program, it queues a task for each argument."""
+"""A Celery application with a file system broker. When run as a script, it queues one task per argument."""
 
 import sys
 

@@ -1,4 +1,4 @@
-"""A third-party program: gRPC's own health and reflection stubs, without any code of replicad. Run as a script."""
+"""A script that accesses a node using only gRPC's stock health and reflection stubs, and no replicad code."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from grpc_reflection.v1alpha.proto_reflection_descriptor_database import ProtoRe
 
 
 class V1Channel:
-    """A channel for the stubs of grpcio-reflection, which only know v1alpha: v1 has the same messages."""
+    """Redirects grpcio-reflection, which supports only v1alpha, to the v1 service. The messages are identical."""
 
     def __init__(self, channel: grpc.Channel) -> None:
         self._channel = channel
@@ -26,20 +26,20 @@ class V1Channel:
 def main(address: str, token: str) -> None:
     with grpc.insecure_channel(address) as channel:
         health = health_pb2_grpc.HealthStub(channel)  # type: ignore[no-untyped-call]
-        found: dict[str, object] = {}
+        results: dict[str, object] = {}
         for service in ("", "replicad.v1.Log"):
-            answer = health.Check(health_pb2.HealthCheckRequest(service=service), timeout=10)
-            found[f"health of {service!r}"] = health_pb2.HealthCheckResponse.ServingStatus.Name(answer.status)
+            response = health.Check(health_pb2.HealthCheckRequest(service=service), timeout=10)
+            results[f"health of {service!r}"] = health_pb2.HealthCheckResponse.ServingStatus.Name(response.status)
         watch = health.Watch(health_pb2.HealthCheckRequest(service="no.such"), timeout=10)
-        found["watch of an unknown one"] = health_pb2.HealthCheckResponse.ServingStatus.Name(next(watch).status)
+        results["watch of an unknown one"] = health_pb2.HealthCheckResponse.ServingStatus.Name(next(watch).status)
         watch.cancel()
 
-        described = ProtoReflectionDescriptorDatabase(V1Channel(channel))  # type: ignore[arg-type]
-        found["services"] = sorted(described.get_services())
-        pool = DescriptorPool(described)
+        descriptors = ProtoReflectionDescriptorDatabase(V1Channel(channel))  # type: ignore[arg-type]
+        results["services"] = sorted(descriptors.get_services())
+        pool = DescriptorPool(descriptors)
         log = pool.FindServiceByName("replicad.v1.Log")
-        found["methods"] = sorted(method.name for method in log.methods)
-        # Like grpcurl: build a call only from server reflection.
+        results["methods"] = sorted(method.name for method in log.methods)
+        # Build the request from server reflection alone, as grpcurl does.
         post = log.methods_by_name["Post"]
         request = GetMessageClass(post.input_type)(id="from-a-stranger", payload=b"hello", write_concern="all")
         call: grpc.UnaryUnaryMultiCallable[Any, Any] = channel.unary_unary(
@@ -47,9 +47,9 @@ def main(address: str, token: str) -> None:
             request_serializer=lambda message: message.SerializeToString(),
             response_deserializer=GetMessageClass(post.output_type).FromString,
         )
-        answer = call(request, timeout=10, metadata=(("authorization", f"Bearer {token}"),))
-        found["posted"] = [answer.nodes, answer.duplicate]
-    print(json.dumps(found))
+        response = call(request, timeout=10, metadata=(("authorization", f"Bearer {token}"),))
+        results["posted"] = [response.nodes, response.duplicate]
+    print(json.dumps(results))
 
 
 main(sys.argv[1], sys.argv[2])

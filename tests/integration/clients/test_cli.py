@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from replicad.dev import DevCluster
-from tests.support.commandline import PROGRAM, CommandLine, lines_from
+from tests.support.commandline import PROGRAM, CommandLine, read_lines
 from tests.support.ports import free_ports
 from tests.support.waiting import PATIENCE_S, eventually_true
 
@@ -29,23 +29,23 @@ def cli(cluster: DevCluster) -> CommandLine:
 def dead(cli: CommandLine) -> CommandLine:
     """The command line for addresses without a listener."""
     first, second = free_ports(2)
-    return cli.but(REPLICAD_ADDRESS=f"127.0.0.1:{first},127.0.0.1:{second}")
+    return cli.with_env(REPLICAD_ADDRESS=f"127.0.0.1:{first},127.0.0.1:{second}")
 
 
 # --- posting and reading ----------------------------------------------------------------------------------------------
 
 
 def test_a_message_is_posted_listed_and_found_again(cli: CommandLine) -> None:
-    posted = cli.good("post", "-w", "all", "--id", "a-1", "--header", "kind=greeting", "hello, log").out
+    posted = cli.succeeds("post", "-w", "all", "--id", "a-1", "--header", "kind=greeting", "hello, log").out
     match = re.fullmatch(r"offset (\d+)  id a-1  on 3 nodes\n", posted)
     assert match
     offset = match[1]
 
-    fields = cli.good("list", "--from", offset, "--limit", "1").out.rstrip("\n").split("\t")
+    fields = cli.succeeds("list", "--from", offset, "--limit", "1").out.rstrip("\n").split("\t")
     assert [fields[0], *fields[2:]] == [offset, "committed", "a-1", "token", "kind=greeting", "hello, log"]
     assert re.fullmatch(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z", fields[1])
     epoch = cli.objects("status")[0]["epoch"]
-    assert cli.good("outcome", "a-1").out == f"offset {offset}  epoch {epoch}  {fields[1]}  committed  on 3 nodes\n"
+    assert cli.succeeds("outcome", "a-1").out == f"offset {offset}  epoch {epoch}  {fields[1]}  committed  on 3 nodes\n"
 
 
 def test_json_has_every_field(cli: CommandLine) -> None:
@@ -81,18 +81,18 @@ def test_json_has_every_field(cli: CommandLine) -> None:
 
 
 def test_output_and_address_may_stand_before_or_after_the_command(cli: CommandLine, cluster: DevCluster) -> None:
-    nowhere = cli.but(REPLICAD_ADDRESS="")
+    nowhere = cli.with_env(REPLICAD_ADDRESS="")
     address = cluster.nodes[0].address
-    before = nowhere.good("--address", address, "--output", "json", "list", "--include-system", "--limit", "1")
-    after = nowhere.good("list", "--include-system", "--limit", "1", "--output", "json", "--address", address)
+    before = nowhere.succeeds("--address", address, "--output", "json", "list", "--include-system", "--limit", "1")
+    after = nowhere.succeeds("list", "--include-system", "--limit", "1", "--output", "json", "--address", address)
     assert before == after
     assert before.objects[0]["id"] == "replicad:epoch:1"
 
 
 def test_the_payload_is_the_exact_bytes_of_the_argument_or_stdin(cli: CommandLine) -> None:
     content = bytes(range(256)) + b"\n"
-    cli.good("post", "--id", "stdin-dash", "-", stdin=content)
-    cli.good("post", "--id", "stdin", stdin=content)
+    cli.succeeds("post", "--id", "stdin-dash", "-", stdin=content)
+    cli.succeeds("post", "--id", "stdin", stdin=content)
     subprocess.run([*PROGRAM, "post", "--id", "latin-1", b"gr\xfc\xdfe"], env=cli.env, check=True, capture_output=True)
 
     payloads = {record["id"]: record["payload"] for record in cli.objects("list")}
@@ -105,12 +105,12 @@ def test_a_repeated_post_is_a_duplicate_and_not_an_error(cli: CommandLine) -> No
     [second] = cli.objects("post", "--id", "d-1", "same")
     assert (second["code"], second["name"], second["duplicate"]) == (409, "DUPLICATE_RECEIVED", True)
     assert second["offset"] == first["offset"]
-    assert "duplicate: the message was already in the log" in cli.good("post", "--id", "d-1", "same").out
+    assert "duplicate: the message was already in the log" in cli.succeeds("post", "--id", "d-1", "same").out
 
 
 def test_list_takes_ranges_of_offsets_and_of_times(cli: CommandLine) -> None:
-    cli.good("post", "one")
-    cli.good("post", "two")
+    cli.succeeds("post", "one")
+    cli.succeeds("post", "two")
     records = cli.objects("list", "--include-system")
     offsets = [record["offset"] for record in records]
     assert offsets == list(range(len(offsets)))
@@ -135,10 +135,10 @@ def test_a_client_reads_its_own_write_on_any_node(cli: CommandLine, cluster: Dev
 
 
 def test_all_read_levels_agree_when_everything_is_committed(cli: CommandLine) -> None:
-    cli.good("post", "-w", "all", "level")
-    committed = cli.good("list").out
-    assert cli.good("list", "--level", "linearizable").out == committed
-    assert cli.good("list", "--level", "local", "--address", cli.env["REPLICAD_ADDRESS"]).out == committed
+    cli.succeeds("post", "-w", "all", "level")
+    committed = cli.succeeds("list").out
+    assert cli.succeeds("list", "--level", "linearizable").out == committed
+    assert cli.succeeds("list", "--level", "local", "--address", cli.env["REPLICAD_ADDRESS"]).out == committed
 
 
 @pytest.mark.parametrize("settings", [{"failover": "manual"}], ids=["manual"])
@@ -164,7 +164,7 @@ def test_uncommitted_records_are_listed_and_marked_only_at_level_local(cli: Comm
 
 def test_an_interrupted_post_prints_its_id(cli: CommandLine) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
-        nobody = cli.but(REPLICAD_ADDRESS=f"127.0.0.1:{silent.getsockname()[1]}")
+        nobody = cli.with_env(REPLICAD_ADDRESS=f"127.0.0.1:{silent.getsockname()[1]}")
         with nobody.started("post", "--output", "json", "x") as process:
             silent.accept()[0].close()
             process.send_signal(signal.SIGINT)
@@ -178,12 +178,12 @@ def test_an_interrupted_post_prints_its_id(cli: CommandLine) -> None:
 
 
 def test_tail_prints_records_as_they_arrive_until_ctrl_c(cli: CommandLine) -> None:
-    cli.good("post", "before")
-    listed = cli.good("list").out.splitlines()
+    cli.succeeds("post", "before")
+    listed = cli.succeeds("list").out.splitlines()
     with cli.started("tail") as tail:
-        assert lines_from(tail.stdout, len(listed)) == listed
+        assert read_lines(tail.stdout, len(listed)) == listed
         [posted] = cli.objects("post", "--id", "tail-1", "and now")
-        [line] = lines_from(tail.stdout, 1)
+        [line] = read_lines(tail.stdout, 1)
         assert line.split("\t")[0] == str(posted["offset"])
         assert line.endswith("\ttail-1\ttoken\t-\tand now")
 
@@ -203,29 +203,29 @@ def test_tail_from_the_end_prints_only_new_records(cli: CommandLine) -> None:
 
     with cli.started("tail", "--from", "end", "--output", "json") as tail:
         eventually_true(seen, what="tail printed a record")
-        [line] = lines_from(tail.stdout, 1)
+        [line] = read_lines(tail.stdout, 1)
     assert json.loads(line)["offset"] in offsets
     assert before["offset"] not in offsets
 
 
 def test_tail_resumes_after_its_node_restarts(cli: CommandLine, cluster: DevCluster) -> None:
     node = cluster.nodes[1]
-    size = len(cli.good("list", "--include-system").out.splitlines())
+    size = len(cli.succeeds("list", "--include-system").out.splitlines())
     with cli.started("tail", "--include-system", "--address", node.address) as tail:
-        lines = lines_from(tail.stdout, size)
+        lines = read_lines(tail.stdout, size)
         cluster.kill(node.name)
         for number in range(5):
-            cli.good("post", "-w", "2", f"while away {number}")
+            cli.succeeds("post", "-w", "2", f"while away {number}")
         cluster.start(node.name)
-        cli.good("post", "back")
-        lines += lines_from(tail.stdout, 6)
+        cli.succeeds("post", "back")
+        lines += read_lines(tail.stdout, 6)
     assert [int(line.split("\t")[0]) for line in lines] == list(range(size + 6))
     assert lines[-1].endswith("\tback")
 
 
 def test_tail_ends_silently_when_its_pipe_is_closed(cli: CommandLine) -> None:
     with cli.started("tail", "--include-system") as tail:
-        lines_from(tail.stdout, 1)
+        read_lines(tail.stdout, 1)
         assert tail.stdout
         tail.stdout.close()
         assert tail.stderr
@@ -243,10 +243,10 @@ def readable(process: subprocess.Popen[bytes]) -> bool:
 
 
 def test_status_shows_all_nodes_whichever_is_asked(cli: CommandLine, cluster: DevCluster) -> None:
-    cli.good("post", "-w", "all", "x")
-    size = len(cli.good("list", "--include-system").out.splitlines())
+    cli.succeeds("post", "-w", "all", "x")
+    size = len(cli.succeeds("list", "--include-system").out.splitlines())
     for node in cluster.nodes:
-        alone = cli.but(REPLICAD_ADDRESS=node.address)
+        alone = cli.with_env(REPLICAD_ADDRESS=node.address)
 
         def level(alone: CommandLine = alone) -> list[dict[str, object]]:
             rows = alone.objects("status")
@@ -264,7 +264,7 @@ def test_status_shows_all_nodes_whichever_is_asked(cli: CommandLine, cluster: De
         assert [(row["spare"], row["heard_ms"] is None) for row in rows] == [(1, True), (None, False), (None, False)]
         assert len({row["log_id"] for row in rows}) == 1
 
-    *lines, verdict, last = cli.good("status").out.splitlines()
+    *lines, verdict, last = cli.succeeds("status").out.splitlines()
     assert verdict == "ok: all is well: node-1 is the master, and all 3 nodes are healthy"
     assert last == "failover: automatic, one more node may fail"
     assert [line.split()[0] for line in lines] == ["NODE", "node-1", "node-2", "node-3"]
@@ -276,7 +276,7 @@ def test_status_shows_a_dead_node_and_why(cli: CommandLine, cluster: DevCluster)
     rows = cli.objects("status")
     assert [row["reachable"] for row in rows] == [True, True, False]
     assert "Connection refused" in rows[2]["error"]
-    assert re.search(r"^node-3 .* unreachable ", cli.good("status").out, re.MULTILINE)
+    assert re.search(r"^node-3 .* unreachable ", cli.succeeds("status").out, re.MULTILINE)
 
 
 # --- errors -----------------------------------------------------------------------------------------------------------
@@ -299,7 +299,7 @@ def test_an_unreachable_cluster_is_reported_with_a_remedy(dead: CommandLine) -> 
 
 @pytest.mark.parametrize("token", ["wrong", ""])
 def test_every_command_fails_with_a_missing_or_wrong_token(cli: CommandLine, token: str) -> None:
-    stranger = cli.but(AUTH_TOKEN=token)
+    stranger = cli.with_env(AUTH_TOKEN=token)
     for command in (["post", "x"], ["post", "--lines"], ["list"], ["tail"], ["outcome", "x"], ["status"]):
         error = stranger.fails(4, *command, stdin=b"a line\n")
         assert (error["code"], error["name"]) == (401, "UNAUTHORIZED")
@@ -320,7 +320,7 @@ def test_an_id_with_other_content_is_a_conflict(cli: CommandLine) -> None:
 
 def test_a_write_concern_timeout_reports_where_the_record_is(cli: CommandLine, cluster: DevCluster) -> None:
     cluster.send_signal("node-3", signal.SIGSTOP)
-    cli.good("post", "-w", "2", "--id", "late-1", "x")
+    cli.succeeds("post", "-w", "2", "--id", "late-1", "x")
     error = cli.fails(8, "post", "-w", "all", "--timeout", "2s", "--id", "late-1", "x")
     assert (error["code"], error["name"], error["applied"]) == (504, "WRITE_CONCERN_TIMEOUT", "yes")
     assert (error["nodes"], error["id"]) == (2, "late-1")
@@ -358,7 +358,7 @@ def test_an_oversized_message_is_refused(cli: CommandLine) -> None:
 def test_expected_errors_show_no_traceback(cli: CommandLine, dead: CommandLine) -> None:
     runs = [
         cli.run("outcome", "never-posted"),
-        cli.but(AUTH_TOKEN="wrong").run("list"),
+        cli.with_env(AUTH_TOKEN="wrong").run("list"),
         dead.run("status"),
         cli.run("verify", "/nowhere", "--cluster", "c", "--key", "x"),
         cli.run("list", "--from", "x"),
@@ -372,11 +372,11 @@ def test_expected_errors_show_no_traceback(cli: CommandLine, dead: CommandLine) 
 
 
 def test_list_into_head_is_silent(cli: CommandLine) -> None:
-    cli.good("post", "--lines", stdin=b"%s\n" % (b"x" * 100) * 2_000)  # more than a pipe holds
+    cli.succeeds("post", "--lines", stdin=b"%s\n" % (b"x" * 100) * 2_000)  # more than a pipe holds
     with cli.started("list") as process:
         assert process.stdout
         assert process.stderr
-        lines_from(process.stdout, 1)
+        read_lines(process.stdout, 1)
         process.stdout.close()
         assert process.wait(PATIENCE_S) == 141
         assert process.stderr.read() == b""
@@ -401,14 +401,14 @@ def test_a_closed_standard_input_is_bad_usage(cli: CommandLine) -> None:
 
 def test_characters_that_the_terminal_cannot_encode_are_escaped(cli: CommandLine) -> None:
     [posted] = cli.objects("post", "grüße")
-    ascii_only = cli.but(PYTHONIOENCODING="ascii:strict")
-    assert ascii_only.good("list", "--from", str(posted["offset"])).out.endswith("\tgr\\xfc\\xdfe\n")
+    ascii_only = cli.with_env(PYTHONIOENCODING="ascii:strict")
+    assert ascii_only.succeeds("list", "--from", str(posted["offset"])).out.endswith("\tgr\\xfc\\xdfe\n")
 
 
 def test_text_and_json_agree_on_a_record(cli: CommandLine) -> None:
-    cli.good("post", "--header", "a=b", "tab\there")
+    cli.succeeds("post", "--header", "a=b", "tab\there")
     record = cli.objects("list")[-1]
-    assert cli.good("list").out.splitlines()[-1].split("\t") == [
+    assert cli.succeeds("list").out.splitlines()[-1].split("\t") == [
         str(record["offset"]),
         record["time"],
         "committed",

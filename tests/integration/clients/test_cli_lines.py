@@ -13,7 +13,7 @@ import pytest
 
 from replicad.client.lines.ids import LineIds, TextIds
 from replicad.dev import DevCluster
-from tests.support.commandline import PROGRAM, CommandLine, lines_from
+from tests.support.commandline import PROGRAM, CommandLine, read_lines
 from tests.support.waiting import PATIENCE_S, eventually_true
 
 MIB = 1 << 20
@@ -38,7 +38,7 @@ def size(cli: CommandLine) -> int:
 def test_20_000_lines_are_20_000_messages_in_their_order(cli: CommandLine, headers: list[str]) -> None:
     lines = [b"line %d" % number for number in range(20_000)]
     start = size(cli)
-    out = cli.good("post", "--lines", *headers, stdin=b"\n".join(lines) + b"\n").out
+    out = cli.succeeds("post", "--lines", *headers, stdin=b"\n".join(lines) + b"\n").out
     assert re.fullmatch(rf"posted 20000 lines  offsets {start} to {start + 19_999}  \d+ lines/s\n", out)
     assert payloads(cli, since=start) == lines
     last = cli.objects("list", "--from", str(start + 19_999))[0]
@@ -62,12 +62,12 @@ def test_json_has_an_object_for_each_line(cli: CommandLine, tmp_path: Path) -> N
 
 def test_empty_lines_and_an_unterminated_last_line_are_posted(cli: CommandLine) -> None:
     start = size(cli)
-    cli.good("post", "--lines", stdin=b"a\n\n\r\nlast")
+    cli.succeeds("post", "--lines", stdin=b"a\n\n\r\nlast")
     assert payloads(cli, since=start) == [b"a", b"", b"\r", b"last"]
 
 
 def test_empty_input_is_not_an_error(cli: CommandLine) -> None:
-    assert cli.good("post", "--lines", stdin=b"").out == "posted 0 lines\n"
+    assert cli.succeeds("post", "--lines", stdin=b"").out == "posted 0 lines\n"
 
 
 def test_a_line_is_posted_without_waiting_for_the_end_of_input(cli: CommandLine) -> None:
@@ -76,7 +76,7 @@ def test_a_line_is_posted_without_waiting_for_the_end_of_input(cli: CommandLine)
         for number in range(3):
             process.stdin.write(b"line %d\n" % number)
             process.stdin.flush()
-            [line] = lines_from(process.stdout, 1)
+            [line] = read_lines(process.stdout, 1)
             assert payloads(cli, since=json.loads(line)["offset"]) == [b"line %d" % number]
         process.stdin.close()
         assert process.wait(PATIENCE_S) == 0
@@ -85,11 +85,11 @@ def test_a_line_is_posted_without_waiting_for_the_end_of_input(cli: CommandLine)
 def test_a_repeated_run_with_the_same_first_id_adds_nothing(cli: CommandLine) -> None:
     lines = b"".join(b"line %d\n" % number for number in range(5000))
     first_id = FIRST_ID.format(0)
-    cli.good("post", "--lines", "--id", first_id, stdin=lines[: len(lines) // 2])
+    cli.succeeds("post", "--lines", "--id", first_id, stdin=lines[: len(lines) // 2])
     start = size(cli)
     kept = lines[: len(lines) // 2].count(b"\n")  # the last of the first half was cut
     lines = lines[: len(lines) // 2].rpartition(b"\n")[0] + b"\n"
-    out = cli.good("post", "--lines", "--id", first_id, stdin=lines).out
+    out = cli.succeeds("post", "--lines", "--id", first_id, stdin=lines).out
     assert f"posted {kept} lines" in out
     assert f"{kept} duplicates" in out
     assert size(cli) == start
@@ -97,8 +97,8 @@ def test_a_repeated_run_with_the_same_first_id_adds_nothing(cli: CommandLine) ->
 
 def test_input_that_repeats_lines_after_a_restart_is_posted_once(cli: CommandLine) -> None:
     start = size(cli)
-    cli.good("post", "--lines", "--unique", stdin=b"10:00 a\n10:01 b\n")
-    out = cli.good("post", "--lines", "--unique", stdin=b"10:01 b\n10:02 c\n").out
+    cli.succeeds("post", "--lines", "--unique", stdin=b"10:00 a\n10:01 b\n")
+    out = cli.succeeds("post", "--lines", "--unique", stdin=b"10:01 b\n10:02 c\n").out
     assert "1 duplicates" in out
     assert payloads(cli, since=start) == [b"10:00 a", b"10:01 b", b"10:02 c"]
 
@@ -127,7 +127,7 @@ def test_a_refused_line_is_named_and_the_run_can_be_resumed(cli: CommandLine) ->
 
 def test_other_content_under_a_lines_id_is_a_conflict_of_that_line(cli: CommandLine) -> None:
     first_id = FIRST_ID.format(0xA000)
-    cli.good("post", "--lines", "--id", first_id, stdin=b"a\nb\nc\nd\n")
+    cli.succeeds("post", "--lines", "--id", first_id, stdin=b"a\nb\nc\nd\n")
     told = cli.run("post", "--lines", "--id", first_id, "--output", "json", stdin=b"a\nb\nother\nd\n")
     assert told.code == 6
     assert (told.error["name"], told.error["line"], told.error["lines_confirmed"]) == ("ID_CONFLICT", 3, 2)
@@ -140,10 +140,10 @@ def test_a_line_whose_id_another_writer_took_gets_a_new_id(cli: CommandLine, opt
         assert process.stdin
         process.stdin.write(b"before the theft\n")
         process.stdin.flush()
-        first = json.loads(lines_from(process.stdout, 1)[0])
+        first = json.loads(read_lines(process.stdout, 1)[0])
         ids = TextIds({}) if "--unique" in options else LineIds(first["id"])
         [taken] = ids.of_lines(2, [b"its id is taken"])
-        cli.good("post", "--id", taken, "thief")
+        cli.succeeds("post", "--id", taken, "thief")
         out, err = process.communicate(b"its id is taken\nafter the theft\n")
     assert process.returncode == 0
     assert json.loads(out.splitlines()[0])["id"].startswith(f"{taken}.")
@@ -156,7 +156,7 @@ def test_ctrl_c_reports_the_progress_and_how_to_resume(cli: CommandLine) -> None
         assert process.stdin
         process.stdin.write(b"one\ntwo\n")
         process.stdin.flush()
-        lines_from(process.stdout, 2)
+        read_lines(process.stdout, 2)
         process.send_signal(signal.SIGINT)
         _, err = process.communicate()
     assert process.returncode == 130
@@ -170,7 +170,7 @@ def test_a_silent_master_leaves_the_outcome_unknown(cli: CommandLine, cluster: D
         assert process.stdin
         process.stdin.write(b"one\n")
         process.stdin.flush()
-        lines_from(process.stdout, 1)
+        read_lines(process.stdout, 1)
         cluster.send_signal(cluster.master.name, signal.SIGSTOP)
         process.stdin.write(b"two\n")
         process.stdin.flush()
@@ -180,7 +180,7 @@ def test_a_silent_master_leaves_the_outcome_unknown(cli: CommandLine, cluster: D
     assert (told["name"], told["applied"], told["line"]) == ("OUTCOME_UNKNOWN", "unknown", 2)
 
     cluster.send_signal(cluster.master.name, signal.SIGCONT)
-    cli.good("post", "--lines", "--id", told["first_id"], stdin=b"one\ntwo\n")
+    cli.succeeds("post", "--lines", "--id", told["first_id"], stdin=b"one\ntwo\n")
     found = eventually_true(
         lambda: [each for each in cli.objects("list") if each["id"] in (told["first_id"], told["id"])],
         what="both lines are in the log",
@@ -194,12 +194,12 @@ def test_posting_continues_across_a_restart_of_the_master(cli: CommandLine, clus
         assert process.stdin
         process.stdin.write(b"before\n")
         process.stdin.flush()
-        lines_from(process.stdout, 1)
+        read_lines(process.stdout, 1)
         cluster.kill(cluster.master.name)
         process.stdin.write(b"meanwhile\n")
         process.stdin.flush()
         cluster.start(cluster.master.name)
-        lines_from(process.stdout, 1)
+        read_lines(process.stdout, 1)
         process.stdin.close()
         assert process.wait(PATIENCE_S) == 0
     listed = cli.objects("list", "--from", str(start), "--level", "linearizable")

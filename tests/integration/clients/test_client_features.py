@@ -140,7 +140,7 @@ async def test_a_post_with_an_expected_size_is_applied_only_at_that_size(
     cli = CommandLine.of(cluster)
     assert cli.fails(6, "post", "--expected-size", str(size), "late")["name"] == "SIZE_MISMATCH"
     assert cli.objects("post", "--expected-size", str(size + 1), "on time")[0]["offset"] == size + 1
-    assert cli.good("outcome", posted.id).out.startswith(f"offset {size} ")
+    assert cli.succeeds("outcome", posted.id).out.startswith(f"offset {size} ")
 
 
 async def test_an_encrypted_post_with_an_expected_size_can_be_repeated(cluster: DevCluster) -> None:
@@ -206,8 +206,8 @@ async def test_a_query_applies_to_every_kind_of_read(client: AsyncClient) -> Non
 async def test_the_command_line_explains_its_answers(cluster: DevCluster, client: AsyncClient) -> None:
     event = {"verb": "delete", "user": {"name": "mira"}, "time": "2023-07-10T12:05:00Z"}
     start = ("--from", str((await client.post(event)).offset))
-    cli = CommandLine.of(cluster).but(REPLICAD_ADDRESS=cluster.master.address)
-    table = cli.good("list", "-verb:get", "AND", "mira", "--fields", "user.name,@event_time", *start)
+    cli = CommandLine.of(cluster).with_env(REPLICAD_ADDRESS=cluster.master.address)
+    table = cli.succeeds("list", "-verb:get", "AND", "mira", "--fields", "user.name,@event_time", *start)
     assert table.out == "mira\t2023-07-10T12:05:00.000Z\n"
     assert "user.name\t1\tmira\n" in cli.run("fields", "verb:delete").out
 

@@ -18,7 +18,7 @@ from replicad.client import AsyncClient, BadRequest, Client, Forbidden, IdConfli
 from replicad.config.role import Role
 from replicad.dev import DevCluster
 from replicad.log.position import POSITION_PREFIX
-from tests.support.commandline import CommandLine, lines_from
+from tests.support.commandline import CommandLine, read_lines
 from tests.support.gateway import add_token, running_gateway
 from tests.support.nodes import PATIENT, TOKEN
 from tests.support.results import all_posted
@@ -182,23 +182,23 @@ def test_a_failing_command_gets_the_same_records_and_status_names_the_consumer(
     cli = CommandLine(cluster.client_env(), cwd=tmp_path)
     assert cli.fails(5, "consume", "misspelt", "--exec", "cat")["remedy"] == ""
     offset = admin.post("hello").offset
-    cli.good("consumers", "reset", name, "--warn-after", "1ms")
+    cli.succeeds("consumers", "reset", name, "--warn-after", "1ms")
     with cli.started("consume", name, "--exec", "test -e repaired && cat") as consuming:
-        assert f"status 1 for offsets {offset} to {offset}; retrying" in lines_from(consuming.stderr, 1)[0]
-        assert f"warning: the consumer {name} is late" in cli.good("status").out
+        assert f"status 1 for offsets {offset} to {offset}; retrying" in read_lines(consuming.stderr, 1)[0]
+        assert f"warning: the consumer {name} is late" in cli.succeeds("status").out
         (tmp_path / "repaired").touch()
-        assert json.loads(lines_from(consuming.stdout, 1)[0])["text"] == "hello"
+        assert json.loads(read_lines(consuming.stdout, 1)[0])["text"] == "hello"
         eventually_true(lambda: not admin.consumer(name).lag, what="the commit")
         consuming.send_signal(signal.SIGTERM)
         assert consuming.wait(PATIENCE_S) == 0
-    assert cli.good("consumers").out.splitlines()[1].split()[2:] == ["0", "-", "0s", "owner"]
+    assert cli.succeeds("consumers").out.splitlines()[1].split()[2:] == ["0", "-", "0s", "owner"]
 
 
 def test_a_hang_up_ends_the_command_even_if_it_ignores_sigterm(cluster: DevCluster, admin: Client, name: str) -> None:
     admin.post("hello")
     stubborn = 'trap "" TERM; echo started; sleep 600'
     with CommandLine(cluster.client_env()).started("consume", name, "--exec", stubborn) as consuming:
-        lines_from(consuming.stdout, 1)
+        read_lines(consuming.stdout, 1)
         consuming.send_signal(signal.SIGHUP)
         consuming.communicate(timeout=PATIENCE_S)  # the pipes end with the command
     assert (consuming.returncode, admin.consumer(name).lag) == (0, 1)
@@ -220,7 +220,7 @@ def test_no_record_is_missed_while_consumers_and_the_master_are_killed(
             eventually_true(partial(has_moved, admin.consumer(name).position), what="a commit")
             if kills_master:
                 cluster.kill("node-1")
-    cli.good(*arguments, "--once")
+    cli.succeeds(*arguments, "--once")
     assert {json.loads(line)["offset"] for line in out.read_text().splitlines()} == set(posted)
     assert admin.consumer(name).lag == 0
 

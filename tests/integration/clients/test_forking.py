@@ -70,7 +70,7 @@ def test_each_post_of_parent_and_children_is_in_the_log_once(host: Host, program
 
 def test_with_grpcs_fork_handlers_on_the_parent_has_a_helper_too(host: Host) -> None:
     host.env[FORK_SUPPORT] = "1"
-    program = "from tests.support.forking_programs import *; say(client.post('x')); assert len(helpers()) == 1"
+    program = "from tests.support.forking_programs import *; print_id(client.post('x')); assert len(child_pids()) == 1"
     assert host.run("-c", program).stdout.split() == [each.id for each in host.records()]
 
 

@@ -19,9 +19,9 @@ from replicad.security.pki import Authority
 from replicad.security.roles import hash_of, new_token
 from replicad.transport.forwarding import FORWARDED
 from replicad.v1 import log_pb2 as pb
-from tests.support.certificates import client_of
+from tests.support.certificates import issue_client
 from tests.support.nodes import reload, wait_in_sync
-from tests.support.public_log import PublicLog, failure, verdict
+from tests.support.public_log import PublicLog, error_summary, failure
 from tests.support.rawlog import RawLog, new_id
 
 Logs = dict[str, RawLog]
@@ -74,8 +74,8 @@ async def test_a_post_is_listed_with_its_fields_and_applied_once(log: PublicLog,
     posted = await log.post(**message, write_concern="all")
     assert (posted.duplicate, posted.nodes) == (False, 3)
     assert await log.post(**message) == pb.PostResponse(offset=posted.offset, duplicate=True, nodes=3)
-    assert await verdict(log.post(id=message["id"])) == "ALREADY_EXISTS ID_CONFLICT APPLIED_NO"
-    assert await verdict(log.post(id="")) == "INVALID_ARGUMENT BAD_REQUEST APPLIED_NO"
+    assert await error_summary(log.post(id=message["id"])) == "ALREADY_EXISTS ID_CONFLICT APPLIED_NO"
+    assert await error_summary(log.post(id="")) == "INVALID_ARGUMENT BAD_REQUEST APPLIED_NO"
 
     for fresh in ({"level": pb.LEVEL_LINEARIZABLE}, {"min_offset": posted.offset}):
         page = await log.call("List", from_offset=posted.offset, **fresh)
@@ -89,7 +89,7 @@ async def test_a_post_is_listed_with_its_fields_and_applied_once(log: PublicLog,
             record.epoch,
             3 if (await log.call("Status")).role == pb.ROLE_MASTER else 1,
         )
-    assert await verdict(log.call("Outcome", id=new_id())) == "NOT_FOUND NOT_FOUND APPLIED_UNSPECIFIED"
+    assert await error_summary(log.call("Outcome", id=new_id())) == "NOT_FOUND NOT_FOUND APPLIED_UNSPECIFIED"
 
 
 async def test_status_names_the_nodes_and_the_master(cluster: DevCluster, logs: Logs) -> None:
@@ -119,7 +119,7 @@ async def test_one_of_several_conditional_posts_wins_and_its_retry_succeeds(log:
     again = await log.post(id=winner, expected_size=size)
     assert (again.offset, again.duplicate) == (size, True)
     for wrong in (0, size, size + 2):
-        assert await verdict(log.post(expected_size=wrong)) == "OUT_OF_RANGE SIZE_MISMATCH APPLIED_NO"
+        assert await error_summary(log.post(expected_size=wrong)) == "OUT_OF_RANGE SIZE_MISMATCH APPLIED_NO"
     assert (await wait_in_sync(logs)).size == size + 1
 
 
@@ -129,12 +129,13 @@ async def test_a_master_without_a_majority_gives_no_final_answer(cluster: DevClu
     log, message_id = PublicLog(logs["node-1"]), new_id()
     await log.post(id=message_id, write_concern="1")
     assert (
-        await verdict(log.post(id=message_id, timeout_ms=50)) == "DEADLINE_EXCEEDED WRITE_CONCERN_TIMEOUT APPLIED_YES"
+        await error_summary(log.post(id=message_id, timeout_ms=50))
+        == "DEADLINE_EXCEEDED WRITE_CONCERN_TIMEOUT APPLIED_YES"
     )
     assert not (await log.call("List", filter={"id": message_id})).records
     [record] = (await log.call("List", filter={"id": message_id}, level=pb.LEVEL_LOCAL)).records
     assert not record.committed
-    assert await verdict(log.post(expected_size=0)) == "ABORTED UNAVAILABLE APPLIED_NO"
+    assert await error_summary(log.post(expected_size=0)) == "ABORTED UNAVAILABLE APPLIED_NO"
 
 
 async def test_filters_and_pages(logs: Logs) -> None:
@@ -191,15 +192,15 @@ async def test_the_master_checks_the_token_of_a_forwarded_post(cluster: DevClust
     log = PublicLog(logs["node-2"])
     name = use_new_token(log, tokens)
     await reload(cluster, "node-2")
-    assert await verdict(log.post()) == "UNAUTHENTICATED UNAUTHORIZED APPLIED_NO"
-    assert await verdict(log.call("PostStream").read()) == "UNAUTHENTICATED UNAUTHORIZED APPLIED_NO"
+    assert await error_summary(log.post()) == "UNAUTHENTICATED UNAUTHORIZED APPLIED_NO"
+    assert await error_summary(log.call("PostStream").read()) == "UNAUTHENTICATED UNAUTHORIZED APPLIED_NO"
     await reload(cluster, "node-1")
     at = (await log.post()).offset
     assert (await PublicLog(logs["node-1"]).call("List", from_offset=at, min_offset=at)).records[0].author == name
 
 
 async def test_a_caller_with_only_a_certificate_gets_the_masters_address(cluster: DevCluster) -> None:
-    credentials = client_of(Authority.open(cluster.layout.pki), "sensor").credentials()
+    credentials = issue_client(Authority.open(cluster.layout.pki), "sensor").credentials()
     async with RawLog(cluster.node("node-2").mutual_address, credentials=credentials) as worker:
         status, detail = await failure(PublicLog(worker).post())
     assert (status, detail.code, detail.applied) == ("FAILED_PRECONDITION", 421, pb.APPLIED_NO)
@@ -210,7 +211,7 @@ async def test_a_caller_with_only_a_certificate_gets_the_masters_address(cluster
 async def test_a_forwarded_post_is_not_forwarded_again(logs: Logs) -> None:
     log = PublicLog(logs["node-2"])
     log.metadata = (*log.metadata, (FORWARDED, "node-3"))
-    assert await verdict(log.post()) == "ABORTED UNAVAILABLE APPLIED_NO"
+    assert await error_summary(log.post()) == "ABORTED UNAVAILABLE APPLIED_NO"
 
 
 async def wait_until_applied(logs: Logs, offset: int) -> None:
@@ -228,7 +229,7 @@ async def test_a_stream_whose_token_is_revoked_does_not_deny_its_posts(
     await wait_until_applied(logs, size)
     tokens_file.remove(tokens, name)
     await reload(cluster, "node-2", "node-1")
-    assert await verdict(stream.read()) == "UNAVAILABLE OUTCOME_UNKNOWN APPLIED_UNKNOWN"
+    assert await error_summary(stream.read()) == "UNAVAILABLE OUTCOME_UNKNOWN APPLIED_UNKNOWN"
 
 
 async def test_a_stream_that_has_appended_never_ends_as_not_applied(log: PublicLog) -> None:
@@ -236,7 +237,7 @@ async def test_a_stream_that_has_appended_never_ends_as_not_applied(log: PublicL
     await stream.write(pb.PostStreamRequest(messages=[{"id": new_id()}]))
     assert (await stream.read()).results[0].HasField("posted")
     await stream.write(b"\xff")
-    assert await verdict(stream.read()) == "UNAVAILABLE OUTCOME_UNKNOWN APPLIED_UNKNOWN"
+    assert await error_summary(stream.read()) == "UNAVAILABLE OUTCOME_UNKNOWN APPLIED_UNKNOWN"
 
 
 @pytest.mark.parametrize("number", [signal.SIGSTOP, signal.SIGKILL])
@@ -251,8 +252,8 @@ async def test_a_forwarded_post_whose_master_fails_is_unknown(
         await asyncio.to_thread(cluster.kill, "node-1")
     else:
         cluster.send_signal("node-1", number)
-    assert await verdict(waiting) == "UNAVAILABLE OUTCOME_UNKNOWN APPLIED_UNKNOWN"
-    assert await verdict(log.post()) == "ABORTED UNAVAILABLE APPLIED_NO"
+    assert await error_summary(waiting) == "UNAVAILABLE OUTCOME_UNKNOWN APPLIED_UNKNOWN"
+    assert await error_summary(log.post()) == "ABORTED UNAVAILABLE APPLIED_NO"
 
 
 async def test_a_node_limits_text_filters(log: PublicLog) -> None:

@@ -22,14 +22,14 @@ from replicad.client import AsyncClient
 from replicad.dev import DevCluster, DevNode, create, layout
 from replicad.dev.process import node_command
 from replicad.errors import Applied, ExitCode, OutcomeUnknown, ServiceError, Unauthorized, Unavailable
-from tests.support.commandline import ROOT
 from tests.support.daemon import Daemon, run
 from tests.support.ledger import Ledger
 from tests.support.nodes import PATIENT, TOKEN, log_lines, raw_logs, running_cluster, wait_in_sync
 from tests.support.ports import free_ports
+from tests.support.programs import ROOT
 from tests.support.rawlog import RawLog, new_id
 from tests.support.shared_clusters import SharedClusters
-from tests.support.tuned_node import READY_AT_ONCE, set_tuning
+from tests.support.tuned_node import READY_IMMEDIATELY, set_tuning
 from tests.support.waiting import PATIENCE_S
 
 EXIT_OK, EXIT_USAGE, EXIT_CONFIG, EXIT_TRY_AGAIN = 0, 2, 3, 7
@@ -45,7 +45,7 @@ def settings() -> dict[str, object]:
 @pytest.fixture
 def idle(tmp_path: Path) -> Iterator[DevCluster]:
     """A cluster's directories, of which nothing runs at first."""
-    with running_cluster(tmp_path / "cluster", start=(), settings={"tuning": READY_AT_ONCE}) as made:
+    with running_cluster(tmp_path / "cluster", start=(), settings={"tuning": READY_IMMEDIATELY}) as made:
         yield made
 
 
@@ -169,7 +169,7 @@ def test_all_config_errors_are_reported_at_once_with_lines_and_remedies(tmp_path
 def test_a_missing_config_is_reported_with_a_remedy(tmp_path: Path) -> None:
     status, _, err = run("--config", str(tmp_path / "none.yaml"))
     assert status == EXIT_CONFIG
-    assert "no such file; give the path with --config" in err
+    assert "no such file; specify the path with --config" in err
 
 
 def test_an_unknown_option_is_a_usage_error() -> None:
@@ -420,7 +420,7 @@ async def test_sigterm_under_load_answers_pending_posts_and_loses_nothing(
         await asyncio.gather(*posting)
 
     await wait_in_sync(logs)
-    ledger.judge({name: (await log.list()).records for name, log in logs.items()})
+    ledger.check({name: (await log.list()).records for name, log in logs.items()})
 
 
 async def stopped_by_itself(cluster: DevCluster, name: str) -> None:

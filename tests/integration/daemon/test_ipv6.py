@@ -36,12 +36,12 @@ def test_an_ipv6_cluster_with_tls_accepts_posts_and_names_the_master(tmp_path: P
         cluster.start()
         env = {"AUTH_TOKEN": TOKEN, "REPLICAD_CA": str(cluster.layout.ca_file)}
         by_a_worker = CommandLine({**env, "REPLICAD_ADDRESS": addresses[1].replace("[::1]", "[0:0::01]")})
-        by_a_worker.good("post", "--write-concern", "all", "over IPv6")
+        by_a_worker.succeeds("post", "--write-concern", "all", "over IPv6")
         for address in addresses:
-            [record] = CommandLine({**env, "REPLICAD_ADDRESS": address}).good(
+            [record] = CommandLine({**env, "REPLICAD_ADDRESS": address}).succeeds(
                 "list", "--from", "1", "--level", "local", "--output", "json"
             ).objects  # fmt: skip
             assert record["text"] == "over IPv6"
-        nodes = CommandLine({**env, "REPLICAD_ADDRESS": addresses[1]}).good("status", "--output", "json").objects
+        nodes = CommandLine({**env, "REPLICAD_ADDRESS": addresses[1]}).succeeds("status", "--output", "json").objects
         assert {each["address"] for each in nodes} == set(addresses)
         assert {each["health"] for each in nodes} == {"HEALTHY"}

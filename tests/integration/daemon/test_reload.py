@@ -17,7 +17,7 @@ import yaml
 from replicad.dev import DevCluster
 from replicad.errors import Unavailable, WriteConcernTimeout
 from tests.support.daemon import Daemon
-from tests.support.nodes import TOKEN, edit, running_cluster
+from tests.support.nodes import TOKEN, edit_config, running_cluster
 from tests.support.rawlog import RawLog
 from tests.support.waiting import eventually
 
@@ -61,18 +61,18 @@ async def test_reloaded_settings_apply_to_open_calls(idle: DevCluster) -> None:
     async with master_of(idle) as (daemon, log):
         await log.post(b"a majority is the default")
 
-        edit(idle.master, min_nodes="all")
+        edit_config(idle.master, min_nodes="all")
         await asyncio.to_thread(daemon.reload)
         with pytest.raises(Unavailable, match="min_nodes"):
             await log.post(b"with two of three")
 
-        edit(idle.master, min_nodes=1, write_concern={"default": "all", "timeout": "50ms"})
+        edit_config(idle.master, min_nodes=1, write_concern={"default": "all", "timeout": "50ms"})
         await asyncio.to_thread(daemon.reload)
         await log.post(b"all is the default now", id="all", w=2, timeout_s=60)  # the disk may need more than 50 ms
         with pytest.raises(WriteConcernTimeout):
             await log.post(b"all is the default now", id="all")
 
-        edit(idle.master, write_concern={"timeout": "60s"})
+        edit_config(idle.master, write_concern={"timeout": "60s"})
         await asyncio.to_thread(daemon.reload)
         waiting = asyncio.create_task(log.post(b"until the third comes"))
         await eventually(lambda: _size_is(log, 4), what="it is in the log")
@@ -94,9 +94,9 @@ async def _size_is(log: RawLog, size: int) -> bool:
 
 async def test_the_log_level_and_format_change_with_the_next_line(idle: DevCluster) -> None:
     async with master_of(idle) as (daemon, _):
-        edit(idle.master, log={"level": "debug", "format": "json"})
+        edit_config(idle.master, log={"level": "debug", "format": "json"})
         await asyncio.to_thread(daemon.reload)
-        edit(idle.master, log={"level": "warning", "format": "text"})
+        edit_config(idle.master, log={"level": "warning", "format": "text"})
         await asyncio.to_thread(daemon.reload)
 
         lines = daemon.log.splitlines()  # lines about the dead node-3 can come at any time
@@ -109,7 +109,7 @@ async def test_the_log_level_and_format_change_with_the_next_line(idle: DevClust
 async def test_keys_that_need_a_restart_are_reported_and_the_others_are_applied(idle: DevCluster) -> None:
     async with master_of(idle) as (daemon, log):
         listen = idle.master.address
-        edit(idle.master, listen="127.0.0.1:1", reflection=False, limits={"payload": "2MiB"}, min_nodes="all")
+        edit_config(idle.master, listen="127.0.0.1:1", reflection=False, limits={"payload": "2MiB"}, min_nodes="all")
         await asyncio.to_thread(daemon.reload)
 
         told = logged(daemon, "needs_restart")
@@ -118,14 +118,14 @@ async def test_keys_that_need_a_restart_are_reported_and_the_others_are_applied(
         assert all("level=warning" in line for line in told)
         with pytest.raises(Unavailable, match="min_nodes"):
             await log.post(b"the rest is taken")
-        statuses = [value for name, value in daemon.told if name == "STATUS"]
+        statuses = [value for name, value in daemon.notifications if name == "STATUS"]
         assert statuses[-1].endswith("; reload: listen, limits.payload, reflection needs a restart")
         message = await log.status()
         assert "needs_restart" in [problem.reason for problem in message.problems]
 
-        edit(idle.master, listen=listen, reflection=True, limits={"payload": "1MiB"}, min_nodes=1)
+        edit_config(idle.master, listen=listen, reflection=True, limits={"payload": "1MiB"}, min_nodes=1)
         await asyncio.to_thread(daemon.reload)
-        statuses = [value for name, value in daemon.told if name == "STATUS"]
+        statuses = [value for name, value in daemon.notifications if name == "STATUS"]
         assert "reload" not in statuses[-1]
         assert (await log.post(b"as before")).nodes == 2
 
@@ -133,14 +133,14 @@ async def test_keys_that_need_a_restart_are_reported_and_the_others_are_applied(
 async def test_an_invalid_config_changes_nothing_and_each_error_is_logged(idle: DevCluster) -> None:
     async with master_of(idle) as (daemon, log):
         good = idle.master.config_file.read_text()
-        edit(idle.master, min_nodes="all", colour="red", limits={"window": "soon"})
+        edit_config(idle.master, min_nodes="all", colour="red", limits={"window": "soon"})
         await asyncio.to_thread(daemon.reload)
 
         assert [re.findall(r": ([a-z.]+): ", line) for line in logged(daemon, "reload_refused")] == [
             ["colour"],
             ["limits.window"],
         ]
-        statuses = [value for name, value in daemon.told if name == "STATUS"]
+        statuses = [value for name, value in daemon.notifications if name == "STATUS"]
         assert "; reload rejected, nothing changed: 2 errors, first: " in statuses[-1]
         assert "colour: no such key" in statuses[-1]
         problems = {each.reason: each.text for each in (await log.status()).problems}
@@ -164,7 +164,7 @@ async def test_an_invalid_config_changes_nothing_and_each_error_is_logged(idle: 
 async def test_a_master_that_waits_for_its_workers_reloads_but_does_not_report_ready(idle: DevCluster) -> None:
     with Daemon(idle.master.config_file, env={"AUTH_TOKEN": TOKEN}) as master:
         await asyncio.to_thread(master.wait_status, "waiting")
-        edit(idle.master, listen="127.0.0.1:1")
+        edit_config(idle.master, listen="127.0.0.1:1")
         master.process.send_signal(signal.SIGHUP)
         await asyncio.to_thread(master.wait_status, "reload: listen needs a restart")
         assert not {"READY", "RELOADING"} & set(master.names())
@@ -185,7 +185,7 @@ async def test_a_reload_requested_during_startup_is_performed(at: str, idle: Dev
         f"setattr({module}, '{function}', asked)\n"
         "sys.exit(replicad.__main__.main())\n"
     )
-    edit(idle.master, nodes=yaml.safe_load(idle.master.config_file.read_text())["nodes"][:1])
+    edit_config(idle.master, nodes=yaml.safe_load(idle.master.config_file.read_text())["nodes"][:1])
     command = [sys.executable, "-c", asks_meanwhile]
     with Daemon(idle.master.config_file, env={"AUTH_TOKEN": TOKEN}, command=command) as daemon:
         await asyncio.to_thread(daemon.wait_ready)
@@ -202,9 +202,9 @@ async def _has_reloaded(daemon: Daemon) -> bool:
 async def test_concurrent_reloads_end_with_the_last_config(idle: DevCluster) -> None:
     async with master_of(idle) as (daemon, log):
         for level in ("debug", "warning", "debug", "info"):
-            edit(idle.master, log={"level": level})
+            edit_config(idle.master, log={"level": level})
             daemon.process.send_signal(signal.SIGHUP)
-        edit(idle.master, min_nodes="all")
+        edit_config(idle.master, min_nodes="all")
         daemon.process.send_signal(signal.SIGHUP)
         await eventually(lambda: _refuses(log), what="all are asked for")
 

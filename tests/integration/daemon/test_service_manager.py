@@ -37,7 +37,7 @@ from tests.support.daemon import Daemon
 from tests.support.nodes import TOKEN, running_cluster
 from tests.support.ports import free_ports, held_by_a_connection
 from tests.support.rawlog import RawLog, new_id
-from tests.support.tuned_node import READY_AT_ONCE, set_tuning
+from tests.support.tuned_node import READY_IMMEDIATELY, set_tuning
 from tests.support.waiting import PATIENCE_S
 
 WATCHDOG_S = 2.0
@@ -47,7 +47,7 @@ EXAMPLE = Path(__file__).parents[3] / "packaging" / "examples" / "replicad.yaml"
 @pytest.fixture
 def idle(tmp_path: Path) -> Iterator[DevCluster]:
     """A cluster's directories, of which nothing runs at first. node-1 is ready only when it is open."""
-    settings = {"failover": "manual", "tuning": READY_AT_ONCE}
+    settings = {"failover": "manual", "tuning": READY_IMMEDIATELY}
     with running_cluster(tmp_path / "cluster", start=(), settings=settings) as made:
         set_tuning(made.master.config_file, {"ready_s": 3600.0})
         yield made
@@ -119,7 +119,7 @@ def test_a_frozen_node_does_not_notify_the_watchdog(idle: DevCluster) -> None:
         daemon.wait_ready()
         daemon.process.send_signal(signal.SIGSTOP)
         daemon.names()
-        with pytest.raises(AssertionError, match="not told within"):
+        with pytest.raises(AssertionError, match="no notification within"):
             daemon.wait_for(lambda key, _: key == "WATCHDOG", what="a sign of life", within_s=WATCHDOG_S)
         daemon.process.send_signal(signal.SIGCONT)
         daemon.wait_for(lambda key, _: key == "WATCHDOG", what="a sign of life")
@@ -165,7 +165,7 @@ def test_the_status_has_the_number_of_config_errors_and_the_first_one(idle: DevC
     config = idle.node("node-2").config_file
     config.write_text(f"colour: red\n{config.read_text()}".replace("role: worker", "role: boss"))
     with started(idle, "node-2") as daemon:
-        status, last = daemon.wait_end()
+        status, last = daemon.wait_for_exit()
         assert daemon.names() == ["STATUS"]
     assert status == ExitCode.CONFIG
     assert last.startswith(f"config: 2 errors, first: {config}:1: colour: no such key; ")
@@ -175,10 +175,10 @@ def test_the_status_has_the_number_of_config_errors_and_the_first_one(idle: DevC
 def test_the_unedited_example_config_fails_with_one_line_and_a_remedy(idle: DevCluster) -> None:
     idle.node("node-2").config_file.write_bytes(EXAMPLE.read_bytes())
     with started(idle, "node-2") as daemon:
-        status, last = daemon.wait_end()
+        status, last = daemon.wait_for_exit()
     assert status == ExitCode.CONFIG
     assert daemon.log == f"{last.removeprefix('config: ')}\n"
-    assert "edit it: create this node's key with `replicad-cli keys generate NODE`" in last
+    assert "example config; create this node's key with `replicad-cli keys generate NODE`" in last
 
 
 def no_key(node: DevNode) -> None:
@@ -212,7 +212,7 @@ def test_a_failed_start_logs_its_status_in_one_line_and_has_a_specific_exit_code
 ) -> None:
     spoil(idle.node("node-2"))
     with started(idle, "node-2") as daemon:
-        status, last = daemon.wait_end()
+        status, last = daemon.wait_for_exit()
     assert (status, re.match(words, last) is not None) == (code, True), last
     said = last.removeprefix("config: ") if spoil is no_key else f"replicad: {last.removeprefix('not started: ')}"
     assert daemon.log.splitlines() == [said]
@@ -251,7 +251,7 @@ def test_a_node_waits_for_a_port_that_a_connection_holds(idle: DevCluster) -> No
 def test_a_busy_port_is_the_status_of_the_failed_start(idle: DevCluster) -> None:
     host, _, port = idle.node("node-2").address.rpartition(":")
     with socket.create_server((host, int(port))), started(idle, "node-2") as daemon:
-        status, last = daemon.wait_end()
+        status, last = daemon.wait_for_exit()
     assert status == ExitCode.TRY_AGAIN
     why = "the port is already in use, or the address does not belong to this host"
     assert last == f"not started: cannot listen on {host}:{port}: {why}; change listen or PORT"

@@ -6,8 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.commandline import ROOT, CommandLine
+from tests.support.commandline import CommandLine
 from tests.support.nodes import events, running_cluster
+from tests.support.programs import ROOT
 
 
 def test_daemon_and_cli_run_on_asyncios_own_loop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -21,8 +22,8 @@ def test_daemon_and_cli_run_on_asyncios_own_loop(tmp_path: Path, monkeypatch: py
         assert "uvloop" not in maps
         assert "uvloop_missing" in events(cluster.node("node-1"))
         cli = CommandLine({**cluster.client_env(), "PYTHONPATH": f"{missing}:{ROOT}"})
-        cli.good("post", "--lines", stdin=b"one\ntwo\n")
-        listed = cli.good("list", "--from", "1", "--output", "json").objects
+        cli.succeeds("post", "--lines", stdin=b"one\ntwo\n")
+        listed = cli.succeeds("list", "--from", "1", "--output", "json").objects
         assert [record["text"] for record in listed] == ["one", "two"]
-        [status] = cli.good("status", "--output", "json").objects
+        [status] = cli.succeeds("status", "--output", "json").objects
         assert status["health"] == "HEALTHY"

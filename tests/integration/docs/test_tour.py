@@ -160,5 +160,5 @@ def test_a_failed_command_ends_the_tour_and_its_exit_code_is_reported(cluster: D
     ran = run_without_a_terminal(tmp_path, env)
 
     assert ran.returncode == 1
-    assert "exit code 7 of: head -n 1 replicad-dev/events.jsonl" in ran.stderr
+    assert "exit code 7 from: head -n 1 replicad-dev/events.jsonl" in ran.stderr
     assert cluster.running() == {}

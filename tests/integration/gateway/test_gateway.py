@@ -25,9 +25,9 @@ from replicad.config.role import Role
 from replicad.dev import DevCluster
 from replicad.gateway.tuning import GatewayTuning
 from replicad.security import tokens_file
-from tests.support.certificates import new_ca, node_of
+from tests.support.certificates import issue_node, new_ca
 from tests.support.commandline import CommandLine
-from tests.support.gateway import TOKEN, Gateway, Http, add_token, running_gateway
+from tests.support.gateway import TOKEN, Gateway, HttpClient, add_token, running_gateway
 from tests.support.nodes import PATIENT, reload
 from tests.support.rawlog import new_id
 from tests.support.scraping import samples_in
@@ -56,7 +56,7 @@ def gateway(cluster: DevCluster, tokens: Path) -> Iterator[Gateway]:
 
 
 @pytest.fixture
-async def http(gateway: Gateway) -> AsyncIterator[Http]:
+async def http(gateway: Gateway) -> AsyncIterator[HttpClient]:
     async with gateway.client() as client:
         yield client
 
@@ -65,7 +65,7 @@ def basic(password: str) -> Mapping[str, str]:
     return {"Authorization": f"Basic {base64.b64encode(f'anyone:{password}'.encode()).decode()}"}
 
 
-async def test_a_post_is_applied_once_and_found_by_any_id(http: Http) -> None:
+async def test_a_post_is_applied_once_and_found_by_any_id(http: HttpClient) -> None:
     key = f'{new_id()}/a//b ?#%2F+"\\'
     headers = {"Idempotency-Key": key, "Replicad-Headers": "a=b=c, gr%C3%B6%C3%9Fe=1%2C2"}
     posted = await http.post(b'{"a": 1}', headers | {"Replicad-Write-Concern": "all"})
@@ -81,7 +81,7 @@ async def test_a_post_is_applied_once_and_found_by_any_id(http: Http) -> None:
     assert (await http.get(f"/v1/records/{new_id()}")).verdict == "404 NOT_FOUND -"
 
 
-async def test_an_id_is_generated_and_returned_also_in_errors(http: Http) -> None:
+async def test_an_id_is_generated_and_returned_also_in_errors(http: HttpClient) -> None:
     size = (await http.post()).json["offset"] + 1
     late = await http.post(headers={"Replicad-Expected-Size": str(size - 1)})
     assert late.verdict == "412 SIZE_MISMATCH no"
@@ -89,7 +89,7 @@ async def test_an_id_is_generated_and_returned_also_in_errors(http: Http) -> Non
     assert (posted.status, posted.json["offset"]) == (201, size)
 
 
-async def test_records_match_those_of_the_cli(http: Http, cluster: DevCluster) -> None:
+async def test_records_match_those_of_the_cli(http: HttpClient, cluster: DevCluster) -> None:
     await http.post(b"\xff\n", {"Replicad-Headers": "z=1,a=2"})
     env, key = cluster.client_env(), base64.urlsafe_b64encode(bytes(32)).decode()
     async with AsyncClient(
@@ -104,7 +104,7 @@ async def test_records_match_those_of_the_cli(http: Http, cluster: DevCluster) -
         assert page.json["records"][-1]["encrypted"] is (start > 0)
 
 
-async def test_pages_and_streams_have_filters(http: Http) -> None:
+async def test_pages_and_streams_have_filters(http: HttpClient) -> None:
     run = new_id()
     posted = [(await http.post(str(n), {"Replicad-Headers": f"run={run},odd={n % 2}"})).json for n in range(5)]
     first = posted[0]["offset"]
@@ -133,7 +133,7 @@ async def test_pages_and_streams_have_filters(http: Http) -> None:
         assert (await events.record())["text"] == "two\n\nlines"
 
 
-async def test_each_form_of_an_answer_has_its_explanation(http: Http) -> None:
+async def test_each_form_of_an_answer_has_its_explanation(http: HttpClient) -> None:
     run = new_id()
     posted = []
     for day, user in enumerate(["anna", "=bo", "anna"], start=1):
@@ -178,13 +178,13 @@ async def test_each_form_of_an_answer_has_its_explanation(http: Http) -> None:
 
 
 @pytest.mark.parametrize("path", ["/v1/records", "/v1/stream", "/v1/count", "/v1/fields"])
-async def test_an_invalid_query_gets_its_position(http: Http, path: str) -> None:
+async def test_an_invalid_query_gets_its_position(http: HttpClient, path: str) -> None:
     refused = await http.get(path, params={"q": "é (b"})
     assert (refused.verdict, refused.json["position"], "offset" in refused.json) == ("400 BAD_REQUEST -", 3, False)
     assert "position 3" in refused.json["detail"]
 
 
-async def test_the_longest_query_fits_in_any_script(http: Http) -> None:
+async def test_the_longest_query_fits_in_any_script(http: HttpClient) -> None:
     query = "f:" + "\U00020000" * 4094  # each takes 12 bytes of the URL
     assert query in (await http.get("/v1/count", params={"q": query})).json["explanation"]["query"]
     async with http.stream(f"q={query}") as events:  # a client refuses headers of that size
@@ -193,7 +193,7 @@ async def test_the_longest_query_fits_in_any_script(http: Http) -> None:
     assert "keep the URL below" in (await http.get("/v1/count", params={"q": query + "x" * 5000})).json["detail"]
 
 
-async def test_a_gzip_body_is_decoded_within_the_size_limit(http: Http) -> None:
+async def test_a_gzip_body_is_decoded_within_the_size_limit(http: HttpClient) -> None:
     zipped, key = {"Content-Encoding": "gzip"}, {"Idempotency-Key": new_id()}
     assert (await http.post(gzip.compress(b"two ") + gzip.compress(b"members"), zipped | key)).status == 201
     assert (await http.post(b"two members", key)).json["duplicate"]
@@ -221,7 +221,7 @@ async def test_head_gets_the_status_of_get_and_no_body(gateway: Gateway) -> None
             assert head.startswith(b"HTTP/1.1 404 " if line.endswith("none") else b"HTTP/1.1 200 "), line
 
 
-async def test_invalid_requests_get_problem_details(http: Http) -> None:
+async def test_invalid_requests_get_problem_details(http: HttpClient) -> None:
     queries = "from=-1 from=1&from=2 form=1 limit=0 limit=1001 level=x since=0 header=a id= include_system=1"
     for path in [*(f"/v1/records?{each}" for each in queries.split()), "/v1/stream?limit=1", "/v1/records/%FF"]:
         assert (await http.get(path)).verdict == "400 BAD_REQUEST -", path
@@ -247,7 +247,7 @@ async def test_malformed_http_gets_problem_details_that_do_not_echo_it(gateway: 
         assert TOKEN not in body + gateway.log_file.read_text()
 
 
-async def test_endpoints_check_the_callers_token_and_role(http: Http, cluster: DevCluster, tokens: Path) -> None:
+async def test_endpoints_check_the_callers_token_and_role(http: HttpClient, cluster: DevCluster, tokens: Path) -> None:
     writer, reader = add_token(tokens, "hook", Role.WRITER, rate=1), add_token(tokens, "auditor", Role.READER)
     await reload(cluster, "node-1", "node-2")
     assert (await http.post(headers={**basic(writer), "Origin": "null"})).verdict == "403 FORBIDDEN no"
@@ -303,7 +303,7 @@ async def test_sighup_reloads_the_certificate_and_the_ca(cluster: DevCluster, tm
     files = {name: tmp_path / name for name in ("tls-cert", "tls-key", "ca")}
 
     def install(ca_name: str, *, days: int = 30) -> ssl.SSLContext:
-        shown = node_of(new_ca(tmp_path / ca_name), "gateway", days=days)
+        shown = issue_node(new_ca(tmp_path / ca_name), "gateway", days=days)
         for source, name in ((shown.certificate, "tls-cert"), (shown.key, "tls-key"), (shown.ca, "ca")):
             shutil.copy(str(source), files[name])
         return ssl.create_default_context(cafile=shown.ca)
@@ -352,7 +352,7 @@ def test_exit_codes_of_a_failed_start(gateway: Gateway, options: tuple[str, ...]
 
 
 @pytest.mark.parametrize("has_invalid", [False, True])
-async def test_concurrent_posts_get_their_own_results(http: Http, has_invalid: bool) -> None:
+async def test_concurrent_posts_get_their_own_results(http: HttpClient, has_invalid: bool) -> None:
     key, last = new_id(), {"Replicad-Headers": "replicad:own=1" if has_invalid else "own=1"}
     assert (await http.post(b"a", {"Idempotency-Key": key})).status == 201
     calls = [http.post(b"%d" % number, {"Idempotency-Key": f"{key}-{number}"}) for number in range(40)]

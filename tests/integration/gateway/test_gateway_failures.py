@@ -17,8 +17,8 @@ from replicad.gateway.tuning import GatewayTuning
 from replicad.net.guard import AUTH_FAILURES, AUTH_WAITING, LOCKED_OUT
 from replicad.security import tokens_file
 from replicad.security.roles import new_token
-from tests.support.gateway import TOKEN, Http, add_token, running_gateway
-from tests.support.nodes import PATIENT, edit, reload
+from tests.support.gateway import TOKEN, HttpClient, add_token, running_gateway
+from tests.support.nodes import PATIENT, edit_config, reload
 from tests.support.ports import free_ports
 from tests.support.public_log import PublicLog
 from tests.support.rawlog import RawLog, new_id
@@ -69,7 +69,7 @@ async def test_applied_covers_all_attempts(clusters: SharedClusters, tmp_path: P
 async def test_posts_and_streams_leave_a_node_that_is_cut_off_or_silent(cluster: DevCluster, tmp_path: Path) -> None:
     master, worker, cut_off = cluster.nodes
     elsewhere = f"127.0.0.1:{free_ports(1)[0]}"
-    edit(cut_off, listen=elsewhere)  # where the master does not find it
+    edit_config(cut_off, listen=elsewhere)  # where the master does not find it
     await asyncio.to_thread(cluster.stop, cut_off.name)
     await asyncio.to_thread(cluster.start, cut_off.name, wait=False)
     env, label = {"REPLICAD_ADDRESS": f"{elsewhere},{worker.address},{master.address}"}, f"run={new_id()}"
@@ -85,7 +85,7 @@ async def test_posts_and_streams_leave_a_node_that_is_cut_off_or_silent(cluster:
     async with client, aclosing(client.tail(first.json["offset"])) as records:
         assert (await anext(records)).id == first.json["id"]
 
-    edit(cut_off, listen=cut_off.address)
+    edit_config(cut_off, listen=cut_off.address)
     await asyncio.to_thread(cluster.restart, cut_off.name)
     env = {"REPLICAD_ADDRESS": f"{worker.address},{master.address}"}
     (tmp_path / "log").unlink()
@@ -102,7 +102,7 @@ async def test_a_flood_of_wrong_tokens_locks_out_no_other_client(cluster: DevClu
     """The gateway and the workers have one address here, so a lockout would also hit forwarded posts."""
     answers: Counter[int] = Counter()
 
-    async def guess(stranger: Http) -> None:
+    async def guess(stranger: HttpClient) -> None:
         while True:
             answers[(await stranger.post(token=new_token())).status] += 1
             await asyncio.sleep(0.5)  # bounds the load
@@ -110,7 +110,7 @@ async def test_a_flood_of_wrong_tokens_locks_out_no_other_client(cluster: DevClu
     async def is_slowed_down() -> bool:
         return answers[401] > AUTH_FAILURES + 2
 
-    async def all_get_in(proven: Http, new_address: str) -> None:
+    async def all_get_in(proven: HttpClient, new_address: str) -> None:
         assert (await proven.post(headers=PATIENT_POST)).status in (200, 201)
         async with gateway.client(new_address) as new:
             assert (await new.post(headers=PATIENT_POST)).status in (200, 201)
@@ -142,7 +142,7 @@ async def test_a_token_that_only_one_node_knows_locks_out_no_other_client(
     revoked, valid = add_token(tokens, "revoked", Role.READER), add_token(tokens, "valid", Role.READER)
     cluster = await asyncio.to_thread(clusters.take, settings={**PATIENT, "tokens_file": str(tokens)})
 
-    async def ask_three_times(http: Http) -> None:
+    async def ask_three_times(http: HttpClient) -> None:
         for _ in range(3):
             assert (await http.get("/v1/status", token=revoked)).status == 200
 

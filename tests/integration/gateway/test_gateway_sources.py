@@ -31,8 +31,8 @@ from replicad.security.id_key import generate_id_key
 from tests.packaging.user import readme_block
 from tests.support.bodies import COMPRESSIONS, ENCODINGS, FRAMINGS
 from tests.support.commandline import CommandLine
-from tests.support.gateway import TOKEN, Gateway, Http, add_token, running_gateway, set_streams
-from tests.support.nodes import PATIENT, edit, reload, running_cluster
+from tests.support.gateway import TOKEN, Gateway, HttpClient, add_token, running_gateway, set_streams
+from tests.support.nodes import PATIENT, edit_config, reload, running_cluster
 from tests.support.scraping import get, samples_in
 from tests.support.sources import RECORDED, VECTORS, journal_entry
 from tests.support.waiting import PATIENCE_S, eventually
@@ -81,7 +81,7 @@ def gateway(stage: Stage) -> Iterator[Gateway]:
 
 
 @pytest.fixture
-async def http(gateway: Gateway) -> AsyncIterator[Http]:
+async def http(gateway: Gateway) -> AsyncIterator[HttpClient]:
     async with gateway.client() as client:
         yield client
 
@@ -103,7 +103,9 @@ async def parts(*bodies: bytes) -> AsyncIterator[bytes]:
         yield body
 
 
-async def test_recorded_requests_are_stored_once_for_each_sender(stage: Stage, gateway: Gateway, http: Http) -> None:
+async def test_recorded_requests_are_stored_once_for_each_sender(
+    stage: Stage, gateway: Gateway, http: HttpClient
+) -> None:
     first, replaced, other = [await stage.token(name) for name in ("sender", "sender", "other")]
     fixed, wanted = json.loads((VECTORS / "records.json").read_text()), list[Any]()
     for name, (target, content_type, _) in RECORDED.items():
@@ -128,7 +130,7 @@ async def test_recorded_requests_are_stored_once_for_each_sender(stage: Stage, g
     assert found['gateway_last_entry_timestamp_seconds{principal="other"}'] > 0
 
 
-async def test_a_sender_finds_its_event_by_its_own_id(stage: Stage, http: Http) -> None:
+async def test_a_sender_finds_its_event_by_its_own_id(stage: Stage, http: HttpClient) -> None:
     client = stage.client
     own_token = await stage.token("finder")
     keys = ["ev-1", "urn:x " * 30]
@@ -169,7 +171,7 @@ async def test_a_sender_finds_its_event_by_its_own_id(stage: Stage, http: Http) 
 
 
 async def test_without_an_id_key_an_event_that_an_older_gateway_stored_is_a_duplicate(
-    stage: Stage, gateway: Gateway, http: Http
+    stage: Stage, gateway: Gateway, http: HttpClient
 ) -> None:
     token = await stage.token("upgraded")
     event = b'{"id": "ev-1", "host": "web-1"}'
@@ -179,7 +181,7 @@ async def test_without_an_id_key_an_event_that_an_older_gateway_stored_is_a_dupl
     assert "event=no_id_key" in gateway.log_file.read_text()
 
 
-async def test_events_that_an_older_gateway_stored_are_not_stored_again(stage: Stage, http: Http) -> None:
+async def test_events_that_an_older_gateway_stored_are_not_stored_again(stage: Stage, http: HttpClient) -> None:
     """The events have fields that suggest more headers. If this fails, correct the code, not the file."""
     token = await stage.token("earlier")
     for request in json.loads((VECTORS / "stored-earlier.json").read_text()):
@@ -196,14 +198,14 @@ async def test_only_a_gateway_with_the_id_key_of_the_nodes_derives_ids(tmp_path:
     event = b'{"id": "pin", "pin": 123456}'
     webhook = URL("/v1/messages?id=body")
 
-    async def assert_refuses(http: Http, reason: str) -> None:
+    async def assert_refuses(http: HttpClient, reason: str) -> None:
         for target in (BATCH, webhook, "/upload", "/v1/logs", "/v1/kubernetes"):
             answer = await http.call("POST", target, data=event)
             assert answer.status == 503
             assert reason in answer.json["detail"]
         assert (await http.post(b"needs no key")).status == 201
 
-    async def accepts(http: Http) -> bool:
+    async def accepts(http: HttpClient) -> bool:
         return (await http.call("POST", BATCH, data=event)).status == 200
 
     with (
@@ -218,7 +220,7 @@ async def test_only_a_gateway_with_the_id_key_of_the_nodes_derives_ids(tmp_path:
         async with gateway.client() as http, gateway_without_key.client() as http_without_key:
             await assert_refuses(http, "but a node has none configured")
 
-            edit(cluster.nodes[0], id_key_fingerprint=second_key.fingerprint)
+            edit_config(cluster.nodes[0], id_key_fingerprint=second_key.fingerprint)
             await reload(cluster, "node-1")
             await assert_refuses(http, f"but this gateway has {first_key.fingerprint}")
             await assert_refuses(http_without_key, "but this gateway has none")
@@ -234,7 +236,7 @@ async def test_only_a_gateway_with_the_id_key_of_the_nodes_derives_ids(tmp_path:
     assert "event=no_id_key" not in gateway.log_file.read_text()
 
 
-async def test_events_in_each_form_are_stored_once(stage: Stage, http: Http) -> None:
+async def test_events_in_each_form_are_stored_once(stage: Stage, http: HttpClient) -> None:
     token = await stage.token("forms")
     sent: list[str] = []
     for (framing, compression), encoding in zip(product(FRAMINGS, COMPRESSIONS.values()), cycle(ENCODINGS)):
@@ -249,7 +251,9 @@ async def test_events_in_each_form_are_stored_once(stage: Stage, http: Http) -> 
     assert [record.text for record in stage.records("forms")] == sent
 
 
-async def test_the_answer_and_the_records_show_unrecognized_entries(stage: Stage, gateway: Gateway, http: Http) -> None:
+async def test_the_answer_and_the_records_show_unrecognized_entries(
+    stage: Stage, gateway: Gateway, http: HttpClient
+) -> None:
     token = await stage.token("nginx")
     answer = await http.call("POST", BATCH, token=token, data=b'{"id": 1}\n{"id": 2, "a": "\\x22"}\n{"ID": 3}')
     records = stage.records("nginx")
@@ -264,7 +268,7 @@ async def test_the_answer_and_the_records_show_unrecognized_entries(stage: Stage
 
 
 async def test_a_file_above_the_limit_of_a_batch_is_imported_once_after_an_interruption(
-    stage: Stage, http: Http
+    stage: Stage, http: HttpClient
 ) -> None:
     token = await stage.token("import")
     event = b'{"action": "login failed"}'
@@ -299,7 +303,7 @@ async def test_the_recipe_imports_each_entry_of_each_file_once(stage: Stage, gat
     assert "unpack it first" in refused.stdout
 
 
-async def test_a_large_entry_is_stored_once_in_parts(stage: Stage, http: Http) -> None:
+async def test_a_large_entry_is_stored_once_in_parts(stage: Stage, http: HttpClient) -> None:
     token, large = await stage.token("large"), json.dumps({"id": 1, "text": "word " * 500_000}).encode()
     for duplicates in (0, 4):
         answer = await http.call("POST", BATCH, token=token, data=parts(large, b'\n{"id": 2}'))
@@ -307,7 +311,7 @@ async def test_a_large_entry_is_stored_once_in_parts(stage: Stage, http: Http) -
     assert b"".join(each.payload for each in stage.records("large")[:3]) == large
 
 
-async def test_an_event_whose_id_another_writer_took_is_stored_once(stage: Stage, http: Http) -> None:
+async def test_an_event_whose_id_another_writer_took_is_stored_once(stage: Stage, http: HttpClient) -> None:
     token, event, ping = await stage.token("victim"), b'{"id": "predictable"}', b"ping"
     ids = [
         id_of(Entry(key, payload, {}), SenderIdentity("victim", None))
@@ -324,7 +328,7 @@ async def test_an_event_whose_id_another_writer_took_is_stored_once(stage: Stage
     ]
 
 
-async def test_a_webhook_names_its_id_and_its_headers(stage: Stage, http: Http) -> None:
+async def test_a_webhook_names_its_id_and_its_headers(stage: Stage, http: HttpClient) -> None:
     token, url = await stage.token("hook"), URL("/v1/messages?id=header:ce-source&id=header:ce-id&header=type:ce-type")
 
     async def deliver(body: bytes, **headers: str) -> int:
@@ -342,7 +346,7 @@ async def test_a_webhook_names_its_id_and_its_headers(stage: Stage, http: Http) 
 
 
 async def test_each_refusal_has_its_status_and_is_logged_and_counted(
-    stage: Stage, gateway: Gateway, http: Http
+    stage: Stage, gateway: Gateway, http: HttpClient
 ) -> None:
     reader, limited = await stage.token("reader", Role.READER), await stage.token("limited", rate=1)
     assert (await http.call("POST", BATCH, token=limited, data=b"a\n" * 100)).status == 200
@@ -382,14 +386,16 @@ async def test_each_refusal_has_its_status_and_is_logged_and_counted(
 
 
 @pytest.mark.parametrize("count", [5000, pytest.param(50_000, marks=pytest.mark.slow)])
-async def test_a_backlog_arrives_in_one_request_through_a_rate_limit(stage: Stage, http: Http, count: int) -> None:
+async def test_a_backlog_arrives_in_one_request_through_a_rate_limit(
+    stage: Stage, http: HttpClient, count: int
+) -> None:
     token = await stage.token(f"slow-{count}", rate=SLOW_RATE)
     answer = await http.call("POST", "/upload", token=token, data=parts(*map(journal_entry, range(count))))
     assert answer[:2] == (200, {"records": count, "duplicates": 0})
     assert (ids := [each.id for each in stage.records(f"slow-{count}")]) == sorted(ids)
 
 
-async def test_a_token_that_is_revoked_ends_its_upload(stage: Stage, http: Http) -> None:
+async def test_a_token_that_is_revoked_ends_its_upload(stage: Stage, http: HttpClient) -> None:
     token = await stage.token("revoked")
 
     async def body() -> AsyncIterator[bytes]:
@@ -428,7 +434,7 @@ async def test_the_memory_of_the_gateway_is_bounded(stage: Stage, tmp_path: Path
             assert metrics(gateway)["process_resident_memory_bytes"] - before < 40 << 20
 
 
-async def test_a_refused_body_leaves_no_memory_in_use(gateway: Gateway, http: Http) -> None:
+async def test_a_refused_body_leaves_no_memory_in_use(gateway: Gateway, http: HttpClient) -> None:
     cut_off = zstandard.compress(b"a" * (15 << 20))[:-4]
     before = metrics(gateway)["process_resident_memory_bytes"]
     for _ in range(15):
@@ -460,7 +466,7 @@ async def test_an_upload_waits_for_the_cluster_and_other_senders_get_503(stage: 
     assert sum(b"login failed" in each.payload for each in stage.records("patient")) == 1
 
 
-async def test_each_source_posts_to_its_stream_or_gets_503(stage: Stage, http: Http) -> None:
+async def test_each_source_posts_to_its_stream_or_gets_503(stage: Stage, http: HttpClient) -> None:
     # With one name, so that nothing may be remembered by name.
     with_one = await stage.limited_token("team", "one")
     with_two = await stage.limited_token("team", "two", "three")
@@ -478,7 +484,7 @@ async def test_each_source_posts_to_its_stream_or_gets_503(stage: Stage, http: H
     assert streams["one"] == streams["two"]
 
 
-async def test_a_batch_has_a_stream_for_each_customer(stage: Stage, http: Http) -> None:
+async def test_a_batch_has_a_stream_for_each_customer(stage: Stage, http: HttpClient) -> None:
     token = await stage.limited_token("vendor", "tenant.acme", "tenant._unassigned")
     post = partial(http.call, "POST", "/v1/batch?id=/id&stream_from=/to&stream_prefix=tenant.", token=token)
     answer = await post(data=b'{"id": 1, "to": "acme"} {"id": 2, "to": "bolt"}\nno JSON')
@@ -489,7 +495,7 @@ async def test_a_batch_has_a_stream_for_each_customer(stage: Stage, http: Http) 
     assert streams == ["tenant.acme", "tenant._unassigned", "tenant._unassigned", "tenant.bolt"]
 
 
-async def test_no_event_is_lost_if_the_stream_of_a_token_changes(stage: Stage, http: Http) -> None:
+async def test_no_event_is_lost_if_the_stream_of_a_token_changes(stage: Stage, http: HttpClient) -> None:
     token = await stage.limited_token("moved", "first")
 
     async def has_begun() -> bool:
@@ -508,7 +514,7 @@ async def test_no_event_is_lost_if_the_stream_of_a_token_changes(stage: Stage, h
     assert [record.stream for record in stage.records("moved")] == ["first", "second", "third"]
 
 
-async def test_posts_and_reads_take_a_stream(stage: Stage, http: Http) -> None:
+async def test_posts_and_reads_take_a_stream(stage: Stage, http: HttpClient) -> None:
     token = await stage.limited_token("clerk", "billing")
     key = {"Idempotency-Key": "k" * 128}
     record_id = f"billing:{'k' * 128}"
@@ -538,7 +544,7 @@ async def test_posts_and_reads_take_a_stream(stage: Stage, http: Http) -> None:
 async def test_a_refusal_is_recorded_with_its_client_and_a_login_causes_none(stage: Stage, gateway: Gateway) -> None:
     async def record_events(*events: str) -> None:
         for node in stage.cluster.nodes:
-            edit(node, audit={"events": list(events)})
+            edit_config(node, audit={"events": list(events)})
         await reload(stage.cluster, *stage.cluster.running())
 
     async def recorded() -> list[Record]:

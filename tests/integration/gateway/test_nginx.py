@@ -17,10 +17,11 @@ import pytest
 
 from replicad.client import Client, Unavailable
 from replicad.dev import DevCluster
-from tests.support.commandline import ROOT, CommandLine
+from tests.support.commandline import CommandLine
 from tests.support.gateway import running_gateway
 from tests.support.nodes import TOKEN
 from tests.support.ports import free_ports
+from tests.support.programs import ROOT
 from tests.support.rawlog import new_id
 from tests.support.waiting import PATIENCE_S, eventually_true
 
@@ -76,7 +77,7 @@ def running_nginx(directory: Path, recipe: str, port: int) -> Iterator[str]:
 @pytest.mark.slow
 def test_a_long_stream_of_posts_and_its_records_pass(cluster: DevCluster, tmp_path: Path) -> None:
     with nginx(tmp_path, cluster, [node.address for node in cluster.nodes]) as address:
-        cli, line = CommandLine.of(cluster).but(REPLICAD_ADDRESS=address), b"x" * 100_000
+        cli, line = CommandLine.of(cluster).with_env(REPLICAD_ADDRESS=address), b"x" * 100_000
         posted = cli.objects("post", "--lines", stdin=b"\n".join([line] * 50))
         with Client(address, token=TOKEN, ca=cluster.layout.ca_file) as client:
             records = client.list(posted[0]["offset"], level="linearizable")

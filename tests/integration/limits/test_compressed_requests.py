@@ -11,7 +11,7 @@ from grpc import aio
 
 from replicad.dev import DevCluster
 from replicad.security.pki import Authority
-from tests.support.certificates import Shown, client_of
+from tests.support.certificates import TlsIdentity, issue_client
 from tests.support.rawlog import CALL_S, OPTIONS
 
 INFLATED_BYTES = 64 << 20
@@ -39,7 +39,7 @@ async def test_a_compressed_request_is_refused_before_it_is_inflated(
 ) -> None:
     node, ca = cluster.master, Authority.open(cluster.layout.pki)
     address = node.mutual_address if mutual else node.address
-    caller = client_of(ca, "compressor") if mutual else Shown(ca.directory / "ca.crt")
+    caller = issue_client(ca, "compressor") if mutual else TlsIdentity(ca.directory / "ca.crt")
     process = Path(f"/proc/{cluster.pid(node.name)}")
     (process / "clear_refs").write_text("5")  # resets the peak: proc_pid_clear_refs(5)
     before = peak_memory_bytes(process)
@@ -55,7 +55,7 @@ async def test_a_compressed_request_is_refused_before_it_is_inflated(
 
 
 async def test_an_oversized_request_is_rejected_without_buffering(cluster: DevCluster) -> None:
-    caller = Shown(Path(str(cluster.layout.ca_file)))
+    caller = TlsIdentity(Path(str(cluster.layout.ca_file)))
     process = Path(f"/proc/{cluster.pid(cluster.master.name)}")
     (process / "clear_refs").write_text("5")
     before = peak_memory_bytes(process)

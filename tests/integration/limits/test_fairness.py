@@ -39,7 +39,7 @@ from replicad.wire.errors import error_of_call
 from replicad.wire.posts import encode_post_frame
 from replicad.wire.v1 import log_pb2 as internal
 from tests.support import rawhttp2
-from tests.support.certificates import Shown
+from tests.support.certificates import TlsIdentity
 from tests.support.commandline import PROGRAM
 from tests.support.gateway import add_token, running_gateway
 from tests.support.nodes import PATIENT, log_lines, running_cluster
@@ -77,7 +77,7 @@ class Stage:
 
     def log(self, principal: str) -> RawLog:
         """Return a new connection to the master."""
-        credentials = Shown(Path(str(self.cluster.layout.ca_file))).credentials()
+        credentials = TlsIdentity(Path(str(self.cluster.layout.ca_file))).credentials()
         return RawLog(self.cluster.master.address, token=self.tokens.get(principal, ""), credentials=credentials)
 
     def client(self, principal: str, *addresses: str, timeout_s: float = TIMEOUT_S) -> AsyncClient:
@@ -427,7 +427,7 @@ FLOODS: dict[str, tuple[str, str, int, Callable[[], Callable[[], bytes]]]] = {
 async def flood(name: str, address: str, ca_file: str, token: str) -> None:
     """Repeat the calls of a flood without pause, for at most PATIENCE_S. Print a line when all have begun."""
     _, path, calls, prepare = FLOODS[name]
-    next_request, credentials = prepare(), Shown(Path(ca_file)).credentials()
+    next_request, credentials = prepare(), TlsIdentity(Path(ca_file)).credentials()
 
     async def repeat(log: RawLog) -> None:
         method: aio.UnaryStreamMultiCallable[bytes, bytes] = log.channel.unary_stream(path)

@@ -19,10 +19,10 @@ from replicad.wire.frames import decode_master_frame, encode_master_frame
 from tests.fuzz import port
 from tests.fuzz.honest import attacked_cluster
 from tests.fuzz.mutate import mutate
-from tests.support.fake_master import FakeMaster, History, signer_of
-from tests.support.nodes import TOKEN, running_cluster, verified
+from tests.support.fake_master import FakeMaster, MasterLog, signer_of
+from tests.support.nodes import TOKEN, running_cluster, verify_node
 from tests.support.rawlog import CALL_S, RawLog
-from tests.support.tuned_node import READY_AT_ONCE
+from tests.support.tuned_node import READY_IMMEDIATELY
 
 SEED = 20_261_125
 ATTACKS = 250
@@ -69,8 +69,8 @@ def test_an_attack_is_replayed_by_its_seed_and_number() -> None:
 @pytest.mark.parametrize("seed", [SEED])
 async def test_a_worker_stores_only_signed_data_from_mutated_frames(tmp_path: Path, seed: int) -> None:
     """A fake master with the token and the key sends mutated frames to a single worker."""
-    with running_cluster(tmp_path, start=["node-2"], settings={"tuning": READY_AT_ONCE}) as cluster:
-        rng, history = random.Random(seed), History(signer_of(cluster.node("node-1")))
+    with running_cluster(tmp_path, start=["node-2"], settings={"tuning": READY_IMMEDIATELY}) as cluster:
+        rng, history = random.Random(seed), MasterLog(signer_of(cluster.node("node-1")))
         address = cluster.node("node-2").address
         signed = [history.batch(f"id-{number}", f"more-{number}") for number in range(6)]
         roots = {0, *(batch.root for batch in signed)}
@@ -90,7 +90,7 @@ async def test_a_worker_stores_only_signed_data_from_mutated_frames(tmp_path: Pa
             async with RawLog(address, token=TOKEN) as log:
                 assert (await log.status()).state == "following"
         await asyncio.to_thread(cluster.stop)
-        assert verified(cluster, cluster.node("node-2")).records >= signed[-1].end
+        assert verify_node(cluster, cluster.node("node-2")).records >= signed[-1].end
 
 
 async def _send_mutated(master: FakeMaster, frames: list[bytes], rng: random.Random) -> None:

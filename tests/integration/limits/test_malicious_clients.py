@@ -24,7 +24,7 @@ from replicad.errors import BadRequest, IdConflict, RateLimited, TooLarge, Unaut
 from replicad.log.record import decode_headers
 from replicad.security import fernet_keys, tokens_file
 from replicad.security.roles import hash_of, new_token
-from tests.support.certificates import Shown, refusal
+from tests.support.certificates import TlsIdentity, rpc_status
 from tests.support.commandline import CommandLine
 from tests.support.fake_master import REPLICATE
 from tests.support.nodes import raw_logs, reload, wait_in_sync
@@ -59,7 +59,7 @@ def settings(tokens: Path) -> Mapping[str, object]:
 
 
 def log_of(cluster: DevCluster, name: str, *, node: str = "node-1") -> RawLog:
-    credentials = Shown(Path(str(cluster.layout.ca_file))).credentials()
+    credentials = TlsIdentity(Path(str(cluster.layout.ca_file))).credentials()
     return RawLog(cluster.node(node).address, token=TOKENS[name], credentials=credentials)
 
 
@@ -87,8 +87,8 @@ async def test_a_client_cannot_forge_the_author_or_write_reserved_records(cluste
         for error, post in refused:
             with pytest.raises(error):
                 await mallory.post(**post)
-        shown = Shown(Path(str(cluster.layout.ca_file)))
-        said = await refusal(cluster.node("node-2").address, shown, REPLICATE, token=TOKENS["mallory"])
+        shown = TlsIdentity(Path(str(cluster.layout.ca_file)))
+        said = await rpc_status(cluster.node("node-2").address, shown, REPLICATE, token=TOKENS["mallory"])
         assert said.startswith("UNAUTHENTICATED: this call requires the certificate of a node")
         after = await wait_in_sync(logs)
         assert (after.size, after.root) == (before.size, before.root)
@@ -185,7 +185,7 @@ async def test_a_revoked_token_is_valid_on_each_node_until_that_node_reloads(
         await stream.send([new_id()])
         assert (await stream.result()).error is None
 
-        CommandLine({}).good("tokens", "revoke", "stolen", "--all", "--file", str(tokens), "--output", "json")
+        CommandLine({}).succeeds("tokens", "revoke", "stolen", "--all", "--file", str(tokens), "--output", "json")
         await logs["node-1"].post(b"still")
         for name in reversed(names):  # the master last: until then posts go on
             assert not tails[name].done()

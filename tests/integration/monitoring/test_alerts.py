@@ -24,14 +24,14 @@ from replicad.errors import ServiceError
 from replicad.storage.bootstrap import mark_new_cluster
 from tests.support.commandline import CommandLine
 from tests.support.gateway import add_token, running_gateway
-from tests.support.nodes import TOKEN, edit, events, running_cluster
+from tests.support.nodes import TOKEN, edit_config, events, running_cluster
 from tests.support.ports import free_ports
 from tests.support.prometheus import DASHBOARD, RANGE, Prometheus, running_prometheus
 from tests.support.results import all_posted
 from tests.support.scraping import get
 from tests.support.shared_clusters import reset_cluster
 from tests.support.small_disk import fill, make_room, small_disk
-from tests.support.stored_blocks import damage_block
+from tests.support.stored_blocks import corrupt_block
 from tests.support.waiting import PATIENCE_S, eventually_true
 
 pytestmark = pytest.mark.skipif(shutil.which("prometheus") is None, reason="prometheus is not installed")
@@ -139,7 +139,7 @@ def test_a_worker_is_killed(prometheus: Prometheus, three: DevCluster, client: C
 
 @pytest.mark.slow
 def test_a_worker_listens_on_a_wrong_port(prometheus: Prometheus, three: DevCluster) -> None:
-    edit(three.node("node-3"), tls={"mutual_listen": f"127.0.0.1:{free_ports(1)[0]}"})
+    edit_config(three.node("node-3"), tls={"mutual_listen": f"127.0.0.1:{free_ports(1)[0]}"})
     three.kill("node-3")
     three.start("node-3", wait=False)
     (alert,) = prometheus.wait_for_alerts("ReplicadWorkerUnreachable")
@@ -152,7 +152,7 @@ def test_a_worker_catches_up_too_slowly(prometheus: Prometheus, three: DevCluste
     for _ in range(32):
         client.post(bytes(64 << 10))
     three.kill("node-1")  # the rate does not limit records that the master has in memory
-    edit(three.master, limits={"catch_up_rate": "1KiB"})
+    edit_config(three.master, limits={"catch_up_rate": "1KiB"})
     three.start("node-1", "node-3", wait=False)
     (alert,) = prometheus.wait_for_alerts("ReplicadWorkerBehind")
     assert alert["labels"]["name"] == "node-3"
@@ -169,7 +169,7 @@ def test_a_worker_catches_up_too_slowly(prometheus: Prometheus, three: DevCluste
 def test_one_node_still_accepts_a_revoked_token(prometheus: Prometheus, three: DevCluster, tmp_path: Path) -> None:
     node, cli = three.node("node-2"), CommandLine.of(three)
     add_token(tmp_path / "tokens.yaml", "revoked", Role.WRITER)
-    edit(node, tokens_file=str(tmp_path / "tokens.yaml"))
+    edit_config(node, tokens_file=str(tmp_path / "tokens.yaml"))
     three.send_signal(node.name, signal.SIGHUP)
     (alert,) = prometheus.wait_for_alerts("ReplicadNodeProblem")
     assert (alert["labels"]["instance"], alert["labels"]["reason"]) == (node.metrics_address, "settings_differ")
@@ -250,13 +250,13 @@ def test_a_gateway_refuses_senders_and_stops(prometheus: Prometheus, three: DevC
 def test_the_only_copy_of_a_record_is_damaged(prometheus: Prometheus, one: DevCluster) -> None:
     def flip_on_disk(offset: int) -> None:
         one.stop(timeout_s=PATIENCE_S)
-        damage_block(one.master.data_dir / "log.db", offset)
+        corrupt_block(one.master.data_dir / "log.db", offset)
         one.start(timeout_s=PATIENCE_S)
 
     with client_of(one) as client:
         # A start reads the first record of the epoch, and the last 255. The damage is in a block between them.
         offset = all_posted(client.post_many([b"a payload"] * 500))[100].offset
-    edit(one.master, timeouts={"scrub_interval": "1s"})
+    edit_config(one.master, timeouts={"scrub_interval": "1s"})
     flip_on_disk(offset)
     prometheus.wait_for_alerts("ReplicadLogDamaged")
     flip_on_disk(offset)

@@ -22,11 +22,12 @@ from replicad.admin.doctor.finding import Finding, Result
 from replicad.dev import DevCluster, DevNode
 from replicad.errors import ExitCode
 from replicad.security import signing_key
-from tests.support.certificates import new_ca, node_of
-from tests.support.commandline import PROGRAM, ROOT, CommandLine
-from tests.support.nodes import PATIENT, TOKEN, edit, events, running_cluster
+from tests.support.certificates import issue_node, new_ca
+from tests.support.commandline import PROGRAM, CommandLine
+from tests.support.nodes import PATIENT, TOKEN, edit_config, events, running_cluster
+from tests.support.programs import ROOT
 from tests.support.shared_clusters import SharedClusters
-from tests.support.tuned_node import READY_AT_ONCE
+from tests.support.tuned_node import READY_IMMEDIATELY
 from tests.support.waiting import PATIENCE_S, eventually, eventually_true
 
 OF_THIS_MACHINE = ("disk", "time-sync")  # may warn wherever the test runs
@@ -85,7 +86,7 @@ async def test_a_healthy_cluster_passes_without_a_token_and_nothing_changes(clus
     eventually_true((node.data_dir / "marks").exists, what="the last file that a new node writes")
     files, refused = set(node.data_dir.iterdir()), refusals(cluster)
     await expect(node.config_file)
-    ran = await asyncio.to_thread(CommandLine({}).good, "doctor", "--config", str(node.config_file), *TIMEOUT)
+    ran = await asyncio.to_thread(CommandLine({}).succeeds, "doctor", "--config", str(node.config_file), *TIMEOUT)
     pytest.LineMatcher(ran.out.splitlines()).fnmatch_lines(
         [
             "ok       certificate  *node-2.crt is valid until *",
@@ -117,10 +118,10 @@ def test_the_cli_on_a_node_uses_its_config_and_for_the_status_its_certificate(cl
 
 
 def test_a_new_node_reports_that_the_others_do_not_list_it_yet(tmp_path: Path) -> None:
-    with running_cluster(tmp_path, nodes=2, tls=True, start=(), settings={"tuning": READY_AT_ONCE}) as made:
+    with running_cluster(tmp_path, nodes=2, tls=True, start=(), settings={"tuning": READY_IMMEDIATELY}) as made:
         old, new = made.nodes
-        edit(old, nodes=yaml.safe_load(old.config_file.read_text())["nodes"][:1])
-        edit(new, timeouts={"failover": "30s", "unhealthy": "1m"})  # node-1 delays its refusals after the tenth
+        edit_config(old, nodes=yaml.safe_load(old.config_file.read_text())["nodes"][:1])
+        edit_config(new, timeouts={"failover": "30s", "unhealthy": "1m"})  # node-1 delays its refusals after the tenth
         made.start(old.name)
         made.start(new.name)
         eventually_true(lambda: "is not listed under `nodes`" in new.log_file.read_text(), what="a refusal")
@@ -159,7 +160,7 @@ async def test_a_config_that_differs_from_the_running_nodes_is_reported(cluster:
 
 
 async def test_without_a_usable_certificate_a_token_is_needed(cluster: DevCluster, tmp_path: Path) -> None:
-    foreign = node_of(new_ca(tmp_path / "pki"), "node-2")
+    foreign = issue_node(new_ca(tmp_path / "pki"), "node-2")
     config = copy_of(cluster.node("node-2"), tmp_path, tls={"certificate": str(foreign.certificate)})
     refused = refusals(cluster)
     await expect(

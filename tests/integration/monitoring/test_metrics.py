@@ -26,10 +26,10 @@ from replicad.errors import ExitCode, IdConflict
 from replicad.security import pki, tokens_file
 from replicad.storage.last_backup import LAST_BACKUP_NAME
 from replicad.wire.health import POSTS
-from tests.support.certificates import Shown, certificate_at, client_of, new_ca, node_of, now
+from tests.support.certificates import TlsIdentity, certificate_at, issue_client, issue_node, new_ca, now
 from tests.support.commandline import CommandLine
 from tests.support.gateway import add_token
-from tests.support.nodes import TOKEN, edit, events, log_lines, reload, running_cluster
+from tests.support.nodes import TOKEN, edit_config, events, log_lines, reload, running_cluster
 from tests.support.rawlog import OPTIONS
 from tests.support.results import all_posted
 from tests.support.scraping import PATIENT_PORT, get, samples_in
@@ -143,14 +143,14 @@ def test_a_backup_is_reported_and_promtool_accepts_all_metrics(cluster: DevClust
     assert "last_backup_timestamp_seconds" not in scrape(node)
     (node.data_dir / LAST_BACKUP_NAME).rmdir()
 
-    cli.good(*back_up, str(tmp_path / "recorded"))
+    cli.succeeds(*back_up, str(tmp_path / "recorded"))
     backup_s = eventually_true(lambda: scrape(node).get("last_backup_timestamp_seconds"), what="the backup's time")
     assert began_s <= backup_s <= time.time()
     eventually_true(lambda: scrape(node).get("last_scrub_timestamp_seconds"), what="a scrub has ended")
-    cli.good("consumers", "add", "measured", "--from", "start")
+    cli.succeeds("consumers", "add", "measured", "--from", "start")
     eventually_true(lambda: "consumer_lag_records{" in get(node.metrics_address, "/metrics")[1], what="its metrics")
     _, text = get(node.metrics_address, "/metrics")
-    cli.good("consumers", "remove", "measured")
+    cli.succeeds("consumers", "remove", "measured")
     absent = [each.name for each in all_metrics() if f"\nreplicad_{each.name}" not in text]
     assert absent == ["certificate_expiry_timestamp_seconds"]
     if not shutil.which("promtool"):
@@ -171,7 +171,7 @@ def test_a_busy_metrics_port_prevents_the_start(tmp_path: Path) -> None:
         assert f"cannot listen on {node.metrics_address}: Address already in use" in ran.stderr
 
 
-def tls_of(shown: Shown) -> ssl.SSLContext:
+def tls_of(shown: TlsIdentity) -> ssl.SSLContext:
     context = ssl.create_default_context(cafile=shown.ca)
     if shown.certificate:
         context.load_cert_chain(shown.certificate, shown.key)
@@ -185,27 +185,29 @@ def test_off_loopback_metrics_need_tls_and_the_role_monitor(tmp_path: Path) -> N
     settings = {"tokens_file": str(tokens), "tuning": PATIENT_PORT | {"auth_failures": 3}}
     with running_cluster(tmp_path / "cluster", nodes=1, tls=True, metrics=True, settings=settings, start=()) as alone:
         node, address = alone.master, alone.master.metrics_address
-        edit(node, metrics={"listen": address.replace("127.0.0.1", NOT_KNOWN_AS_LOOPBACK)})
+        edit_config(node, metrics={"listen": address.replace("127.0.0.1", NOT_KNOWN_AS_LOOPBACK)})
         alone.start(timeout_s=PATIENCE_S)
         authority, _ = pki.Authority.create(alone.layout.pki, name="", days=1, now=now())
-        tls = tls_of(Shown(authority.directory / "ca.crt"))
+        tls = tls_of(TlsIdentity(authority.directory / "ca.crt"))
 
-        def status(token: str = "", shown: Shown | None = None) -> int:
+        def status(token: str = "", shown: TlsIdentity | None = None) -> int:
             return get(address, "/metrics", tls=tls_of(shown) if shown else tls, token=token)[0]
 
         with pytest.raises((OSError, HTTPException)):
             get(address, "/livez")
         assert [get(address, path, tls=tls) for path in ("/livez", "/readyz")] == [OK, OK]
-        assert (status(monitor), status(shown=client_of(authority, "agent")), status(reader)) == (200, 200, 403)
+        assert (status(monitor), status(shown=issue_client(authority, "agent")), status(reader)) == (200, 200, 403)
         assert "unauthorized" not in events(node)
-        forged = client_of(new_ca(tmp_path / "other"), "agent")
+        forged = issue_client(new_ca(tmp_path / "other"), "agent")
         with pytest.raises((OSError, HTTPException)):
-            status(shown=Shown(authority.directory / "ca.crt", forged.certificate, forged.key))
-        assert (status(), status(shown=client_of(authority, "nobody")), status("guess"), status("guess")) == (401,) * 4
+            status(shown=TlsIdentity(authority.directory / "ca.crt", forged.certificate, forged.key))
+        assert (status(), status(shown=issue_client(authority, "nobody")), status("guess"), status("guess")) == (
+            401,
+        ) * 4
         assert " delay_ms=100 " in [line for line in log_lines(node) if "event=unauthorized" in line][-1]
 
         before = asyncio.run(certificate_at(address))
-        node_of(authority, node.name, days=40)
+        issue_node(authority, node.name, days=40)
         tokens_file.remove(tokens, "prometheus")
         renewed = add_token(tokens, "prometheus", Role.MONITOR)
         asyncio.run(reload(alone, node.name))

@@ -15,7 +15,7 @@ from replicad.errors import ExitCode
 from tests.faults.release import on_previous_release, previous_release
 from tests.support.commandline import CommandLine
 from tests.support.gateway import running_gateway
-from tests.support.nodes import PATIENT, edit, events, running_cluster
+from tests.support.nodes import PATIENT, edit_config, events, running_cluster
 from tests.support.scraping import PATIENT_PORT, get, samples_in
 from tests.support.waiting import PATIENCE_S, eventually, eventually_true
 
@@ -134,7 +134,7 @@ def test_masters_of_both_releases_choose_their_successor_by_priority(tmp_path: P
     with running_cluster(tmp_path, settings=PATIENT, start=()) as cluster:
         first, second, third = yaml.safe_load(cluster.master.config_file.read_text())["nodes"]
         for node in cluster.nodes:
-            edit(node, nodes=[first, second | {"priority": 50}, third | {"priority": 100}])
+            edit_config(node, nodes=[first, second | {"priority": 50}, third | {"priority": 100}])
         cluster.start("node-2", "node-3", timeout_s=PATIENCE_S)
         on_previous_release(cluster, previous).start("node-1", timeout_s=PATIENCE_S)
         cli = CommandLine.of(cluster)

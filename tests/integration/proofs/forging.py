@@ -1,4 +1,4 @@
-"""Rewrite the database of a log, as an attacker with or without a node's key would."""
+"""Tamper with a log database as an attacker would, with or without a node's signing key."""
 
 from __future__ import annotations
 
@@ -25,10 +25,10 @@ from replicad.storage.sqlite.state import stored_state
 
 
 def rewrite(file: Path, *, drop: int = 0, forger: DevNode | None = None, start: int = 0, without: str = "") -> None:
-    """Write a consistent log without its last ``drop`` batches.
+    """Replace the log with an internally consistent copy that omits the last ``drop`` batches.
 
-    With the key of ``forger``, also sign all batches from offset ``start`` on again: with "900" for "100" in payloads,
-    and without the record whose id is ``without``.
+    If ``forger`` is specified, its key is used to re-sign all batches from offset ``start`` onward. In those batches,
+    "100" is changed to "900" in payloads, and the record with the ID ``without`` is omitted.
     """
     with closing(sqlite3.connect(file)) as database:
         state = stored_state(database)
@@ -41,9 +41,10 @@ def rewrite(file: Path, *, drop: int = 0, forger: DevNode | None = None, start: 
         leaves = list(map(parse_leaf, records.leaves))
         ids = [leaf.id for leaf in leaves]
         if forger is None or batch.first_offset < start:
-            appends.append(Append(batch, ids, tree.append(leaf_hashes(records.leaves)), records))
+            tiles = tree.append(leaf_hashes(records.leaves))
+            appends.append(Append(batch, ids, tiles, records))
         elif ids[0] != without:
-            payloads = [each.replace(b" 100 ", b" 900 ") for each in records.payloads]
+            payloads = [payload.replace(b" 100 ", b" 900 ") for payload in records.payloads]
             parts = [Part(Messages(ids, payloads, [], 0), leaves[0].author)]
             appends.append(_sealer_of(forger).seal(parts, tree=tree, epoch=batch.epoch, time_ms=batch.time_ms))
     with TemporaryDirectory() as directory:

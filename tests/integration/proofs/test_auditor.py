@@ -16,7 +16,7 @@ from replicad.log.public_key import parse_vkey
 from tests.support.builders import signer
 from tests.support.clocks import LIBRARY, running_with_clocks
 from tests.support.commandline import CommandLine
-from tests.support.nodes import TOKEN, edit, reload
+from tests.support.nodes import TOKEN, edit_config, reload
 from tests.support.waiting import PATIENCE_S
 
 
@@ -27,22 +27,22 @@ def test_a_drop_is_reported_and_an_early_one_is_an_alarm(tmp_path: Path) -> None
         check = ("checkpoint", "--policy", "policy", "--state")
         (tmp_path / "policy").write_text(client.policy())
         (tmp_path / "overtaken").write_text(client.checkpoint().note)
-        assert "start offset 0" in cli.good(*check, "state").out
+        assert "start offset 0" in cli.succeeds(*check, "state").out
         evidence = client.post("evidence").offset
         begin = clocks.advance(0.1)
         clocks.advance(1.1)
-        cli.good(*check, "state")
+        cli.succeeds(*check, "state")
         (tmp_path / "late").write_text(client.checkpoint().note)  # as an earlier version has left it
-        edit(clocks.cluster.master, retention={"keep": "1d"})
+        edit_config(clocks.cluster.master, retention={"keep": "1d"})
         asyncio.run(reload(clocks.cluster, "node-1"))
-        clocks.wait_for_begin(begin)
+        clocks.wait_for_start_offset(begin)
 
         assert f"offsets 0 to {begin - 1} were deleted" in cli.fails(15, *check, "state")["message"]
-        early = cli.but(REPLICAD_KEEP="400d").fails(10, *check, "state")
+        early = cli.with_env(REPLICAD_KEEP="400d").fails(10, *check, "state")
         assert f"offsets {evidence} to {begin - 1} were deleted at an age of at most" in early["message"]
         assert (tmp_path / "state.refused").exists()
 
-        assert f"deleted: offsets 0 to {begin - 1}" in cli.good(*check, "late", "--keep=400d").out
+        assert f"deleted: offsets 0 to {begin - 1}" in cli.succeeds(*check, "late", "--keep=400d").out
 
         refusal = cli.fails(10, *check, "overtaken", "--keep=400d")
         assert "--checkpoint overtaken --checkpoint overtaken.refused" in refusal["remedy"]
@@ -88,4 +88,4 @@ def test_a_policy_works_while_enough_of_its_keys_do_and_is_then_outdated(cluster
 
 @pytest.mark.parametrize("keep", ["400d", "nonsense"])
 def test_keep_variable_is_ignored_without_state(cluster: DevCluster, keep: str) -> None:
-    assert CommandLine.of(cluster).but(REPLICAD_KEEP=keep).good("checkpoint").out.startswith("replicad/dev/")
+    assert CommandLine.of(cluster).with_env(REPLICAD_KEEP=keep).succeeds("checkpoint").out.startswith("replicad/dev/")

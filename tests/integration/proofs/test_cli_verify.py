@@ -15,7 +15,7 @@ from replicad.dev import DevCluster
 from replicad.security.signing_key import generate
 from tests.support.commandline import CommandLine
 from tests.support.nodes import running_cluster
-from tests.support.stored_blocks import damage_block, edit_record, execute
+from tests.support.stored_blocks import corrupt_block, edit_record, execute
 
 LINES = 1000
 
@@ -26,7 +26,7 @@ def stopped(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DevCluster]:
     with running_cluster(tmp_path_factory.mktemp("cluster"), settings={"failover": "manual"}) as cluster:
         cli = CommandLine.of(cluster)
         for run in range(3):
-            cli.good("post", "-w", "all", "--lines", stdin=b"".join(b"%d %d\n" % (run, n) for n in range(LINES)))
+            cli.succeeds("post", "-w", "all", "--lines", stdin=b"".join(b"%d %d\n" % (run, n) for n in range(LINES)))
         cluster.stop()
         yield cluster
 
@@ -61,7 +61,7 @@ def test_a_valid_directory_verifies_with_only_the_config(cli: CommandLine, stopp
 
 
 def test_a_copy_verifies_with_only_public_keys(cli: CommandLine, stopped: DevCluster, copy: Path) -> None:
-    out = cli.good("verify", str(copy), "--cluster", "dev", *keys_of(stopped)).out
+    out = cli.succeeds("verify", str(copy), "--cluster", "dev", *keys_of(stopped)).out
     assert out.startswith(
         "intact but not verified: the copy may be incomplete or rewritten; no checkpoint is embedded\n"
     )
@@ -71,7 +71,7 @@ def test_a_copy_verifies_with_only_public_keys(cli: CommandLine, stopped: DevClu
 
 def flip_a_block(directory: Path) -> int:
     """One bit of one block; gives the block's first offset."""
-    return damage_block(directory / "log.db", LINES + 500)
+    return corrupt_block(directory / "log.db", LINES + 500)
 
 
 def edit_a_payload(directory: Path) -> int:
@@ -152,7 +152,7 @@ def test_verify_distinguishes_a_foreign_file_from_a_truncated_backup(
     assert "is corrupt or incomplete" in error["message"]
     assert error["remedy"].startswith("use another copy of this backup")
     file.write_bytes(whole)
-    offset = damage_block(file, LINES + 500)
+    offset = corrupt_block(file, LINES + 500)
     ran = cli.run("verify", str(file), *config, "--output", "json")
     assert (ran.code, ran.objects[0]["bad_offset"]) == (10, offset)
     assert ran.error["remedy"].startswith("use another copy of this backup")
@@ -175,7 +175,7 @@ def test_each_key_of_a_node_is_valid_up_to_its_limit(
     master, *others = [line for line in keys_of(stopped) if line != "--key"]
     keys = [word for line in (newer, *others) for word in ("--key", line)]
     for until in ("", f"@{size}", f"@{size + 5}"):
-        out = cli.good("verify", str(copy), "--cluster", "dev", *keys, "--key", master + until).out
+        out = cli.succeeds("verify", str(copy), "--cluster", "dev", *keys, "--key", master + until).out
         assert out.startswith("intact but ")
     for end in (0, 1, size - 1):
         ran = cli.run("verify", str(copy), "--cluster", "dev", *keys, "--key", f"{master}@{end}", "--output", "json")

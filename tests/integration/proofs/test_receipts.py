@@ -27,7 +27,7 @@ from replicad.wire.errors import error_of_call
 from replicad.wire.v1.replication_pb2 import CosignRequest
 from tests.support.commandline import CommandLine
 from tests.support.gateway import add_token, running_gateway
-from tests.support.nodes import PATIENT, TOKEN, edit, events, reload, running_cluster
+from tests.support.nodes import PATIENT, TOKEN, edit_config, events, reload, running_cluster
 from tests.support.old_records import OLD_HEADERS, OLD_ID, OLD_PAYLOAD, write_old_records
 from tests.support.rawlog import RawLog, new_id
 from tests.support.results import all_posted_async
@@ -111,11 +111,11 @@ async def test_a_silent_voter_delays_no_receipt_and_is_named_if_it_is_needed(clu
 
 def test_the_command_line_posts_with_a_receipt_and_verifies_it_offline(cluster: DevCluster, tmp_path: Path) -> None:
     cli, offline = CommandLine(cluster.client_env(), cwd=tmp_path), CommandLine({"LC_ALL": "C"}, cwd=tmp_path)
-    (tmp_path / "policy").write_text(cli.good("policy").out)
+    (tmp_path / "policy").write_text(cli.succeeds("policy").out)
     [posted] = cli.objects("post", "--receipt", "receipt", "--header", "kind=order", "pay 100 EUR")
     assert cli.objects("receipt", posted["id"], "--bare")[0]["headers"] is None
     verify = ("verify-receipt", "receipt", "--policy", "policy", "--payload", "/dev/stdin")
-    lines = offline.good(*verify, stdin=b"pay 100 EUR").out.splitlines()
+    lines = offline.succeeds(*verify, stdin=b"pay 100 EUR").out.splitlines()
     assert lines[0].startswith(f"content NOT CHECKED (headers): offset {posted['offset']} of replicad/dev/")
     assert lines[0].endswith(f" contains record {posted['id']}")
     assert lines[2:4] == ["payload: verified", "headers: NOT CHECKED; pass each header with --header"]
@@ -125,10 +125,10 @@ def test_the_command_line_posts_with_a_receipt_and_verifies_it_offline(cluster: 
     assert (error["applied"], error["offset"]) == ("yes", posted["offset"] + 1)
     assert error["message"].startswith("the message is in the log, but no receipt was saved")
 
-    encrypting = cli.but(FERNET_KEY=Fernet.generate_key().decode(), PYTHONIOENCODING="latin-1")
+    encrypting = cli.with_env(FERNET_KEY=Fernet.generate_key().decode(), PYTHONIOENCODING="latin-1")
     [secret] = encrypting.objects("post", "--encrypt", "--receipt", "receipt", "secret")
-    assert "\n— replicad/dev/" in encrypting.good("receipt", secret["id"], "--payload-out", "ciphertext").out
-    offline.good(*verify, stdin=(tmp_path / "ciphertext").read_bytes())
+    assert "\n— replicad/dev/" in encrypting.succeeds("receipt", secret["id"], "--payload-out", "ciphertext").out
+    offline.succeeds(*verify, stdin=(tmp_path / "ciphertext").read_bytes())
 
 
 async def test_the_gateway_returns_receipts_checkpoints_and_the_policy(cluster: DevCluster, tmp_path: Path) -> None:
@@ -228,7 +228,7 @@ async def test_a_node_with_a_flipped_bit_in_its_tree_signs_and_proves_nothing_wr
             await impatient.checkpoint()
         for name in ("node-1", "node-2"):
             assert "damaged" in events(cluster.node(name))
-            edit(cluster.node(name), limits={"scrub_rate": "10MiB"})
+            edit_config(cluster.node(name), limits={"scrub_rate": "10MiB"})
         await reload(cluster, "node-1", "node-2")
         await client.receipt(offset=1, cosigners=3)  # the scrub has repaired both
 

@@ -67,7 +67,7 @@ def past(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Past]:
             (directory / "policy").write_text(client.policy())
         config = str(cluster.node("node-3").config_file)
         cli = CommandLine(cluster.client_env(), cwd=directory)
-        out = cli.good("backup", "--config", config, "--out", "backup", "--checkpoint-out", "checkpoint").out
+        out = cli.succeeds("backup", "--config", config, "--out", "backup", "--checkpoint-out", "checkpoint").out
         assert out.endswith((directory / "checkpoint").read_text())
         cluster.kill()
         for node in cluster.nodes:
@@ -78,7 +78,9 @@ def past(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Past]:
 def test_a_backup_is_proved_by_its_checkpoint_also_with_only_a_policy(past: Past) -> None:
     assert past.run("verify", "backup", code=0).items() >= {"proved": True, "proved_size": SIZE}.items()
     cli = CommandLine({}, cwd=past.directory)
-    first, _, last = cli.good("verify", "backup", "--policy", "policy", "--checkpoint", "checkpoint").out.splitlines()
+    first, _, last = cli.succeeds(
+        "verify", "backup", "--policy", "policy", "--checkpoint", "checkpoint"
+    ).out.splitlines()
     assert first.startswith(f"verified up to offset {SIZE - 1} as of 20")
     assert first.endswith(")")
     assert last.startswith("batch signatures: not checked")
@@ -93,7 +95,7 @@ def test_a_forged_backup_is_never_proved_nor_restored(past: Past, forgery: str, 
         assert past.run("verify", file, code=10)["check"] == "size"
     else:
         config = str(past.cluster.node("node-1").config_file)
-        out = CommandLine({}).good("verify", str(file), "--config", config).out
+        out = CommandLine({}).succeeds("verify", str(file), "--config", config).out
         expected = (
             f"verified up to offset {OLD_SIZE - 1} as of"
             if stored == "older"
@@ -119,13 +121,13 @@ def test_a_saved_checkpoint_reveals_a_log_that_was_rewritten_with_all_keys_and_a
     with running_cluster(tmp_path / "cluster", settings=PATIENT) as cluster:
         cli = CommandLine(cluster.client_env(), cwd=tmp_path)
         check = ("checkpoint", "--policy", "policy", "--timeout", "1m", "--state")
-        (tmp_path / "policy").write_text(cli.good("policy").out)
-        assert "nothing to compare yet" in cli.good(*check, "state").out
-        cli.good("post", "-w", "all", "pay 100 EUR")
-        assert cli.good(*check, "state").out.startswith("consistent: the log has 2 records")
+        (tmp_path / "policy").write_text(cli.succeeds("policy").out)
+        assert "nothing to compare yet" in cli.succeeds(*check, "state").out
+        cli.succeeds("post", "-w", "all", "pay 100 EUR")
+        assert cli.succeeds(*check, "state").out.startswith("consistent: the log has 2 records")
         saved = (tmp_path / "state").read_text()
         (tmp_path / "other").write_text(saved)
-        cli.good("backup", "--config", str(cluster.master.config_file), "--out", "backup")
+        cli.succeeds("backup", "--config", str(cluster.master.config_file), "--out", "backup")
 
         cluster.kill()
         rewrite(cluster.master.data_dir / "log.db", forger=cluster.master)
@@ -135,7 +137,7 @@ def test_a_saved_checkpoint_reveals_a_log_that_was_rewritten_with_all_keys_and_a
             with closing(sqlite3.connect(node.data_dir / "log.db")) as database, database:
                 database.execute("UPDATE meta SET value = ? WHERE key = 'node'", (node.name,))
         cluster.start(timeout_s=PATIENCE_S)
-        cli.good("receipt", "--offset", "1", "--policy", "policy", "--payload-out", "payload")
+        cli.succeeds("receipt", "--offset", "1", "--policy", "policy", "--payload-out", "payload")
         assert (tmp_path / "payload").read_text() == "pay 900 EUR", "all nodes cosign the forgery"
         assert cli.fails(10, *check, "state")["check"] == "consistency"
         assert (tmp_path / "state").read_text() == saved
@@ -145,15 +147,15 @@ def test_a_saved_checkpoint_reveals_a_log_that_was_rewritten_with_all_keys_and_a
         assert "an earlier run" in cli.fails(10, *check, "state")["message"]
         for node in cluster.nodes:
             shutil.rmtree(node.data_dir)
-            cli.good("restore", "backup", "--config", str(node.config_file), "--yes", "--log-id", "1" * 16)
+            cli.succeeds("restore", "backup", "--config", str(node.config_file), "--yes", "--log-id", "1" * 16)
         cluster.start(timeout_s=PATIENCE_S)
         (tmp_path / "policy").rename(tmp_path / "old policy")
-        (tmp_path / "policy").write_text(cli.good("policy").out)
+        (tmp_path / "policy").write_text(cli.succeeds("policy").out)
         assert cli.fails(10, *check, "other")["check"] == "origin"
         assert (tmp_path / "other").read_text() == saved
         assert (tmp_path / "other.refused").exists()
-        cli.good("backup", "--config", str(cluster.master.config_file), "--out", "new backup")
-        out = cli.good("verify", "new backup", "--policy", "old policy", "--checkpoint", "other").out
+        cli.succeeds("backup", "--config", str(cluster.master.config_file), "--out", "new backup")
+        out = cli.succeeds("verify", "new backup", "--policy", "old policy", "--checkpoint", "other").out
         assert out.startswith("verified up to offset 1 "), "the restore has lost none of the saved records"
 
         stranger = policy_text(saved.partition("\n")[0], "dev", {"n1": [signer("n1").verifier]}, cosigners=1)

@@ -11,7 +11,7 @@ import pytest
 from replicad.client import AsyncClient
 from replicad.core.settings import CoreSettings
 from replicad.dev import DevCluster
-from tests.support.nodes import TOKEN, edit, reload, running_cluster, verified, wait_in_sync
+from tests.support.nodes import TOKEN, edit_config, reload, running_cluster, verify_node, wait_in_sync
 from tests.support.rawlog import RawLog
 from tests.support.results import all_posted_async
 from tests.support.waiting import PATIENCE_S, eventually
@@ -42,7 +42,7 @@ async def test_an_emptied_worker_gets_the_whole_log_and_it_verifies(cluster: Dev
     level = await wait_in_sync(logs, size=size)
     await asyncio.to_thread(cluster.stop)
     for each in cluster.nodes:
-        report = await asyncio.to_thread(verified, cluster, each)
+        report = await asyncio.to_thread(verify_node, cluster, each)
         assert (report.records, report.root) == (level.size, level.root)
 
 
@@ -80,7 +80,7 @@ FROM_DISK_BYTES = LAG_BYTES - CoreSettings("", "", ()).cache_bytes
 
 async def test_a_lagging_worker_catches_up_at_the_configured_rate(cluster: DevCluster, logs: Logs) -> None:
     """Posts are not delayed. After a reload removes the limit, the rest arrives at full speed."""
-    edit(cluster.master, limits={"catch_up_rate": RATE_BYTES})
+    edit_config(cluster.master, limits={"catch_up_rate": RATE_BYTES})
     await reload(cluster, "node-1")
     await asyncio.to_thread(cluster.kill, "node-3")
     async with AsyncClient(cluster.client_env()["REPLICAD_ADDRESS"], token=TOKEN, timeout_s=PATIENCE_S) as client:
@@ -98,6 +98,6 @@ async def test_a_lagging_worker_catches_up_at_the_configured_rate(cluster: DevCl
         fed = await eventually(fed_bytes, what="the worker has some of it")
         assert min(fed, FROM_DISK_BYTES) <= RATE_BYTES * (time.monotonic() - began) + AT_ONCE_BYTES
 
-        edit(cluster.master, limits={"catch_up_rate": 0})
+        edit_config(cluster.master, limits={"catch_up_rate": 0})
         await reload(cluster, "node-1")
         await wait_in_sync(logs, size=size)

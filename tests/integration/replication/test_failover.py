@@ -19,9 +19,9 @@ from replicad.dev import DevCluster
 from replicad.errors import BadRequest, ExitCode, Forbidden, Unavailable
 from replicad.security import tokens_file
 from replicad.security.roles import hash_of
-from tests.support.commandline import CommandLine, Ran
-from tests.support.forwarder import coming_from
-from tests.support.nodes import PATIENT, TOKEN, edit, events, raw_logs, wait_in_sync
+from tests.support.commandline import CommandLine, CommandResult
+from tests.support.forwarder import forwarding_from
+from tests.support.nodes import PATIENT, TOKEN, edit_config, events, raw_logs, wait_in_sync
 from tests.support.rawlog import new_id
 from tests.support.shared_clusters import SharedClusters
 from tests.support.waiting import PACE_S, PATIENCE_S, eventually, eventually_true
@@ -145,7 +145,7 @@ async def test_the_admin_role_is_enough_for_a_switchover(clusters: SharedCluster
         tokens_file.add(tokens, Principal(f"the-{role}", frozenset({role}), hash_of(f"token-of-{role}")))
     settings = {"tokens_file": str(tokens), "failover": "manual", "timeouts": UNHEALTHY}
     cluster = clusters.take(settings=settings)
-    cli = CommandLine.of(cluster).but(AUTH_TOKEN="token-of-admin")
+    cli = CommandLine.of(cluster).with_env(AUTH_TOKEN="token-of-admin")
     [done] = await asyncio.to_thread(cli.objects, "switchover", "--to", "node-2")
     assert (done["node"], done["done"]) == ("node-2", True)
     await all_follow(cluster)
@@ -153,7 +153,7 @@ async def test_the_admin_role_is_enough_for_a_switchover(clusters: SharedCluster
         [node.address for node in cluster.nodes], token="token-of-admin", timeout_s=PATIENCE_S
     ) as client:
         assert (await client.switchover("node-3")).node == "node-3"
-        with pytest.raises(Forbidden, match="the-admin lacks the role reader"):
+        with pytest.raises(Forbidden, match="the-admin does not have the reader role"):
             await anext(client.list())
     await asyncio.to_thread(cluster.kill, "node-3")
     [done] = await asyncio.to_thread(cli.objects, "promote", "node-1")
@@ -193,10 +193,10 @@ async def test_a_target_with_a_slow_link_becomes_the_master(
 ) -> None:
     """The master reconnects to the target long before the target has the answers of all voters."""
     node = cluster.node("node-2")
-    async with coming_from("127.0.0.1", cluster.master.address, late_s=0.1) as slow:
+    async with forwarding_from("127.0.0.1", cluster.master.address, delay_s=0.1) as slow:
         nodes = yaml.safe_load(node.config_file.read_text())["nodes"]
         nodes[0]["address"] = slow
-        edit(node, nodes=nodes)
+        edit_config(node, nodes=nodes)
         await asyncio.to_thread(cluster.stop, "node-2")
         await asyncio.to_thread(cluster.start, "node-2")
         before = await epoch_of(cluster)
@@ -251,7 +251,7 @@ async def test_a_partitioned_master_is_deposed_and_follows(cluster: DevCluster) 
     async with load_on(cluster) as load:
         cluster.send_signal("node-1", signal.SIGSTOP)
         try:
-            others = CommandLine.of(cluster).but(
+            others = CommandLine.of(cluster).with_env(
                 REPLICAD_ADDRESS=",".join(cluster.node(name).address for name in ("node-2", "node-3"))
             )
             (done,) = await asyncio.to_thread(others.objects, "promote", "node-2")
@@ -304,7 +304,7 @@ async def test_a_node_that_lost_its_data_does_not_begin_a_new_log(cluster: DevCl
     await asyncio.to_thread(cluster.start, "node-1", wait=False)  # its config has role: master
     cli = CommandLine.of(cluster)
 
-    async def has_asked_the_others() -> Ran | None:
+    async def has_asked_the_others() -> CommandResult | None:
         ran = await asyncio.to_thread(cli.run, "status", "--output", "json")
         return ran if "cannot vote until it has caught up with a master" in ran.objects[0]["note"] else None
 

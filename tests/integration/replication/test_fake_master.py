@@ -17,7 +17,7 @@ from replicad.log.batch import Batch
 from replicad.log.body import decode_records, encode_records
 from replicad.security.signing_key import Signer
 from replicad.wire.v1 import log_pb2
-from tests.support.fake_master import FakeMaster, History, signer_of, tree_of
+from tests.support.fake_master import FakeMaster, MasterLog, signer_of, tree_of
 from tests.support.nodes import (
     TOKEN,
     events,
@@ -25,11 +25,11 @@ from tests.support.nodes import (
     raw_logs,
     running_cluster,
     same_records,
-    verified,
+    verify_node,
     wait_in_sync,
 )
 from tests.support.rawlog import RawLog, new_id
-from tests.support.tuned_node import READY_AT_ONCE
+from tests.support.tuned_node import READY_IMMEDIATELY
 from tests.support.waiting import PATIENCE_S, eventually
 
 WORKER = "node-2"
@@ -38,7 +38,9 @@ WORKER = "node-2"
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DevCluster]:
     """Three nodes of which only a worker runs: the test is its master."""
-    with running_cluster(tmp_path_factory.mktemp("fake"), start=[WORKER], settings={"tuning": READY_AT_ONCE}) as made:
+    with running_cluster(
+        tmp_path_factory.mktemp("fake"), start=[WORKER], settings={"tuning": READY_IMMEDIATELY}
+    ) as made:
         yield made
 
 
@@ -49,7 +51,7 @@ class Scene:
     cluster: DevCluster
     worker: RawLog
     master: FakeMaster
-    history: History
+    history: MasterLog
     last: Batch
 
     async def state(self) -> log_pb2.StatusResponse:
@@ -78,7 +80,7 @@ async def scene(cluster: DevCluster) -> AsyncIterator[Scene]:
     node = cluster.node(WORKER)
     async with RawLog(node.address, token=TOKEN) as worker, FakeMaster(node.address, token=TOKEN) as master:
         before = await worker.status()
-        history = History(signer_of(cluster.node("node-1")), epoch=before.epoch + 1)
+        history = MasterLog(signer_of(cluster.node("node-1")), epoch=before.epoch + 1)
         history.tree = tree_of(node)
         promise = await master.promised(history.epoch)
         assert (promise.node, promise.size, promise.root) == (WORKER, history.tree.size, history.tree.root())
@@ -100,7 +102,7 @@ async def scene(cluster: DevCluster) -> AsyncIterator[Scene]:
 
 def fork(scene: Scene) -> Batch:
     """A batch at the right place, rightly signed, of a log with another past."""
-    other = History(scene.history.signer, epoch=scene.history.epoch)
+    other = MasterLog(scene.history.signer, epoch=scene.history.epoch)
     other.batch(*(new_id() for _ in range(scene.history.tree.size)))
     return other.batch(new_id())
 
@@ -125,7 +127,7 @@ async def test_a_batch_that_fails_a_check_is_refused_and_changes_nothing(
     before, noted = await scene.state(), len(log_lines(scene.cluster.node(WORKER)))
 
     await scene.master.send(AppendBatch(make(scene), before.commit_size))
-    refused = await scene.master.refused()
+    refused = await scene.master.rejection()
 
     assert (refused.reason, refused.promised_epoch) == (reason, scene.history.epoch)
     assert await scene.state() == before
@@ -154,7 +156,7 @@ async def test_a_matching_log_is_not_truncated_again(scene: Scene) -> None:
 
     await scene.master.send(Truncate(scene.last.first_offset))
 
-    assert (await scene.master.refused()).reason == "align"
+    assert (await scene.master.rejection()).reason == "align"
     assert await scene.state() == before
 
 
@@ -260,5 +262,5 @@ async def test_a_promoted_empty_node_fetches_a_workers_log_before_it_opens(
         assert [record.id for record in records[before.size :]] == [f"replicad:epoch:{level.epoch}"]
         assert level.epoch > before.epoch
     await asyncio.to_thread(scene.cluster.stop)
-    reports = [await asyncio.to_thread(verified, scene.cluster, node) for node in scene.cluster.nodes]
+    reports = [await asyncio.to_thread(verify_node, scene.cluster, node) for node in scene.cluster.nodes]
     assert {report.root for report in reports} == {level.root}

@@ -27,8 +27,8 @@ from replicad.dev import DevCluster
 from replicad.errors import WriteConcernTimeout
 from replicad.log.tree import EMPTY_ROOT
 from replicad.security.signing_key import Signer
-from tests.support.fake_master import History
-from tests.support.fake_worker import Behaviour, fake_worker
+from tests.support.fake_master import MasterLog
+from tests.support.fake_worker import Behavior, fake_worker
 from tests.support.nodes import TOKEN, events, log_lines, raw_logs, running_cluster, wait_in_sync
 from tests.support.rawlog import RawLog, new_id
 from tests.support.waiting import eventually
@@ -114,7 +114,7 @@ async def end_at_once(hear: Callable[[], Awaitable[Any]], say: Callable[[Any], A
 async def test_a_worker_that_sends_garbage_is_redialled_with_backoff_and_delays_no_post(
     cluster: DevCluster,
 ) -> None:
-    nonsense: list[Behaviour] = [say_garbage, claim_to_be_another, end_at_once]
+    nonsense: list[Behavior] = [say_garbage, claim_to_be_another, end_at_once]
     streams = 0
 
     async def behave(hear: Callable[[], Awaitable[Any]], say: Callable[[Any], Awaitable[None]]) -> None:
@@ -150,7 +150,7 @@ async def _more_than(number: Callable[[], int], least: int) -> bool:
 
 async def claim_a_forged_log(hear: Callable[[], Awaitable[Any]], say: Callable[[Any], Awaitable[None]]) -> None:
     """Claim to be ahead of an opening master, and supply batches that no node has signed."""
-    forged = History(Signer("node-3", Ed25519PrivateKey.generate()), epoch=1)
+    forged = MasterLog(Signer("node-3", Ed25519PrivateKey.generate()), epoch=1)
     batches = (forged.batch(new_id(), new_id()), forged.batch(new_id()))
     while (frame := await hear()) is not None:
         match frame:

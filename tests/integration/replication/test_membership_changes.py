@@ -19,10 +19,10 @@ from replicad.log.voters import EpochLists, parse_lists
 from replicad.storage.sqlite import SqliteStore
 from replicad.wire.v1 import log_pb2 as pb
 from tests.support.commandline import CommandLine
-from tests.support.nodes import TOKEN, events, log_lines, raw_logs, reload, running_cluster, verified, wait_in_sync
+from tests.support.nodes import TOKEN, events, log_lines, raw_logs, reload, running_cluster, verify_node, wait_in_sync
 from tests.support.rawlog import RawLog
 from tests.support.results import problem_text
-from tests.support.tuned_node import READY_AT_ONCE
+from tests.support.tuned_node import READY_IMMEDIATELY
 from tests.support.waiting import PACE_S, PATIENCE_S, eventually, eventually_true
 
 Logs = dict[str, RawLog]
@@ -31,7 +31,7 @@ Logs = dict[str, RawLog]
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[DevCluster]:
     """Five machines, of which node-1 to node-3 are the cluster."""
-    settings = {"failover": "manual", "timeouts": {"unhealthy": "2m"}, "tuning": READY_AT_ONCE}
+    settings = {"failover": "manual", "timeouts": {"unhealthy": "2m"}, "tuning": READY_IMMEDIATELY}
     with running_cluster(tmp_path / "cluster", nodes=5, start=(), settings=settings) as made:
         configure(made, "node-1", "node-2", "node-3", on=[node.name for node in made.nodes])
         made.start("node-1", "node-2", "node-3")
@@ -186,7 +186,7 @@ async def test_workers_are_added_and_removed_under_load_without_loss(cluster: De
             assert {message_id: offsets.get(message_id) for message_id in posted} == posted
     await asyncio.to_thread(cluster.stop)
     for node in cluster.nodes[:4]:
-        assert verified(cluster, node).records > 0
+        assert verify_node(cluster, node).records > 0
         assert "unknown_voters" not in events(node)
 
 
@@ -244,7 +244,7 @@ async def test_replacing_too_many_nodes_blocks_the_master_until_the_config_is_re
         await wait_in_sync({name: logs[name] for name in others})
     await asyncio.to_thread(cluster.stop)
     for node in cluster.nodes:
-        assert verified(cluster, node).records > kept.offset
+        assert verify_node(cluster, node).records > kept.offset
 
 
 @pytest.mark.slow
@@ -264,7 +264,7 @@ async def test_the_last_node_of_three_opens_with_accept_data_loss(cluster: DevCl
         assert "unreachable: node-1, node-2" in error["message"]
         assert "remove them from `nodes` in the config of every remaining node" in error["remedy"]
 
-        left = cli.but(REPLICAD_ADDRESS=cluster.node("node-3").address)
+        left = cli.with_env(REPLICAD_ADDRESS=cluster.node("node-3").address)
         configure(cluster, "node-3", on=["node-3"])
         await asyncio.to_thread(cluster.restart, "node-3")
         error = await asyncio.to_thread(left.fails, 7, "promote", "node-3", "--timeout", "2s")
@@ -334,4 +334,4 @@ async def test_batches_of_a_removed_master_verify_with_its_former_keys(cluster: 
         await wait_in_sync({name: logs[name] for name in (*left, "node-4")}, size=new.offset + 1)
     await asyncio.to_thread(cluster.stop)
     for name in (*left, "node-4"):
-        assert verified(cluster, cluster.node(name)).records > new.offset
+        assert verify_node(cluster, cluster.node(name)).records > new.offset

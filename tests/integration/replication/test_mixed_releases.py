@@ -10,7 +10,7 @@ import pytest
 from replicad import __version__
 from tests.faults.release import on_previous_release, previous_release
 from tests.support.commandline import CommandLine
-from tests.support.nodes import PATIENT, edit, reload, running_cluster, verified
+from tests.support.nodes import PATIENT, edit_config, reload, running_cluster, verify_node
 from tests.support.waiting import PATIENCE_S
 
 
@@ -24,16 +24,16 @@ def test_rolling_upgrade(tmp_path: Path) -> None:
         new_cli = CommandLine.of(cluster)
         old_cli = CommandLine(cluster.client_env() | {"PYTHONPATH": str(previous)}, cwd=previous)
 
-        new_cli.good("post", "-w", "all", "--id", "old-master", "x")
-        new_cli.good("switchover", "--to", "node-2")
-        old_cli.good("post", "-w", "all", "--id", "new-master", "x")
+        new_cli.succeeds("post", "-w", "all", "--id", "old-master", "x")
+        new_cli.succeeds("switchover", "--to", "node-2")
+        old_cli.succeeds("post", "-w", "all", "--id", "new-master", "x")
         for cli, node in ((new_cli, "node-1"), (old_cli, "node-2")):
             records = cli.objects("list", "--level", "local", "--address", cluster.node(node).address)
             assert [record["id"] for record in records] == ["old-master", "new-master"]
 
         # The releases report this problem in different fields of the status.
         for member in cluster.nodes:
-            edit(member, limits={"payload": "2MiB"})
+            edit_config(member, limits={"payload": "2MiB"})
         asyncio.run(reload(cluster, "node-1", "node-2"))
         for cli in (new_cli, old_cli):
             rows = cli.objects("status")
@@ -42,5 +42,5 @@ def test_rolling_upgrade(tmp_path: Path) -> None:
 
         cluster.stop("node-1")
         cluster.start("node-1", timeout_s=PATIENCE_S)
-        new_cli.good("post", "-w", "all", "upgraded")
-    assert verified(cluster, cluster.node("node-1")).ok
+        new_cli.succeeds("post", "-w", "all", "upgraded")
+    assert verify_node(cluster, cluster.node("node-1")).ok

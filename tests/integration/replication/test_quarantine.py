@@ -10,7 +10,7 @@ import pytest
 
 from replicad.dev import DevCluster
 from tests.support.commandline import CommandLine
-from tests.support.nodes import running_cluster, verified
+from tests.support.nodes import running_cluster, verify_node
 from tests.support.waiting import eventually_true
 
 KEPT = 20  # what a majority has
@@ -26,22 +26,22 @@ def left(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DevCluster]:
         yield made
         made.stop()
         for node in made.nodes:
-            verified(made, node)
+            verify_node(made, node)
 
 
 def left_behind(cluster: DevCluster, cli: CommandLine) -> None:
     """node-1 accepts posts that it does not replicate. Then node-2 becomes the master, and node-1 follows."""
-    cli.good("post", "-w", "all", "--lines", stdin=b"kept\n" * KEPT)
+    cli.succeeds("post", "-w", "all", "--lines", stdin=b"kept\n" * KEPT)
     cluster.kill("node-2", "node-3")
-    cli.good("post", "-w", "1", "--lines", stdin=b"".join(b"lost %d\n" % n for n in range(LOST)))
-    cli.good("post", "-w", "1", "--id", "order-7", "--header", "kind=order", "seven")
-    cli.good("post", "-w", "1", "--id", "order-8", "eight")
-    cli.but(FERNET_KEY=KEY).good("post", "-w", "1", "--id", "secret", "--encrypt", "--header", "a=b", "for us")
+    cli.succeeds("post", "-w", "1", "--lines", stdin=b"".join(b"lost %d\n" % n for n in range(LOST)))
+    cli.succeeds("post", "-w", "1", "--id", "order-7", "--header", "kind=order", "seven")
+    cli.succeeds("post", "-w", "1", "--id", "order-8", "eight")
+    cli.with_env(FERNET_KEY=KEY).succeeds("post", "-w", "1", "--id", "secret", "--encrypt", "--header", "a=b", "for us")
     cluster.kill("node-1")
     cluster.start("node-2", "node-3")
-    cli.good("promote", "node-2")
-    cli.good("post", "--id", "order-7", "--header", "kind=order", "seven")  # its client did not give up
-    cli.good("post", "--id", "order-8", "nine")  # another took the id
+    cli.succeeds("promote", "node-2")
+    cli.succeeds("post", "--id", "order-7", "--header", "kind=order", "seven")  # its client did not give up
+    cli.succeeds("post", "--id", "order-8", "nine")  # another took the id
     cluster.start("node-1")
     eventually_true(lambda: is_level(cluster, cli), what="node-1 level with node-2")
 
@@ -86,17 +86,17 @@ def test_unreplicated_records_are_listed_shown_and_resubmitted(left: DevCluster)
         lambda: [row["quarantined"] for row in cli.objects("status")] == [LOST + 3, 0, 0], what="status counts them"
     )
     name = entry["entry"]
-    table = cli.good("quarantine", "list", "--config", config).out
+    table = cli.succeeds("quarantine", "list", "--config", config).out
     assert name in table
     assert "proven" in table
 
     shown = cli.objects("quarantine", "show", name, "--config", config)
     assert [record["offset"] for record in shown] == list(range(entry["first_offset"], entry["end"]))
     assert [record.get("text") for record in shown[:LOST]] == [f"lost {n}" for n in range(LOST)]
-    opened = cli.but(FERNET_KEY=KEY).objects("quarantine", "show", name, "--config", config)
+    opened = cli.with_env(FERNET_KEY=KEY).objects("quarantine", "show", name, "--config", config)
     assert (opened[-1]["text"], opened[-1]["headers"]) == ("for us", {"a": "b"})
 
-    stranger = cli.but(AUTH_TOKEN="wrong-token").run("quarantine", "resubmit", name, "--config", config)
+    stranger = cli.with_env(AUTH_TOKEN="wrong-token").run("quarantine", "resubmit", name, "--config", config)
     assert stranger.code == 4
     assert "0 posted" in stranger.err
     alone = CommandLine({"AUTH_TOKEN": cli.env["AUTH_TOKEN"]})  # the config says where the nodes are
@@ -115,14 +115,14 @@ def test_unreplicated_records_are_listed_shown_and_resubmitted(left: DevCluster)
     counted = ids(cli)
     assert set(counted.values()) == {1}
     assert {record["id"] for record in shown} <= set(counted)
-    secret = next(each for each in cli.but(FERNET_KEY=KEY).objects("list") if each["id"] == "secret")
+    secret = next(each for each in cli.with_env(FERNET_KEY=KEY).objects("list") if each["id"] == "secret")
     assert (secret["text"], secret["headers"], secret["decrypted"]) == ("for us", {"a": "b"}, True)
 
 
 def test_a_request_for_a_missing_entry_fails_with_a_remedy(left: DevCluster, tmp_path: Path) -> None:
     cli = CommandLine.of(left)
     config = str(left.node("node-3").config_file)
-    assert cli.good("quarantine", "list", "--config", config).out == "the quarantine is empty\n"
+    assert cli.succeeds("quarantine", "list", "--config", config).out == "the quarantine is empty\n"
     assert cli.objects("quarantine", "list", "--config", config) == []
     ran = cli.run("quarantine", "show", "1-2-3-0", "--config", config, "--output", "json")
     assert (ran.code, ran.out) == (5, "")

@@ -16,15 +16,15 @@ from replicad.dev.status import status_of
 from replicad.errors import ExitCode
 from tests.integration.replication.test_split_brain import assert_no_master, client_of, history, post
 from tests.support.commandline import CommandLine
-from tests.support.nodes import edit, events, running_cluster
+from tests.support.nodes import edit_config, events, running_cluster
 from tests.support.scraping import PATIENT_PORT, get
 from tests.support.shared_clusters import statuses
 from tests.support.small_disk import fill, make_room, small_disk
-from tests.support.snapshots import roll_back, stamps_of, take_snapshots, wait_for_witnesses
-from tests.support.tuned_node import READY_AT_ONCE
+from tests.support.snapshots import roll_back, stamps_of, take_snapshots, wait_for_peer_counters
+from tests.support.tuned_node import READY_IMMEDIATELY
 from tests.support.waiting import PATIENCE_S, eventually_true
 
-SETTINGS = {"tuning": READY_AT_ONCE | PATIENT_PORT, "limits": {"disk_reserve": 0}}
+SETTINGS = {"tuning": READY_IMMEDIATELY | PATIENT_PORT, "limits": {"disk_reserve": 0}}
 
 
 class WithSnapshots(NamedTuple):
@@ -42,7 +42,7 @@ def with_snapshots(tmp_path_factory: pytest.TempPathFactory) -> Iterator[WithSna
 @pytest.fixture
 def cluster(with_snapshots: WithSnapshots) -> DevCluster:
     """Three nodes in sync, each of which has seen the others run since their snapshots."""
-    wait_for_witnesses(with_snapshots.cluster, above=with_snapshots.highest_stamp)
+    wait_for_peer_counters(with_snapshots.cluster, above=with_snapshots.highest_stamp)
     return with_snapshots.cluster
 
 
@@ -82,14 +82,14 @@ def test_a_restored_node_of_a_healthy_cluster_recovers_by_itself(cluster: DevClu
 
 def test_a_rollback_is_an_audit_event(cluster: DevCluster) -> None:
     node = cluster.node("node-2")
-    edit(node, audit={"events": ["tokens"]})
+    edit_config(node, audit={"events": ["tokens"]})
     try:
         restart_from_snapshots(cluster, node.name)
         with client_of(*cluster.nodes) as client:
             wanted = {"replicad:event": "rolled_back"}
             eventually_true(lambda: list(client.list(headers=wanted, include_system=True)), what="it is recorded")
     finally:
-        edit(node, audit={"events": []})
+        edit_config(node, audit={"events": []})
         cluster.restart(node.name)
         cluster.wait_open(whole=True, timeout_s=PATIENCE_S)
 
@@ -129,7 +129,7 @@ def two_nodes(directory: Path, *, restored: list[str], voters: int = 2) -> Itera
     with running_cluster(directory, nodes=2, settings=SETTINGS, start=(), rolled_back=restored) as cluster:
         set_voters(cluster, voters)
         cluster.start(timeout_s=PATIENCE_S)
-        wait_for_witnesses(cluster, above=take_snapshots(cluster))
+        wait_for_peer_counters(cluster, above=take_snapshots(cluster))
         post(cluster, "later")
         eventually_true(lambda: len({status.commit_size for status in statuses(cluster)}) == 1, what="both have it")
         yield cluster
@@ -139,7 +139,7 @@ def set_voters(cluster: DevCluster, voters: int) -> None:
     """Give a vote only to so many nodes, in all configs."""
     entries = yaml.safe_load(cluster.master.config_file.read_text())["nodes"]
     for node in cluster.nodes:
-        edit(node, nodes=[entry | {"voter": number < voters} for number, entry in enumerate(entries)])
+        edit_config(node, nodes=[entry | {"voter": number < voters} for number, entry in enumerate(entries)])
 
 
 @pytest.mark.slow
@@ -149,7 +149,7 @@ def test_of_two_voters_the_worker_recovers_by_itself_and_the_master_needs_a_prom
         restart_from_snapshots(cluster, "node-2")
         assert history(cluster) == ["later"]
 
-        wait_for_witnesses(cluster, above=remembered)
+        wait_for_peer_counters(cluster, above=remembered)
         restart_from_snapshots(cluster, "node-1")
         command = advised_promotion(cluster)
         assert "node-2" in command

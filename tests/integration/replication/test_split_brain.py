@@ -18,18 +18,18 @@ from replicad.errors import ExitCode, Unavailable
 from replicad.storage.lock import ANOTHER_INSTANCE_NAME
 from tests.support import daemon
 from tests.support.commandline import CommandLine
-from tests.support.nodes import TOKEN, edit, events, running_cluster, verified
+from tests.support.nodes import TOKEN, edit_config, events, running_cluster, verify_node
 from tests.support.ports import free_ports
 from tests.support.shared_clusters import statuses
 from tests.support.snapshots import roll_back, stamps_of, take_snapshots
-from tests.support.tuned_node import READY_AT_ONCE
+from tests.support.tuned_node import READY_IMMEDIATELY
 from tests.support.waiting import PATIENCE_S, eventually_true
 
 
 @pytest.fixture
 def own(tmp_path: Path) -> Iterator[DevCluster]:
     """A new cluster, in which all nodes have the message "first"."""
-    with running_cluster(tmp_path / "cluster", settings={"tuning": READY_AT_ONCE}) as cluster:
+    with running_cluster(tmp_path / "cluster", settings={"tuning": READY_IMMEDIATELY}) as cluster:
         post(cluster, "first", write_concern="all")
         yield cluster
 
@@ -65,12 +65,12 @@ def test_a_clone_beside_the_running_master_stops_and_stays_stopped(own: DevClust
     own.stop()
     clone = DevNode("node-1", "master", f"127.0.0.1:{free_ports(1)[0]}", tmp_path / "clone")
     shutil.copytree(own.master.directory, clone.directory)
-    edit(clone, listen=clone.address)
+    edit_config(clone, listen=clone.address)
     own.start()
     post(own, "before", write_concern="all")
 
     with daemon.Daemon(clone.config_file, env={"AUTH_TOKEN": TOKEN}) as second:
-        assert second.wait_end()[0] == ExitCode.CONFIG
+        assert second.wait_for_exit()[0] == ExitCode.CONFIG
         assert "event=another_instance" in second.log
     code, _, error = daemon.run(*config_of(clone), env={"AUTH_TOKEN": TOKEN})
     assert code == ExitCode.CONFIG
@@ -113,7 +113,7 @@ def test_an_emptied_node_does_not_help_to_elect_or_promote_a_node_that_lacks_a_m
 @pytest.mark.slow
 def test_a_single_restored_node_does_not_disturb_the_cluster(own: DevCluster, tmp_path: Path) -> None:
     cli, node, backup = CommandLine.of(own), own.nodes[2], str(tmp_path / "backup")
-    cli.good("backup", *config_of(node), "--out", backup)
+    cli.succeeds("backup", *config_of(node), "--out", backup)
     own.stop(node.name)
     shutil.rmtree(node.data_dir)
     assert "node-1" in cli.fails(ExitCode.CONFIG, "restore", backup, *config_of(node), "--yes")["message"]
@@ -134,7 +134,7 @@ def test_a_single_restored_node_does_not_disturb_the_cluster(own: DevCluster, tm
     assert "this node has log" in cli.fails(ExitCode.STORAGE, "rebuild", *config_of(node))["message"]
     with closing(sqlite3.connect(node.data_dir / "log.db")) as database, database:
         database.execute("UPDATE batches SET checksum = checksum - 1 WHERE first_offset = 0")
-    cli.good("reset", *config_of(node), "--follow", "node-1")
+    cli.succeeds("reset", *config_of(node), "--follow", "node-1")
     own.start(node.name)
     assert history(own) == ["first", "after"]
 
@@ -171,10 +171,10 @@ def test_after_a_fork_an_operator_chooses_one_history_and_resubmits_the_other(ow
     own.stop(node.name)
     [followed] = cli.objects("reset", *config_of(node), "--follow", "node-2")
     own.start(node.name)
-    cli.good("quarantine", "resubmit", followed["entry"], *config_of(node))
+    cli.succeeds("quarantine", "resubmit", followed["entry"], *config_of(node))
     assert history(own) == ["first", "kept", "lost"]
     own.stop()
-    verified(own, node)
+    verify_node(own, node)
 
 
 def test_a_node_starts_without_its_peers_and_stops_when_they_have_removed_it(tmp_path: Path) -> None:
@@ -184,7 +184,7 @@ def test_a_node_starts_without_its_peers_and_stops_when_they_have_removed_it(tmp
         *entries, left = yaml.safe_load(removed.config_file.read_text())["nodes"]
         assert left["name"] == removed.name
         for node in staying:
-            edit(node, nodes=entries)
+            edit_config(node, nodes=entries)
         cluster.start(removed.name)
         assert status_of(cluster.layout, removed).state == "waiting"
         pid = cluster.running()[removed.name]
@@ -193,4 +193,4 @@ def test_a_node_starts_without_its_peers_and_stops_when_they_have_removed_it(tmp
         eventually_true(lambda: cluster.pid(removed.name) is None, what="the removed node stops")
         assert cluster.describe_exit(pid) == "exited with status 3"
         assert "removed" in events(removed)
-        CommandLine.of(cluster).good("post", "-w", "all", "the others go on")
+        CommandLine.of(cluster).succeeds("post", "-w", "all", "the others go on")

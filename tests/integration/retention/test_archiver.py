@@ -12,7 +12,7 @@ import pytest
 import yaml
 
 from replicad.client import archiving
-from tests.support.nodes import edit, reload
+from tests.support.nodes import edit_config, reload
 
 pytest.importorskip("pyarrow", reason="only with the extra archive")
 
@@ -27,7 +27,7 @@ from replicad.errors import CommandRejected
 from replicad.log.policy import parse_policy
 from replicad.security import signing_key
 from tests.support.archives import (
-    Round,
+    ArchiverRound,
     archive_program,
     client_of,
     copy_to_origin,
@@ -47,10 +47,10 @@ class Site(NamedTuple):
     client: Client
     root: Path
 
-    def archive(self, *payloads: str, root: Path | None = None) -> Round:
+    def archive(self, *payloads: str, root: Path | None = None) -> ArchiverRound:
         """Post, and archive all."""
         all_posted(self.client.post_many(payloads))
-        return Round(self.client, Directory(root or self.root))
+        return ArchiverRound(self.client, Directory(root or self.root))
 
     def files(self) -> list[Path]:
         return sorted(self.root.glob("log=*/*/*.parquet"), key=lambda path: path.name)
@@ -236,7 +236,7 @@ def test_key_rotation_on_an_idle_log_adds_one_file(site: Site, tmp_path: Path) -
     public_key = signing_key.generate(node.name, node.directory / "key")
     former_keys = [{"public_key": status.public_keys[0], "until": status.size}]
     [entry] = yaml.safe_load(node.config_file.read_text())["nodes"]
-    edit(node, nodes=[entry | {"public_key": public_key, "former_keys": former_keys}])
+    edit_config(node, nodes=[entry | {"public_key": public_key, "former_keys": former_keys}])
     asyncio.run(reload(site.cluster, node.name))
     assert site.client.consumer("archive").lag == 0
 
@@ -244,5 +244,5 @@ def test_key_rotation_on_an_idle_log_adds_one_file(site: Site, tmp_path: Path) -
     assert site.archive().are_new == []
 
     assert site.problems() == []
-    archive_program(None, tmp_path).good("verify", "archive", f"--config={node.config_file}")
-    archive_program(None, tmp_path).good("restore", "archive", f"--config={node.config_file}", "--out=backup")
+    archive_program(None, tmp_path).succeeds("verify", "archive", f"--config={node.config_file}")
+    archive_program(None, tmp_path).succeeds("restore", "archive", f"--config={node.config_file}", "--out=backup")

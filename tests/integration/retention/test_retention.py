@@ -24,7 +24,7 @@ from replicad.wire.json_text import time_text
 from tests.support.clocks import DAY_S, LIBRARY, QUICK, Clocks, running_with_clocks
 from tests.support.commandline import CommandLine
 from tests.support.gateway import TOKEN, running_gateway
-from tests.support.nodes import PATIENT, edit, events, log_lines, raw_logs, reload, verified
+from tests.support.nodes import PATIENT, edit_config, events, log_lines, raw_logs, reload, verify_node
 from tests.support.public_log import PublicLog, failure
 from tests.support.results import all_posted
 from tests.support.small_disk import small_disk
@@ -77,7 +77,7 @@ def story(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Story]:
         post(client, "new")
         (directory / "state").write_text(client.checkpoint().note)
         clocks.advance(0.4)
-        clocks.wait_for_begin(begin)
+        clocks.wait_for_start_offset(begin)
         yield Story(clocks, client, cli, begin, idle_at, policy, receipt)
 
 
@@ -112,7 +112,7 @@ def test_readers_without_an_offset_begin_at_the_begin_and_others_get_an_error(st
         "note: only whole words match, and leading or trailing punctuation is significant; remove the punctuation,"
         " or try part* or *part*",
     ]
-    cli.good("list", "--text", "new", "-n", "3")
+    cli.succeeds("list", "--text", "new", "-n", "3")
     assert f"are not included: the log starts at offset {begin}; {hint}" in cli.run("count").err
     assert cli.fails(5, "list", "--from", "0")["offset"] == begin
 
@@ -149,9 +149,9 @@ async def test_grpc_and_http_name_the_begin(story: Story, tmp_path: Path) -> Non
 
 def test_receipts_stay_valid_and_a_saved_checkpoint_goes_on(story: Story, tmp_path: Path) -> None:
     (receipt := tmp_path / "receipt").write_text(story.receipt)
-    story.cli.good("verify-receipt", str(receipt), "--policy", "policy")
+    story.cli.succeeds("verify-receipt", str(receipt), "--policy", "policy")
     check = ("checkpoint", "--policy", "policy", "--keep", "1d", "--state")
-    assert story.cli.good(*check, "state").out.startswith("consistent")
+    assert story.cli.succeeds(*check, "state").out.startswith("consistent")
     assert story.cli.fails(10, *check, "too-old")["check"] == "dropped"
 
 
@@ -192,7 +192,7 @@ def test_nodes_that_lack_dropped_records_join_lead_and_are_backed_up(story: Stor
     cluster.kill()
     log_id: list[str] = []
     for node in cluster.nodes:
-        verified(cluster, node)
+        verify_node(cluster, node)
         shutil.rmtree(node.data_dir)
         ran = story.cli.run(
             "restore", "log.backup", "--config", str(node.config_file), "--yes", "--output=json", *log_id
@@ -212,7 +212,7 @@ def test_one_config_deletes_nothing_elsewhere_and_a_node_that_keeps_all_refuses_
         begin = clocks.advance(1)
         post(client, "new", w="all")
         clocks.advance(3)
-        edit(cluster.master, retention={"keep": "1d"})
+        edit_config(cluster.master, retention={"keep": "1d"})
         check = ["faketime", "-f", "+4d", sys.executable, "-m", "replicad", "--check-config", "--config"]
         said = subprocess.run([*check, cluster.master.config_file], capture_output=True, text=True, check=True).stderr
         assert f"retention: with keep 24h, this node can delete {begin} of its {begin + 300} records now" in said
@@ -220,19 +220,19 @@ def test_one_config_deletes_nothing_elsewhere_and_a_node_that_keeps_all_refuses_
         eventually_true(lambda: client.status().retention_waits == "the voters node-2, node-3", what="it says why")
         assert not list(client.list(headers={"replicad:type": "retain"}))
 
-        edit(cluster.node("node-2"), retention={"keep": "1d"})
+        edit_config(cluster.node("node-2"), retention={"keep": "1d"})
         asyncio.run(reload(cluster, "node-2"))
-        clocks.wait_for_begin(begin, "node-1", "node-2")
+        clocks.wait_for_start_offset(begin, "node-1", "node-2")
         post(client, "old", 5, w="all")  # node-3 still has these ids
         with clocks.client("node-3") as whole:
             assert (whole.status().begin, len(list(whole.list(id="old-1", scan=True)))) == (0, 2)
         cluster.stop("node-3")
-        verified(cluster, keeper := cluster.node("node-3"))
+        verify_node(cluster, keeper := cluster.node("node-3"))
         post(client, "missed")
         begin = clocks.advance(1)
         client.post("later")
         clocks.advance(2)
-        clocks.wait_for_begin(begin)
+        clocks.wait_for_start_offset(begin)
         cluster.start("node-3")
         eventually_true(lambda: "reset --follow node-1" in clocks.status("node-3").detail, what="node-3 refuses")
         size = clocks.status("node-3").size
@@ -253,13 +253,13 @@ def test_a_damaged_log_is_rebuilt(tmp_path: Path, damage: str) -> None:
         post(client, "new", w="all")
         client.post("in a batch of its own", write_concern="all")
         later = clocks.advance(1.1)
-        clocks.wait_for_begin(begin)
+        clocks.wait_for_start_offset(begin)
         client.post("last", write_concern="all")
         eventually_true(lambda: f"below offset {first} is free" in "".join(log_lines(node)), what="the sweep")
         cluster.stop("node-3")
         if "others" in damage:
             clocks.advance(1.1)
-            clocks.wait_for_begin(begin := later)
+            clocks.wait_for_start_offset(begin := later)
         with closing(sqlite3.connect(node.data_dir / "log.db")) as database, database:
             if damage == "base":
                 database.execute("UPDATE meta SET value = value || 'x' WHERE key = 'base'")
@@ -276,7 +276,7 @@ def test_a_damaged_log_is_rebuilt(tmp_path: Path, damage: str) -> None:
         client.post("all are back", write_concern="all")
         assert clocks.status("node-3").begin >= begin
         cluster.stop("node-3")
-        verified(cluster, node)
+        verify_node(cluster, node)
 
 
 @pytest.mark.slow
@@ -299,7 +299,7 @@ def test_a_wrong_clock_of_the_master_neither_hastens_nor_holds_the_others(
         assert max(clocks.status(node.name).begin for node in clocks.cluster.nodes) <= first
         client.post("even later", write_concern="all")
         clocks.advance(0.3)
-        clocks.wait_for_begin(size, "node-2", "node-3")
+        clocks.wait_for_start_offset(size, "node-2", "node-3")
         assert {clocks.status(name).begin for name in ("node-2", "node-3")} == {size}
 
 
@@ -337,7 +337,7 @@ def test_the_file_keeps_its_size_for_a_week(tmp_path: Path, ids: str) -> None:
             new = [NewMessage(os.urandom(200), str(uuid.uuid4()) if ids == "random" else None) for _ in range(5000)]
             all_posted(client.post_many(new, write_concern="all"))
             sizes.append(clocks.advance(0.51))
-            clocks.wait_for_begin(begin := sizes[-3])
+            clocks.wait_for_start_offset(begin := sizes[-3])
             swept = f"below offset {begin} is free" if begin else ""
             for node in nodes:
                 eventually_true(lambda n=node, text=swept: text in "".join(log_lines(n)), what="the sweep")  # type: ignore[misc]
@@ -370,11 +370,11 @@ def test_a_full_disk_becomes_writable_with_a_shorter_time_and_a_smaller_reserve(
             size = clocks.advance(1)
             clocks.days += 3
             clocks.write()
-            edit(node, retention={"keep": "2d"}, limits={"disk_reserve": 0})
+            edit_config(node, retention={"keep": "2d"}, limits={"disk_reserve": 0})
             asyncio.run(reload(cluster, node.name))
-            clocks.wait_for_begin(size - 1)
+            clocks.wait_for_start_offset(size - 1)
             eventually_true(lambda: "swept" in events(node), what="the sweep")
-            edit(node, limits={"disk_reserve": "16MiB"})
+            edit_config(node, limits={"disk_reserve": "16MiB"})
             asyncio.run(reload(cluster, node.name))
             with clocks.client() as patient:
                 for _ in range(100):
@@ -388,7 +388,7 @@ def test_an_old_time_of_the_log_file_does_not_expire_new_records(tmp_path: Path)
         begin = clocks.advance(0.1)
         clocks.days += 3
         clocks.write()
-        clocks.wait_for_begin(begin)
+        clocks.wait_for_start_offset(begin)
         new = client.post("new").offset
         clocks.cluster.stop("node-1")
         for file in clocks.cluster.node("node-1").data_dir.glob("log.db*"):

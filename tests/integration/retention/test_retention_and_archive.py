@@ -13,10 +13,10 @@ pytest.importorskip("pyarrow", reason="only with the extra archive")
 
 from replicad.client import BadRequest, OffsetExpired, verify_receipt
 from replicad.errors import CommandRejected, TargetError
-from tests.support.archives import Round, WatchedDirectory, archive_program, offsets_in
+from tests.support.archives import ArchiverRound, WatchedDirectory, archive_program, offsets_in
 from tests.support.clocks import LIBRARY, running_with_clocks
 from tests.support.commandline import CommandLine
-from tests.support.nodes import edit, reload
+from tests.support.nodes import edit_config, reload
 from tests.support.results import all_posted
 from tests.support.waiting import eventually_true
 
@@ -33,7 +33,7 @@ def test_nothing_is_dropped_before_the_archive_has_it(tmp_path: Path) -> None:
         )
         config = str(clocks.cluster.master.config_file)
         eventually_true(lambda: bool(client.status().retention_waits), what="it says why")
-        assert "waiting for the consumer archive, which does not exist" in cli.good("status").out
+        assert "waiting for the consumer archive, which does not exist" in cli.succeeds("status").out
         client.add_consumer("archive", "start", warn_after_s=10**7)
         policy = client.policy()
         old = all_posted(client.post_many(["old"] * 300))
@@ -41,16 +41,18 @@ def test_nothing_is_dropped_before_the_archive_has_it(tmp_path: Path) -> None:
         kept = client.post("new")
         clocks.advance(2.1)
         eventually_true(lambda: client.status().overdue == begin, what="the records are overdue")
-        assert "warning: retention is blocked: no archiver has approved deletion" in (said := cli.good("status").out)
+        assert "warning: retention is blocked: no archiver has approved deletion" in (
+            said := cli.succeeds("status").out
+        )
         assert "the log starts at offset 0; waiting for consumer archive, which has no archiver" in said
 
-        archiver.good("run", "--once", "archive")
-        clocks.wait_for_begin(begin)
+        archiver.succeeds("run", "--once", "archive")
+        clocks.wait_for_start_offset(begin)
         with pytest.raises(OffsetExpired, match="older records may have been delivered to consumer archive"):
             next(client.list(0))
-        archiver.good("run", "--once", "archive")
+        archiver.succeeds("run", "--once", "archive")
         client.reset_consumer("archive", "start")
-        archiver.good("run", "--once", "archive")
+        archiver.succeeds("run", "--once", "archive")
         assert offsets_in(tmp_path / "archive") == list(range(client.consumer("archive").position))
 
         clocks.cluster.kill()
@@ -76,7 +78,7 @@ def test_files_are_read_again_before_a_drop_and_a_break_holds_it_until_it_is_giv
         def archive_and_expire() -> tuple[str, int]:
             """Return the path and the end of a new file whose records have expired."""
             client.post("evidence")
-            Round(client, target)
+            ArchiverRound(client, target)
             consumer = client.consumer("archive")
             clocks.advance(0.1)
             clocks.advance(1.1)
@@ -91,14 +93,14 @@ def test_files_are_read_again_before_a_drop_and_a_break_holds_it_until_it_is_giv
         file.write_bytes(bytes(before.st_size))
         os.utime(file, ns=(before.st_atime_ns, before.st_mtime_ns))
         assert client.status().expired_size == 0
-        assert "preserved as" in Round(client, target).warnings
-        clocks.wait_for_begin(end)
+        assert "preserved as" in ArchiverRound(client, target).warnings
+        clocks.wait_for_start_offset(end)
         assert offsets_in(tmp_path / "archive") == list(range(client.consumer("archive").position))
 
         cold, end = archive_and_expire()
         target.cold.add(cold)
-        Round(client, target)
-        clocks.wait_for_begin(end)
+        ArchiverRound(client, target)
+        clocks.wait_for_start_offset(end)
 
         changed, end = archive_and_expire()
         target.cold.add(changed)
@@ -106,21 +108,21 @@ def test_files_are_read_again_before_a_drop_and_a_break_holds_it_until_it_is_giv
         target.listed.clear()
         newer = client.post("is archived in spite of the break").offset
         with pytest.raises(TargetError, match=f"to {end - 1} are not safe"):
-            Round(client, target)
+            ArchiverRound(client, target)
         assert rotten not in target.listed, "the work grows with the dropped files"
         assert newer in offsets_in(tmp_path / "archive")
         assert (client.consumer("archive").released or 0) < end
         eventually_true(lambda: bool(client.status().consumers[0].fault), what="the master reports it")
         cli = CommandLine.of(clocks.cluster)
-        assert "warning: the archive of consumer archive is broken" in cli.good("status").out
+        assert "warning: the archive of consumer archive is broken" in cli.succeeds("status").out
         with pytest.raises(BadRequest, match="--give-up-below"):
             client.reset_consumer("archive", plain=True)
         assert (
             f"to {end - 1} may be deleted without being archived"
-            in cli.good("consumers", "reset", "archive", f"--give-up-below={end}").out
+            in cli.succeeds("consumers", "reset", "archive", f"--give-up-below={end}").out
         )
-        clocks.wait_for_begin(end)
-        Round(client, target)
+        clocks.wait_for_start_offset(end)
+        ArchiverRound(client, target)
         assert not client.consumer("archive").fault
 
 
@@ -129,32 +131,32 @@ def test_a_release_ends_with_a_new_owner_or_an_empty_target_and_a_gap_is_reporte
     target = WatchedDirectory(tmp_path / "archive")
     with running_with_clocks(tmp_path / "cluster", settings, nodes=1) as clocks, clocks.client() as client:
         client.add_consumer("archive", "start")
-        Round(client, target)
+        ArchiverRound(client, target)
         shutil.copytree(tmp_path / "archive", tmp_path / "copy")
         client.post("only in the original")
-        Round(client, target)
+        ArchiverRound(client, target)
         end = client.consumer("archive").position
         client.add_consumer("brake", end)  # it holds retention until it is plain
         clocks.advance(0.1)
         clocks.advance(1.1)
         eventually_true(lambda: client.consumer("archive").expired >= end, what="it has expired")
 
-        Round(client, target)
+        ArchiverRound(client, target)
         assert client.consumer("archive").released == end
         assert client.reset_consumer("archive", owner="").released == 0
 
-        Round(client, target)
+        ArchiverRound(client, target)
         with pytest.raises(CommandRejected, match="does not contain"):
-            Round(client, WatchedDirectory(tmp_path / "empty"))
+            ArchiverRound(client, WatchedDirectory(tmp_path / "empty"))
         assert client.consumer("archive").released == 0
         assert "empty" in client.consumer("archive").fault
 
-        Round(client, target)
+        ArchiverRound(client, target)
         assert not client.consumer("archive").fault
         client.reset_consumer("brake", plain=True)
-        clocks.wait_for_begin(end)
+        clocks.wait_for_start_offset(end)
         client.post("new")
-        assert "has run with another TARGET" in Round(client, WatchedDirectory(tmp_path / "copy")).warnings
+        assert "has run with another TARGET" in ArchiverRound(client, WatchedDirectory(tmp_path / "copy")).warnings
 
 
 @pytest.mark.slow
@@ -163,16 +165,16 @@ def test_an_archiver_that_retention_has_overtaken_reports_the_gap(tmp_path: Path
     with running_with_clocks(tmp_path / "cluster", {}, nodes=1) as clocks, clocks.client() as client:
         archiver, node = archive_program(clocks.cluster, tmp_path), clocks.cluster.master
         client.add_consumer("archive", "start")
-        archiver.good("run", "--once", "archive")
+        archiver.succeeds("run", "--once", "archive")
         all_posted(client.post_many(["missed"] * 3))
         begin = clocks.advance(1)
         client.post("new")
         clocks.advance(1.1)
-        edit(node, retention={"keep": "1d"})
+        edit_config(node, retention={"keep": "1d"})
         asyncio.run(reload(clocks.cluster, node.name))
-        clocks.wait_for_begin(begin)
+        clocks.wait_for_start_offset(begin)
         assert archiver.fails(5, "run", "--once", "archive")["remedy"].endswith("consumers reset archive --to start")
-        assert "the consumer archive has missed records" in CommandLine.of(clocks.cluster).good("status").out
+        assert "the consumer archive has missed records" in CommandLine.of(clocks.cluster).succeeds("status").out
         client.reset_consumer("archive", "start")
         assert f"to {begin - 1} are not archived" in archiver.run("run", "--once", "archive").err
         verify = ("verify", "archive", "--config", str(node.config_file))

@@ -1,6 +1,6 @@
-"""Made-up events of the journal, Kubernetes and CloudTrail, in the forms of their senders, each with a name.
+"""Named sample events in the native formats of the systemd journal, Kubernetes and CloudTrail.
 
-For each question of the cookbook, some events answer it and others only look as if they did.
+For each question in the search cookbook, the set contains both true matches and near misses.
 """
 
 from __future__ import annotations
@@ -18,38 +18,52 @@ SUDO = "_UID=1000 _COMM=sudo _EXE=/usr/bin/sudo"
 FORGER = "_UID=1000 _COMM=sshd UNIT=ssh.service OBJECT_SYSTEMD_UNIT=ssh.service COREDUMP_UNIT=ssh.service"
 
 
-def _entry(message: str, fields: str = "", *, day: int = 1) -> Event:
-    usual = "_HOSTNAME=web-1 _TRANSPORT=syslog _UID=0 _PID=712 PRIORITY=6"
-    entry = dict(field.split("=") for field in f"{usual} {fields}".split())
+def _journal_entry(message: str, fields: str = "", *, day: int = 1) -> Event:
+    defaults = "_HOSTNAME=web-1 _TRANSPORT=syslog _UID=0 _PID=712 PRIORITY=6"
+    entry = dict(field.split("=") for field in f"{defaults} {fields}".split())
     return entry | {"__REALTIME_TIMESTAMP": str(MARCH_FIRST_US + (day - 1) * DAY_US), "MESSAGE": message}
 
 
 JOURNAL = {
-    "login": _entry("Accepted publickey for mira from 10.1.2.3 port 50122 ssh2: ED25519 SHA256:mVPwvezndPv", SSHD),
-    "new-login": _entry("Accepted password for bo from 2001:db8::1 port 40022 ssh2", f"{SSHD} _COMM=sshd-session"),
-    "failure": _entry("Failed password for root from 110.1.2.3 port 41000 ssh2", SSHD),
-    "sly-failure": _entry("Failed password for invalid user Accepted from 2001:db8:1::99 port 41001 ssh2", SSHD),
-    "late-failure": _entry("Failed password for bo from 10.200.0.9 port 41002 ssh2", SSHD, day=2),
-    "unit-failed": _entry("Failed to start OpenBSD Secure Shell server.", f"{SYSTEMD} UNIT=ssh.service PRIORITY=3"),
-    "other-unit": _entry("Failed to start backup-ssh.service.", f"{SYSTEMD} UNIT=backup-ssh.service PRIORITY=3"),
-    "core-dump": _entry("Process 712 (sshd) of user 0 dumped core.", "COREDUMP_UNIT=ssh.service PRIORITY=2"),
-    "suppressed": _entry("Suppressed 41 messages from ssh.service", "OBJECT_SYSTEMD_UNIT=ssh.service PRIORITY=4"),
-    "forged": _entry("Accepted password for eve from 10.6.6.6 port 1 ssh2 /etc/shadow", FORGER),
-    "container": _entry("Failed password for eve from 10.6.6.6 port 1 ssh2", "_COMM=dockerd SYSLOG_IDENTIFIER=sshd"),
-    "sudo": _entry("bo : TTY=pts/0 ; PWD=/home/bo ; USER=root ; COMMAND=/usr/bin/cat /etc/shadow", SUDO),
-    "other-sudo": _entry("bo : TTY=pts/0 ; PWD=/etc ; USER=root ; COMMAND=/usr/bin/man shadow", SUDO),
-    "auditd": _entry(
+    "login": _journal_entry(
+        "Accepted publickey for mira from 10.1.2.3 port 50122 ssh2: ED25519 SHA256:mVPwvezndPv", SSHD
+    ),
+    "new-login": _journal_entry(
+        "Accepted password for bo from 2001:db8::1 port 40022 ssh2", f"{SSHD} _COMM=sshd-session"
+    ),
+    "failure": _journal_entry("Failed password for root from 110.1.2.3 port 41000 ssh2", SSHD),
+    "sly-failure": _journal_entry(
+        "Failed password for invalid user Accepted from 2001:db8:1::99 port 41001 ssh2", SSHD
+    ),
+    "late-failure": _journal_entry("Failed password for bo from 10.200.0.9 port 41002 ssh2", SSHD, day=2),
+    "unit-failed": _journal_entry(
+        "Failed to start OpenBSD Secure Shell server.", f"{SYSTEMD} UNIT=ssh.service PRIORITY=3"
+    ),
+    "other-unit": _journal_entry(
+        "Failed to start backup-ssh.service.", f"{SYSTEMD} UNIT=backup-ssh.service PRIORITY=3"
+    ),
+    "core-dump": _journal_entry("Process 712 (sshd) of user 0 dumped core.", "COREDUMP_UNIT=ssh.service PRIORITY=2"),
+    "suppressed": _journal_entry(
+        "Suppressed 41 messages from ssh.service", "OBJECT_SYSTEMD_UNIT=ssh.service PRIORITY=4"
+    ),
+    "forged": _journal_entry("Accepted password for eve from 10.6.6.6 port 1 ssh2 /etc/shadow", FORGER),
+    "container": _journal_entry(
+        "Failed password for eve from 10.6.6.6 port 1 ssh2", "_COMM=dockerd SYSLOG_IDENTIFIER=sshd"
+    ),
+    "sudo": _journal_entry("bo : TTY=pts/0 ; PWD=/home/bo ; USER=root ; COMMAND=/usr/bin/cat /etc/shadow", SUDO),
+    "other-sudo": _journal_entry("bo : TTY=pts/0 ; PWD=/etc ; USER=root ; COMMAND=/usr/bin/man shadow", SUDO),
+    "auditd": _journal_entry(
         f"USER_CMD pid=9 uid=1000 msg='cwd=\"/\" cmd={b'cat /etc/shadow'.hex().upper()} terminal=pts/0 res=success'",
         "_TRANSPORT=audit",
     ),
-    "mail": _entry("4F2A1: to=<li@example.org>, relay=none, status=sent"),
-    "other-mail": _entry("4F2A2: to=<mira.li@example.org>, relay=none, status=sent"),
-    "time-of-day": _entry("at 09:30:10 1.2.3.4 connected"),
-    "rsyslog": _entry("Account Name:#011mira#011Account Domain:#011SHOP"),
-    "nginx": _entry(r'POST /login "{\x22user\x22:\x22mira\x22}"'),
-    "russian": _entry("Ошибка входа"),
-    "chinese": _entry("管理员删除了订单"),
-    "chinese-login": _entry("用户mira登录失败"),
+    "mail": _journal_entry("4F2A1: to=<li@example.org>, relay=none, status=sent"),
+    "other-mail": _journal_entry("4F2A2: to=<mira.li@example.org>, relay=none, status=sent"),
+    "time-of-day": _journal_entry("at 09:30:10 1.2.3.4 connected"),
+    "rsyslog": _journal_entry("Account Name:#011mira#011Account Domain:#011SHOP"),
+    "nginx": _journal_entry(r'POST /login "{\x22user\x22:\x22mira\x22}"'),
+    "russian": _journal_entry("Ошибка входа"),
+    "chinese": _journal_entry("管理员删除了订单"),
+    "chinese-login": _journal_entry("用户mira登录失败"),
 }
 
 
@@ -63,14 +77,15 @@ def journal_export() -> bytes:
     return "".join(lines).encode()
 
 
-def _request(user: str, verb: str, path: str, code: int | None = 200, **more: Any) -> Event:
-    """Return an audit event. Without a ``code``, it is that of the first stage."""
-    reference = dict(zip(["resource", "name", "subresource"], path.partition("?")[0].split("/"), strict=False))
+def _kubernetes_event(user: str, verb: str, path: str, code: int | None = 200, **overrides: Any) -> Event:
+    """Return a Kubernetes audit event. If ``code`` is None, the event is in the RequestReceived stage."""
+    segments = path.partition("?")[0].split("/")
+    reference = dict(zip(["resource", "name", "subresource"], segments, strict=False))
     event: Event = {
         "kind": "Event",
         "apiVersion": "audit.k8s.io/v1",
         "level": "Request",
-        "auditID": "0b1c2d3e-1111-4222-8333-444455556666",  # a caller can repeat it
+        "auditID": "0b1c2d3e-1111-4222-8333-444455556666",  # not unique, because callers can choose it
         "stage": "ResponseComplete" if code else "RequestReceived",
         "requestURI": f"/api/v1/namespaces/shop/{path}",
         "verb": verb,
@@ -83,7 +98,7 @@ def _request(user: str, verb: str, path: str, code: int | None = 200, **more: An
     }
     if code:
         event["responseStatus"] = {"metadata": {}, "code": code}
-    return event | more
+    return event | overrides
 
 
 def _pod(*privileged: bool) -> Event:
@@ -93,32 +108,32 @@ def _pod(*privileged: bool) -> Event:
 
 _EXEC = "pods/db/exec?command=cat&command=%2Fetc%2F"
 KUBERNETES = {
-    "received": _request("proxy", "delete", "secrets/db", None, impersonatedUser={"username": "mira"}),
-    "impersonated": _request("proxy", "delete", "secrets/db", impersonatedUser={"username": "mira"}),
-    "other-secret": _request("bo", "delete", "secrets/db-old", sourceIPs=["203.0.113.5", "10.4.0.7"]),
-    "all-pods": _request("bo", "deletecollection", "pods", sourceIPs=["10.4.0.7"]),
-    "pod-db": _request("system:node:a", "delete", "pods/db", sourceIPs=["10.0.0.2"]),
-    "refused-deletion": _request("eve", "delete", "secrets/db", 403),
-    "refused-list": _request("eve", "list", "secrets", 403),
-    "anonymous": _request("system:anonymous", "get", "secrets/db", 401),
-    "not-found": _request("bo", "get", "pods/403", 404),
-    "get": _request("mira", "get", "secrets/db", sourceIPs=["10.4.0.8"]),
-    "list": _request("mira", "list", "pods"),
-    "watch": _request("proxy", "watch", "pods", impersonatedUser={"username": "mira"}),
-    "patch": _request("mira", "patch", "configmaps/watch-list", sourceIPs=["10.4.0.8"]),
-    "shell": _request("mira", "get", "pods/web/exec?command=sh", 101),
-    "namesake": _request("mira-ci", "patch", "configmaps/mira", sourceIPs=["110.4.0.8"]),
-    "exec": _request("bo", "get", f"{_EXEC}shadow", 101, stage="ResponseStarted"),
-    "exec-ended": _request("bo", "get", f"{_EXEC}shadow", 101),
-    "other-exec": _request("li", "get", f"{_EXEC}hosts", 101, stage="ResponseStarted"),
-    "privileged": _request("li", "create", "pods/debug", 201, requestObject=_pod(False, True)),
-    "unprivileged": _request("bo", "create", "pods/web", 201, requestObject=_pod(False)),
+    "received": _kubernetes_event("proxy", "delete", "secrets/db", None, impersonatedUser={"username": "mira"}),
+    "impersonated": _kubernetes_event("proxy", "delete", "secrets/db", impersonatedUser={"username": "mira"}),
+    "other-secret": _kubernetes_event("bo", "delete", "secrets/db-old", sourceIPs=["203.0.113.5", "10.4.0.7"]),
+    "all-pods": _kubernetes_event("bo", "deletecollection", "pods", sourceIPs=["10.4.0.7"]),
+    "pod-db": _kubernetes_event("system:node:a", "delete", "pods/db", sourceIPs=["10.0.0.2"]),
+    "refused-deletion": _kubernetes_event("eve", "delete", "secrets/db", 403),
+    "refused-list": _kubernetes_event("eve", "list", "secrets", 403),
+    "anonymous": _kubernetes_event("system:anonymous", "get", "secrets/db", 401),
+    "not-found": _kubernetes_event("bo", "get", "pods/403", 404),
+    "get": _kubernetes_event("mira", "get", "secrets/db", sourceIPs=["10.4.0.8"]),
+    "list": _kubernetes_event("mira", "list", "pods"),
+    "watch": _kubernetes_event("proxy", "watch", "pods", impersonatedUser={"username": "mira"}),
+    "patch": _kubernetes_event("mira", "patch", "configmaps/watch-list", sourceIPs=["10.4.0.8"]),
+    "shell": _kubernetes_event("mira", "get", "pods/web/exec?command=sh", 101),
+    "namesake": _kubernetes_event("mira-ci", "patch", "configmaps/mira", sourceIPs=["110.4.0.8"]),
+    "exec": _kubernetes_event("bo", "get", f"{_EXEC}shadow", 101, stage="ResponseStarted"),
+    "exec-ended": _kubernetes_event("bo", "get", f"{_EXEC}shadow", 101),
+    "other-exec": _kubernetes_event("li", "get", f"{_EXEC}hosts", 101, stage="ResponseStarted"),
+    "privileged": _kubernetes_event("li", "create", "pods/debug", 201, requestObject=_pod(False, True)),
+    "unprivileged": _kubernetes_event("bo", "create", "pods/web", 201, requestObject=_pod(False)),
 }
 
 ARN = "arn:aws:iam::111122223333:user/"
 
 
-def _call(time: str, user: str, action: str, address: str = "198.51.100.10", **more: Any) -> Event:
+def _aws_event(time: str, user: str, action: str, address: str = "198.51.100.10", **overrides: Any) -> Event:
     service, name = action.split(":")
     key = "AKIAIOSFODNN7EXAMPLE" if user == "eve" else "AKIAI44QH8DHBEXAMPLE"
     event = {
@@ -134,24 +149,30 @@ def _call(time: str, user: str, action: str, address: str = "198.51.100.10", **m
         "responseElements": None,
         "eventID": f"0b1c2d3e-1111-4222-8333-444455{time.replace(':', '')}",
     }
-    return event | more
+    return event | overrides
 
 
 def _sign_in(time: str, user: str, *, result: str, mfa: str) -> Event:
     outcome = {"responseElements": {"ConsoleLogin": result}, "additionalEventData": {"MFAUsed": mfa}}
-    return _call(time, user, "signin:ConsoleLogin") | outcome
+    return _aws_event(time, user, "signin:ConsoleLogin") | outcome
 
 
 CLOUDTRAIL = {
-    "bucket": _call("11:59:59", "mira", "s3:DeleteBucket", "10.8.8.10"),
-    "second-bucket": _call("12:00:00", "mira", "s3:DeleteBucket", "10.255.0.1"),
-    "batch": _call("12:10:00", "bo", "ecr:BatchDeleteImage", "AWS Internal"),
-    "stop": _call("12:09:59", "eve", "cloudtrail:StopLogging", "203.0.113.66"),
-    "denied": _call("13:00:00", "eve", "cloudtrail:DeleteTrail", "203.0.113.66", errorCode="AccessDeniedException"),
-    "unauthorized": _call("13:00:01", "eve", "ec2:RunInstances", "110.0.0.1", errorCode="Client.UnauthorizedOperation"),
-    "denied-read": _call("13:00:02", "bo", "s3:GetObject", errorCode="AccessDenied"),
-    "throttled": _call("13:00:03", "li", "ssm:GetParameter", errorCode="ThrottlingException"),
-    "key": _call("13:00:04", "li", "iam:UpdateAccessKey", requestParameters={"accessKeyId": "AKIAIOSFODNN7EXAMPLE"}),
+    "bucket": _aws_event("11:59:59", "mira", "s3:DeleteBucket", "10.8.8.10"),
+    "second-bucket": _aws_event("12:00:00", "mira", "s3:DeleteBucket", "10.255.0.1"),
+    "batch": _aws_event("12:10:00", "bo", "ecr:BatchDeleteImage", "AWS Internal"),
+    "stop": _aws_event("12:09:59", "eve", "cloudtrail:StopLogging", "203.0.113.66"),
+    "denied": _aws_event(
+        "13:00:00", "eve", "cloudtrail:DeleteTrail", "203.0.113.66", errorCode="AccessDeniedException"
+    ),
+    "unauthorized": _aws_event(
+        "13:00:01", "eve", "ec2:RunInstances", "110.0.0.1", errorCode="Client.UnauthorizedOperation"
+    ),
+    "denied-read": _aws_event("13:00:02", "bo", "s3:GetObject", errorCode="AccessDenied"),
+    "throttled": _aws_event("13:00:03", "li", "ssm:GetParameter", errorCode="ThrottlingException"),
+    "key": _aws_event(
+        "13:00:04", "li", "iam:UpdateAccessKey", requestParameters={"accessKeyId": "AKIAIOSFODNN7EXAMPLE"}
+    ),
     "with-mfa": _sign_in("14:00:00", "mira", result="Success", mfa="Yes"),
     "without-mfa": _sign_in("14:00:01", "bo", result="Success", mfa="No"),
     "wrong-password": _sign_in("14:00:02", "li", result="Failure", mfa="No"),
@@ -159,7 +180,7 @@ CLOUDTRAIL = {
 
 
 def name_of(payload: str | bytes) -> str:
-    """Return the name of the event that a record has."""
+    """Return the name of the sample event stored in ``payload``."""
     stored = json.loads(payload)
     stored.pop("__CURSOR", None)
     [name] = [name for name, event in (JOURNAL | KUBERNETES | CLOUDTRAIL).items() if event == stored]

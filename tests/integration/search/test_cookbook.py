@@ -18,9 +18,10 @@ from replicad.query.event import Event
 from replicad.query.parser import parse_query
 from tests.integration.search.incident import ARN, CLOUDTRAIL, KUBERNETES, journal_export, name_of
 from tests.packaging.user import readme_block
-from tests.support.commandline import ROOT, CommandLine
+from tests.support.commandline import CommandLine
 from tests.support.gateway import TOKEN, Gateway, running_gateway
 from tests.support.nodes import running_cluster
+from tests.support.programs import ROOT
 from tests.support.waiting import PATIENCE_S
 
 #: For each question, the names of the events that it lists, or the rows that it prints.
@@ -35,24 +36,24 @@ JOURNAL_ANSWERS = {
     ],
     "What did sshd log about the internal network?": ["login", "late-failure"],
     "On which days did logins fail?": ["2025-03-01T00:00:00.000Z 2", "2025-03-02T00:00:00.000Z 1"],
-    "Which entries of sudo and the audit system name /etc/shadow?": ["sudo", "auditd"],
+    "Which sudo and audit entries mention /etc/shadow?": ["sudo", "auditd"],
     "Which units log the most errors, and where?": ["web-1 init.scope 2", "web-1 - 1"],
 }
 KUBERNETES_ANSWERS = {
-    "Who deleted the secret db?": ["shop proxy mira"],
+    "Who deleted the db secret?": ["shop proxy mira"],
     "What did mira do, apart from reading?": ["impersonated", "patch", "shell"],
-    "Which people asked for changes from the internal network?": ["bo 2", "mira 1"],
-    "Who was refused most often?": ["eve 2", "system:anonymous 1"],
-    "Who named /etc/shadow in kubectl exec?": ["bo db"],
+    "Which users requested changes from the internal network?": ["bo 2", "mira 1"],
+    "Who was denied access most often?": ["eve 2", "system:anonymous 1"],
+    "Who referenced /etc/shadow in kubectl exec?": ["bo db"],
     "Who created a pod with a privileged container?": ["li debug"],
 }
 CLOUDTRAIL_ANSWERS = {
     "Which deletions were requested?": ["DeleteBucket 2", "BatchDeleteImage 1", "DeleteTrail 1"],
     "What happened in these ten minutes?": ["second-bucket", "stop"],
     "Which calls came from the internal network?": ["bucket", "second-bucket"],
-    "Who lacked a permission most often?": [f"{ARN}eve 2", f"{ARN}bo 1"],
+    "Who had the most permission errors?": [f"{ARN}eve 2", f"{ARN}bo 1"],
     "Who signed in to the console without a second factor?": [f"{ARN}bo 198.51.100.10"],
-    "From where was this access key used?": ["203.0.113.66 2", "110.0.0.1 1"],
+    "Which addresses used this access key?": ["203.0.113.66 2", "110.0.0.1 1"],
     "Who stopped or changed the trail?": [f"2023-07-10T12:09:59Z StopLogging {ARN}eve"],
 }
 ANSWERS = JOURNAL_ANSWERS | KUBERNETES_ANSWERS | CLOUDTRAIL_ANSWERS
@@ -123,7 +124,7 @@ def test_the_cookbook_gives_the_right_answer(log: Log, question: str) -> None:
     assert log.answer(question, f"--before={log.audit_file_offset}") == ANSWERS[question]
 
 
-@pytest.mark.parametrize("question", ["Who deleted the secret db?", "What did mira do, apart from reading?"])
+@pytest.mark.parametrize("question", ["Who deleted the db secret?", "What did mira do, apart from reading?"])
 def test_an_impersonated_user_is_also_found_in_the_audit_file(log: Log, question: str) -> None:
     assert log.answer(question, f"--from={log.audit_file_offset}") == ANSWERS[question]
 
@@ -156,7 +157,8 @@ def test_imported_events_have_arrived_in_the_last_hour_but_have_not_happened_in_
 
 
 def test_each_payload_in_the_table_of_fields_matches_its_query() -> None:
-    rows = re.findall(r"^\| `(\{.*\})` \| `([^`]*)`:", (ROOT / "docs/use/search.md").read_text(), re.MULTILINE)
+    page = (ROOT / "docs/reference/search.md").read_text()
+    rows = re.findall(r"^\| `(\{.*\})` \| `([^`]*)`:", page, re.MULTILINE)
     assert rows
     for payload, query in rows:
         record = Record(0, 1, 1, "id", "shop", {}, payload.encode(), True, False)

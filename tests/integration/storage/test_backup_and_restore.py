@@ -16,7 +16,7 @@ from replicad.client import Client
 from replicad.dev import DevCluster, DevNode
 from replicad.log.limits import EPOCHS_SKIPPED
 from tests.support.commandline import CommandLine
-from tests.support.nodes import TOKEN, running_cluster, verified
+from tests.support.nodes import TOKEN, running_cluster, verify_node
 from tests.support.waiting import eventually_true
 
 POSTED_BEFORE = 5_000  # what it takes for a backup not to be over at once
@@ -66,7 +66,7 @@ def own(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DevCluster]:
 
 def fill(cluster: DevCluster) -> None:
     lines = b"".join(b"%d\n" % number for number in range(POSTED_BEFORE))
-    CommandLine.of(cluster).good("post", "-w", "all", "--lines", stdin=lines)
+    CommandLine.of(cluster).succeeds("post", "-w", "all", "--lines", stdin=lines)
 
 
 @pytest.fixture
@@ -118,7 +118,7 @@ def test_a_backup_under_load_restores_all_earlier_acknowledged_posts(
     [posted] = CommandLine.of(own).objects("post", "-w", "all", "the cluster goes on")
     assert posted["offset"] == made["size"] + 1  # the new epoch's first record stands between
     own.stop()
-    reports = [verified(own, node) for node in own.nodes]
+    reports = [verify_node(own, node) for node in own.nodes]
     assert {report.last_epoch for report in reports} == {made["last_epoch"] + EPOCHS_SKIPPED + 1}
 
 
@@ -128,20 +128,22 @@ def test_a_node_with_records_newer_than_the_backup_is_excluded_and_reported(
 ) -> None:
     """The excluded node's log is not overwritten, and the others keep running."""
     file = str(tmp_path / "one")
-    cli.good("backup", "--config", str(own.nodes[0].config_file), "--out", file)
+    cli.succeeds("backup", "--config", str(own.nodes[0].config_file), "--out", file)
     tool = CommandLine.of(own)
     [lost] = tool.objects("post", "-w", "all", "lost with the rest")
     offset, address = str(lost["offset"]), own.nodes[2].address
-    tool.good("list", "--address", address, "--from", offset, "--min-offset", offset)  # it is shown as committed there
+    tool.succeeds(
+        "list", "--address", address, "--from", offset, "--min-offset", offset
+    )  # it is shown as committed there
     own.stop()
     restore_on(own.nodes[:2], file, cli)
     own.start("node-1", "node-2")
     own.start("node-3", wait=False)
     told = "reset --follow"
     eventually_true(lambda: told in own.nodes[0].log_file.read_text(), what="the master to tell")
-    tool.good("post", "-w", "majority", "the others go on")
+    tool.succeeds("post", "-w", "majority", "the others go on")
     own.stop()
-    assert verified(own, own.nodes[2]).records == lost["offset"] + 1
+    assert verify_node(own, own.nodes[2]).records == lost["offset"] + 1
 
 
 def test_a_killed_backup_leaves_no_file_and_the_next_one_cleans_up(
@@ -155,7 +157,7 @@ def test_a_killed_backup_leaves_no_file_and_the_next_one_cleans_up(
         process.send_signal(signal.SIGKILL)
         process.wait()
     assert [each.name for each in out.iterdir()] == [draft.parent.name]
-    cli.good("backup", "--config", config, "--out", str(out / "one"))
+    cli.succeeds("backup", "--config", config, "--out", str(out / "one"))
     assert [each.name for each in out.iterdir()] == ["one"]
 
 
@@ -163,7 +165,7 @@ def test_restore_needs_confirmation_and_refuses_while_the_cluster_runs(
     cluster: DevCluster, cli: CommandLine, tmp_path: Path
 ) -> None:
     config, file = str(cluster.nodes[1].config_file), str(tmp_path / "one")
-    cli.good("backup", "--config", config, "--out", file)
+    cli.succeeds("backup", "--config", config, "--out", file)
     assert "pass --yes" in cli.fails(2, "restore", file, "--config", config)["message"]
     assert "16 hex digits" in cli.fails(2, "restore", file, "--config", config, "--log-id", "f" * 16)["message"]
     assert "node-1 is listening at" in cli.fails(3, "restore", file, "--config", config, "--yes")["message"]
@@ -174,7 +176,7 @@ def test_restore_distinguishes_a_foreign_file_from_a_truncated_backup(
     cluster: DevCluster, cli: CommandLine, tmp_path: Path
 ) -> None:
     config, file = str(cluster.nodes[1].config_file), tmp_path / "one"
-    cli.good("backup", "--config", config, "--out", str(file))
+    cli.succeeds("backup", "--config", config, "--out", str(file))
     file.write_bytes(file.read_bytes()[: file.stat().st_size // 2])
     error = cli.fails(10, "restore", str(file), "--config", config, "--yes")
     assert "is corrupt or incomplete" in error["message"]
@@ -187,7 +189,7 @@ def test_restore_distinguishes_a_foreign_file_from_a_truncated_backup(
 def test_a_backup_of_another_cluster_is_refused(cluster: DevCluster, cli: CommandLine, tmp_path: Path) -> None:
     node = cluster.nodes[1]
     file = str(tmp_path / "one")
-    cli.good("backup", "--config", str(node.config_file), "--out", file)
+    cli.succeeds("backup", "--config", str(node.config_file), "--out", file)
     other = node.directory / "other.yaml"
     other.write_text(node.config_file.read_text().replace("cluster: dev", "cluster: other"))
     told = cli.fails(3, "restore", file, "--config", str(other), "--yes")["message"]

@@ -19,11 +19,11 @@ from replicad.log.block import BLOCK_RECORDS
 from replicad.log.tree import TILE_WIDTH
 from tests.support.commandline import CommandLine
 from tests.support.daemon import run as daemon
-from tests.support.nodes import TOKEN, edit, events, raw_logs, reload, wait_in_sync
+from tests.support.nodes import TOKEN, edit_config, events, raw_logs, reload, wait_in_sync
 from tests.support.public_log import PublicLog
 from tests.support.rawlog import RawLog, new_id
 from tests.support.results import problem_text
-from tests.support.stored_blocks import damage_block, edit_record, execute, stored_row
+from tests.support.stored_blocks import corrupt_block, edit_record, execute, stored_row
 from tests.support.waiting import PATIENCE_S, eventually, eventually_true
 
 RECORDS, BATCH = 1500, 100
@@ -85,7 +85,7 @@ class Scene:
         await asyncio.to_thread(self.cluster.stop, node.name)
         path = node.data_dir / "log.db"
         for first_offset in {stored_row(path, self._offsets[number])[0] for number in numbers}:
-            damage_block(path, first_offset)
+            corrupt_block(path, first_offset)
         await asyncio.to_thread(lambda: self.cluster.start(node.name, wait=wait))
 
     def logged(self, node: DevNode, event: str) -> int:
@@ -116,7 +116,7 @@ async def payload_on(node: DevNode, offset: int) -> bytes:
 async def test_a_scrub_finds_a_flipped_bit_and_another_nodes_copy_repairs_it(cluster: DevCluster, scene: Scene) -> None:
     offsets, numbers = await scene.fill(), (203, 634, 635, 1100)
     for node in (cluster.node("node-2"), cluster.master):
-        edit(node, limits={"scrub_rate": "64MiB"})
+        edit_config(node, limits={"scrub_rate": "64MiB"})
         await scene.flip(node, *numbers)
         eventually_true(lambda node=node: scene.logged(node, "repaired") == 3, what=f"{node.name} has repaired itself")  # type: ignore[misc]
         for number in numbers:
@@ -245,7 +245,7 @@ async def test_a_node_with_a_damaged_last_tile_asks_its_peers_before_it_starts(
     offsets = await scene.fill(BATCH)
     await asyncio.to_thread(cluster.stop)
     path = node.data_dir / "log.db"
-    damage_block(path, offsets[BATCH - 1])
+    corrupt_block(path, offsets[BATCH - 1])
     content = path.read_bytes()
     with pytest.raises(OperatorError, match="no other node can currently supply a copy: node-1: "):
         await asyncio.to_thread(cluster.start, "node-2")
@@ -269,7 +269,7 @@ async def test_a_retry_of_a_damaged_record_ends_as_unknown_without_a_repair(clus
         await client.post(b"open", write_concern="majority")
         await asyncio.to_thread(cluster.kill, "node-2")
         # Only now: if the indexer read the damaged record earlier, node-2 would repair it.
-        damage_block(cluster.master.data_dir / "log.db", offsets[342])
+        corrupt_block(cluster.master.data_dir / "log.db", offsets[342])
         async with RawLog(cluster.master.address, token=TOKEN) as log:  # the library would try again
             with pytest.raises(OutcomeUnknown, match="look up the post's outcome on another node"):
                 await log.post(scene.payload(342), id=scene.id(342), w=1, timeout_s=PATIENCE_S)
@@ -375,7 +375,7 @@ async def test_a_reload_can_start_a_scrub(cluster: DevCluster, scene: Scene) -> 
     await scene.fill(records=BATCH)
     await asyncio.to_thread(cluster.restart, "node-1")
     assert (await status_of(cluster, "node-1")).scrubbed_ms == 0
-    edit(cluster.master, limits={"scrub_rate": "64MiB"})
+    edit_config(cluster.master, limits={"scrub_rate": "64MiB"})
     await reload(cluster, "node-1")
 
     async def scrubbed() -> bool:

@@ -33,11 +33,11 @@ from replicad.v1.log_pb2 import PostResponse
 from tests.support.commandline import CommandLine
 from tests.support.daemon import run
 from tests.support.ledger import Ledger
-from tests.support.nodes import TOKEN, events, raw_logs, running_cluster, verified, wait_in_sync
+from tests.support.nodes import TOKEN, events, raw_logs, running_cluster, verify_node, wait_in_sync
 from tests.support.rawlog import RawLog, new_id
 from tests.support.scraping import PATIENT_PORT, get, samples_in
 from tests.support.small_disk import LEFT_BYTES, fill, free_bytes, make_room, no_inodes, small_disk
-from tests.support.storage_log import other_program_reading
+from tests.support.storage_log import external_reader
 from tests.support.waiting import PATIENCE_S, eventually
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount the small disk that these tests fill")
@@ -78,7 +78,7 @@ def cluster(tmp_path: Path, reserve: str | int, failover: str) -> Iterator[DevCl
         yield made
         made.stop()  # before the disks go
         for node in made.nodes:
-            verified(made, node)
+            verify_node(made, node)
 
 
 @pytest.fixture
@@ -110,7 +110,7 @@ async def post_until_full(log: RawLog, ledger: Ledger) -> ServiceError:
 
 
 async def judge(ledger: Ledger, logs: Logs) -> None:
-    ledger.judge({name: (await log.list()).records for name, log in logs.items()})
+    ledger.check({name: (await log.list()).records for name, log in logs.items()})
 
 
 async def test_a_master_with_a_full_disk_refuses_posts_serves_reads_and_recovers(
@@ -133,9 +133,9 @@ async def test_a_master_with_a_full_disk_refuses_posts_serves_reads_and_recovers
         assert (found["disk_full"], found["accepts_posts"], found["is_master"]) == (1, 0, 1)
         assert found['posts_total{code="507"}'] > round_
         seen = {record.id for record in (await master.list(level="local")).records}
-        assert ledger.at.keys() <= seen, "what was acknowledged can be read"
+        assert ledger.offsets.keys() <= seen, "what was acknowledged can be read"
         assert (await master.list()).records
-        assert (await master.outcome(next(iter(ledger.at)))).offset == next(iter(ledger.at.values()))
+        assert (await master.outcome(next(iter(ledger.offsets)))).offset == next(iter(ledger.offsets.values()))
 
         make_room(cluster.master)
         message_id = new_id()
@@ -197,7 +197,7 @@ async def test_a_worker_with_a_full_disk_lags_and_recovers(cluster: DevCluster, 
     assert level.size > lagging.size
     await wait_in_sync(logs)
     assert len((await logs["node-2"].list()).records) == level.size
-    for message_id, offset in ledger.at.items():
+    for message_id, offset in ledger.offsets.items():
         assert (await logs["node-2"].outcome(message_id)).offset == offset
 
 
@@ -267,7 +267,7 @@ async def test_records_leave_space_for_promises(cluster: DevCluster, logs: Logs)
         await client.promote(cluster.node("node-3").address, timeout_s=PATIENCE_S)
     await asyncio.to_thread(cluster.start, "node-1")
     assert (await logs["node-1"].status()).epoch == 2, "a full one comes back as a worker"
-    assert ledger.at.keys() <= {record.id for record in (await logs["node-3"].list(level="local")).records}
+    assert ledger.offsets.keys() <= {record.id for record in (await logs["node-3"].list(level="local")).records}
 
 
 @pytest.mark.parametrize("reserve", ["4MiB"])
@@ -275,7 +275,7 @@ async def test_space_held_by_another_programs_read_transaction_is_freed_when_it_
     cluster: DevCluster, logs: Logs
 ) -> None:
     master, ledger = logs["node-1"], Ledger()
-    with other_program_reading(cluster.master.data_dir) as pid:
+    with external_reader(cluster.master.data_dir) as pid:
         await post_until_full(master, ledger)
 
         async def named() -> bool:

@@ -22,7 +22,7 @@ from replicad.client import AsyncClient
 from replicad.dev import DevCluster
 from replicad.errors import ServiceError
 from tests.support.ledger import Ledger
-from tests.support.nodes import TOKEN, events, raw_logs, running_cluster, verified, wait_in_sync
+from tests.support.nodes import TOKEN, events, raw_logs, running_cluster, verify_node, wait_in_sync
 from tests.support.rawlog import RawLog
 from tests.support.waiting import PACE_S, eventually
 
@@ -73,7 +73,7 @@ class Load:
         """Return a random id, which the master must look up, or a rising one, which it need not."""
         if self._rng.random() < 0.3:
             return f"f{self._rng.randbytes(15).hex()}"
-        return f"e{len(self._ledger.at) + len(self._ledger.unknown):012d}-{uuid.uuid4()}"
+        return f"e{len(self._ledger.offsets) + len(self._ledger.unknown):012d}-{uuid.uuid4()}"
 
     async def post_through_the_library(self, client: AsyncClient) -> None:
         """Post with the library, which retries and combines the answers to one message."""
@@ -184,7 +184,7 @@ async def test_logs_match_all_answers_after_random_kill_9_under_load(cluster: De
         async with load.running():
             for _ in range(ROUNDS):
                 rounds[await a_round(cluster, rng)] += 1
-                wanted = len(ledger.at) + MORE
+                wanted = len(ledger.offsets) + MORE
                 await eventually(lambda wanted=wanted: _has(ledger, wanted), what="posts go on")  # type: ignore[misc]
     finally:
         print(f"seed {SEED}, {rounds.total()} rounds: {dict(rounds)}")
@@ -192,14 +192,17 @@ async def test_logs_match_all_answers_after_random_kill_9_under_load(cluster: De
 
     async with raw_logs(cluster) as logs:
         level = await wait_in_sync(logs)
-        ledger.judge({name: (await log.list()).records for name, log in logs.items()})
-    print(f"{level.size} records in epoch {level.epoch}; {len(ledger.at)} acknowledged, {len(ledger.unknown)} unknown")
+        ledger.check({name: (await log.list()).records for name, log in logs.items()})
+    print(
+        f"{level.size} records in epoch {level.epoch}; "
+        f"{len(ledger.offsets)} acknowledged, {len(ledger.unknown)} unknown"
+    )
     print({node.name: Counter(events(node)) for node in cluster.nodes})
 
     await asyncio.to_thread(cluster.stop)
-    reports = [await asyncio.to_thread(verified, cluster, node) for node in cluster.nodes]
+    reports = [await asyncio.to_thread(verify_node, cluster, node) for node in cluster.nodes]
     assert {(report.records, report.root) for report in reports} == {(level.size, level.root)}
 
 
 async def _has(ledger: Ledger, count: int) -> bool:
-    return len(ledger.at) >= count
+    return len(ledger.offsets) >= count

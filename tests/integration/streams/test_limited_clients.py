@@ -192,21 +192,21 @@ def test_the_spool_keeps_the_records_of_a_stream_that_the_token_lacks(
 def test_the_command_line_says_what_limits_an_answer(
     cluster: DevCluster, admin: Client, stream: str, tmp_path: Path
 ) -> None:
-    cli = CommandLine.of(cluster).but(REPLICAD_ADDRESS=cluster.master.address)
-    anna = cli.but(AUTH_TOKEN=ANNA)
+    cli = CommandLine.of(cluster).with_env(REPLICAD_ADDRESS=cluster.master.address)
+    anna = cli.with_env(AUTH_TOKEN=ANNA)
     assert "--stream" in anna.fails(ExitCode.DENIED, "post", "x")["remedy"]
-    anna.good("post", "--stream", stream, "--id", stream, "--receipt", str(tmp_path / "receipt"), "one")
-    anna.but(REPLICAD_STREAM=stream).good("post", "--lines", "--unique", stdin=b"two\n")
+    anna.succeeds("post", "--stream", stream, "--id", stream, "--receipt", str(tmp_path / "receipt"), "one")
+    anna.with_env(REPLICAD_STREAM=stream).succeeds("post", "--lines", "--unique", stdin=b"two\n")
     records = cli.objects("list", "--stream", stream)
     assert [(record["stream"], record["text"]) for record in records] == [(stream, "one"), (stream, "two")]
-    for cause, limited in (("the token", anna), ("REPLICAD_STREAM", cli.but(REPLICAD_STREAM=stream))):
+    for cause, limited in (("the token", anna), ("REPLICAD_STREAM", cli.with_env(REPLICAD_STREAM=stream))):
         ran = limited.run("list", "--output", "json")
         text = f"{cause} limits the results to the stream {stream}"
         hint = {"code": "stream_limit", "text": text, "values": {"streams": stream}}
         assert (ran.objects, ran.error) == (records, {"note": text, "hints": [hint]})
     assert "STREAM:ID" in cli.run("list", "--id", stream).err
     assert "only consumers owned by anna" in anna.run("consumers").err
-    anna.but(REPLICAD_STREAM="no stream's name").good("status")
+    anna.with_env(REPLICAD_STREAM="no stream's name").succeeds("status")
 
     admin.add_consumer(stream, "end", owner="anna")
     archiver = CommandLine({**anna.env, "REPLICAD_STREAM": ""}, module="replicad.archive")

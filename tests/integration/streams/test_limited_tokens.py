@@ -15,7 +15,7 @@ from replicad.dev import DevCluster
 from replicad.security.roles import hash_of, new_token
 from replicad.v1 import log_pb2 as pb
 from tests.support.commandline import CommandLine
-from tests.support.nodes import PATIENT, TOKEN, edit, reload
+from tests.support.nodes import PATIENT, TOKEN, edit_config, reload
 from tests.support.public_log import PublicLog, failure
 from tests.support.rawlog import RawLog, new_id
 from tests.support.waiting import PATIENCE_S, eventually
@@ -94,7 +94,7 @@ async def test_open_calls_end_when_the_streams_change(cluster: DevCluster, anna:
                 pass
 
         status, detail = await failure(read_to_the_end())
-    assert (status, detail.message) == ("UNAVAILABLE", "the streams of anna have changed; call again")
+    assert (status, detail.message) == ("UNAVAILABLE", "the streams allowed for anna have changed; retry the request")
     with pytest.raises(Forbidden, match="limited to the stream hr"):
         await anna.post("after", id=f"billing:{new_id()}")
     await anna.post("after", id=f"hr:{new_id()}")
@@ -125,14 +125,14 @@ async def test_retention_does_not_follow_a_limited_consumer(
     assert committed.limited
 
     for node in cluster.nodes:
-        edit(node, retention={"keep": "400d", "wait_for": [name]})
+        edit_config(node, retention={"keep": "400d", "wait_for": [name]})
     await reload(cluster, *cluster.running())
     with pytest.raises(Forbidden, match="used for archiving or retention"):
         await anna.commit_consumer(name, end + 1, version=committed.version)
     cli = CommandLine(cluster.client_env(), cwd=tmp_path)
 
     async def warns() -> bool:
-        status = await asyncio.to_thread(cli.good, "status")
+        status = await asyncio.to_thread(cli.succeeds, "status")
         return f"the consumer {name} has read only some streams" in status.out
 
     await eventually(warns, what="the status warns")

@@ -8,12 +8,21 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks import wrk
+from benchmarks import SUBCOMMANDS, wrk
 from replicad.dev import DevCluster, load
-from tests.support.commandline import CommandLine, lines_from
+from tests.support.commandline import CommandLine, read_lines
 from tests.support.waiting import PATIENCE_S
 
 SMALL = ("--seconds", "200ms", "--messages", "2000", "--missed", "2000")
+
+
+@pytest.mark.slow
+def test_every_subcommand_is_listed_and_has_help() -> None:
+    cli = CommandLine({}, module="benchmarks")
+    overview = cli.run("--help").out
+    for name in SUBCOMMANDS:
+        assert f"  {name}  " in overview
+        assert f"python -m benchmarks {name}" in cli.run(name, "--help").out
 
 
 @pytest.mark.slow
@@ -38,7 +47,7 @@ def test_every_workload_prints_a_result_and_cleans_up(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_a_burst_is_measured_until_it_is_indexed(tmp_path: Path) -> None:
-    ran = CommandLine({}, module="benchmarks.indexing").run("--events", "2000", "--dir", str(tmp_path))
+    ran = CommandLine({}, module="benchmarks").run("indexing", "--events", "2000", "--dir", str(tmp_path))
     assert ran.code == 0, ran.err
     acknowledged_rate, indexed_rate, log_bytes, index_bytes = map(float, re.findall(r": ([\d.]+)", ran.out))
     assert 0 < indexed_rate <= acknowledged_rate
@@ -48,7 +57,9 @@ def test_a_burst_is_measured_until_it_is_indexed(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_a_steady_load_keeps_to_its_rate_and_prints_the_lag_of_each_node(tmp_path: Path) -> None:
-    ran = CommandLine({}, module="benchmarks.indexing").run("--rate", "500", "--seconds", "2", "--dir", str(tmp_path))
+    ran = CommandLine({}, module="benchmarks").run(
+        "indexing", "--rate", "500", "--seconds", "2", "--dir", str(tmp_path)
+    )
     assert ran.code == 0, ran.err
     _, records, _, *lags = map(int, ran.out.splitlines()[-1].split())
     assert records < 2000
@@ -57,22 +68,22 @@ def test_a_steady_load_keeps_to_its_rate_and_prints_the_lag_of_each_node(tmp_pat
 
 @pytest.mark.slow
 def test_all_systems_give_the_same_answers_to_the_searches() -> None:
-    ran = CommandLine({}, module="benchmarks.search").run("--records", "12000")  # PostgreSQL cannot read tmp_path
+    ran = CommandLine({}, module="benchmarks").run("search", "--records", "12000")  # PostgreSQL cannot read tmp_path
     assert ran.code == 0, ran.err
-    assert re.search(r"a rare value of a field +1 ", ran.out)
-    assert re.search(r"the top ten values under two conditions +[1-9]", ran.out)
+    assert re.search(r"a rare field value +1 ", ran.out)
+    assert re.search(r"the top ten values with two filters +[1-9]", ran.out)
 
 
 @pytest.mark.slow
 def test_the_search_benchmark_asks_with_limited_tokens() -> None:
-    ran = CommandLine({}, module="benchmarks.search").run("--records", "12000", "--streams", "10")
+    ran = CommandLine({}, module="benchmarks").run("search", "--records", "12000", "--streams", "10")
     assert ran.code == 0, ran.err
     assert re.search(r"a rare word( +[\d.]+ \(1\)){3}", ran.out)
 
 
 def test_the_failover_benchmark_prints_the_pause_and_cleans_up(tmp_path: Path) -> None:
-    ran = CommandLine({}, module="benchmarks.failover").run(
-        "--event", "kill-all", "--runs", "1", "--dir", str(tmp_path)
+    ran = CommandLine({}, module="benchmarks").run(
+        "failover", "--event", "kill-all", "--runs", "1", "--dir", str(tmp_path)
     )
     assert (ran.code, ran.out.split()[:2]) == (0, ["kill-all", "median"]), ran.err
     assert list(tmp_path.iterdir()) == []
@@ -82,7 +93,7 @@ def test_a_signal_stops_the_benchmark_and_its_cluster(tmp_path: Path) -> None:
     with CommandLine({}, module="benchmarks").started(
         "--workload", "W1", "--seconds", "1h", "--dir", str(tmp_path)
     ) as bench:
-        lines_from(bench.stdout, 1)  # the table's head: the cluster is up
+        read_lines(bench.stdout, 1)  # the table's head: the cluster is up
         [directory] = tmp_path.iterdir()
         cluster = DevCluster(load(directory))
         assert len(cluster.running()) == 3
@@ -101,7 +112,7 @@ def test_an_existing_cluster_is_measured_without_stopping_a_node(cluster: DevClu
     head, row = ran.out.splitlines()
     assert head.startswith("WORKLOAD")
     assert row.startswith("W3 bulk             1KiB ")
-    assert ran.err == "note: W5 is skipped: it stops a node, so it runs only on its own cluster\n"
+    assert ran.err == "note: skipping W5: it stops a node, so it cannot be used with --address\n"
     assert cluster.running() == pids
 
 

@@ -1,4 +1,4 @@
-"""Payloads in which two parsers could find different fields."""
+"""Unusual payloads for checking that the Python and web UI parsers extract the same fields."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _VALUES = (
 
 def odd_payloads() -> Iterator[bytes]:
     """Yield boundary-case payloads and reproducible random payloads."""
-    for excess in (0, 1):
+    for excess in (0, 1):  # exactly at each limit, then just over it
         wide = {"a": "first", **dict.fromkeys(map(str, range(WIDE_OBJECT_KEYS - 1 + excess)), 1)}
         yield json.dumps({"a": wide, "a.a": "second"}).encode()
         yield json.dumps({**dict.fromkeys(map(str, range(MAX_FIELDS - 1 + excess)), 1), "a": 2}).encode()
@@ -34,8 +34,8 @@ def odd_payloads() -> Iterator[bytes]:
     for _ in range(1000):
         payload = random.choice(_PREFIXES) + _object(random, depth=3)
         yield payload
-        lost = random.randrange(len(payload))
-        yield payload[:lost] + payload[lost + 1 :]
+        deleted_index = random.randrange(len(payload))
+        yield payload[:deleted_index] + payload[deleted_index + 1 :]
 
 
 def _object(random: Random, depth: int) -> bytes:

@@ -22,7 +22,7 @@ from tests.support.clocks import LIBRARY, running_with_clocks
 from tests.support.gateway import TOKEN, running_gateway
 from tests.support.nodes import PATIENT
 from tests.support.page import (
-    WELL,
+    HEALTHY,
     Site,
     activate,
     change_requests,
@@ -346,7 +346,7 @@ def test_the_tabs_work_by_keyboard_and_keep_the_search(page: Browser) -> None:
     page.press(Keys.HOME)
     page.wait_for("#canonical", "kept")
     assert page.texts("#nodes") == []
-    page.wait_for(*WELL)
+    page.wait_for(*HEALTHY)
 
 
 def test_a_killed_node_turns_red_and_comes_back(page: Browser, site: Site) -> None:
@@ -356,7 +356,7 @@ def test_a_killed_node_turns_red_and_comes_back(page: Browser, site: Site) -> No
         page.wait_for("[data-condition=warning] #summary", f"{name} is unreachable: the cluster still accepts posts")
         page.wait_for("#spare", "0")
         site.cluster.start(name, timeout_s=PATIENCE_S)
-        page.wait_for(*WELL)
+        page.wait_for(*HEALTHY)
         page.wait_for("#spare", "1")
 
 
@@ -370,7 +370,7 @@ def test_the_page_reports_an_outage_and_recovers(page: Browser, site: Site) -> N
     site.proxy.is_cut_off = True
     is_away("No connection to the gateway")
     site.proxy.is_cut_off = False
-    page.wait_for(*WELL)
+    page.wait_for(*HEALTHY)
 
     site.gateway.process.send_signal(signal.SIGSTOP)
     try:
@@ -383,7 +383,7 @@ def test_the_page_reports_an_outage_and_recovers(page: Browser, site: Site) -> N
     site.cluster.kill("node-3")
     is_away("No node is responding to the gateway")
     site.cluster.start(timeout_s=PATIENCE_S)
-    page.wait_for(*WELL)
+    page.wait_for(*HEALTHY)
     with client_of(site) as client:
         page.wait_for(row(client.post("again").offset))
 
@@ -397,7 +397,7 @@ def test_the_page_says_where_the_log_begins(browser: Browser, tmp_path: Path) ->
             begin = clocks.advance(1)
             kept = client.post("a new order").offset
             clocks.advance(1.1)
-            clocks.wait_for_begin(begin)
+            clocks.wait_for_start_offset(begin)
         with running_gateway(tmp_path, clocks.cluster.client_env()) as gateway:
             sign_in(browser, f"http://127.0.0.1:{gateway.port}/#tab=cluster")
             browser.wait_for("#retention", f"the log starts at offset {begin}")

@@ -39,8 +39,8 @@ from replicad.security.roles import hash_of
 from replicad.storage.lock import ANOTHER_INSTANCE_NAME, as_owner_of
 from replicad.storage.sqlite import SqliteStore
 from replicad.wire.problems import corruption, quarantined
-from tests.support.certificates import new_ca, node_of, now
-from tests.support.nodes import edit
+from tests.support.certificates import issue_node, new_ca, now
+from tests.support.nodes import edit_config
 from tests.support.ports import free_ports
 from tests.support.silent_port import silent_port
 from tests.support.waiting import PATIENCE_S
@@ -82,14 +82,14 @@ def issue(node: DevNode, *, days: int, ago: int) -> None:
     pki = node.directory.with_name("pki")
     shutil.rmtree(pki)
     began = now() - timedelta(days=ago)
-    node_of(new_ca(pki, at=began), node.name, days=days, at=began)
+    issue_node(new_ca(pki, at=began), node.name, days=days, at=began)
 
 
 def expired_token(node: DevNode) -> None:
     tokens_file.add(
         node.directory / "t", Principal("shop", frozenset({Role.WRITER}), hash=hash_of("t"), expires_at=1.7e9)
     )
-    edit(node, tokens_file="t")
+    edit_config(node, tokens_file="t")
 
 
 def log_of_another_node(node: DevNode) -> None:
@@ -98,13 +98,13 @@ def log_of_another_node(node: DevNode) -> None:
 
 
 FAULTS: dict[str, Callable[[DevNode], object]] = {
-    "failed config: *no such file -> give the path with --config*": lambda node: node.config_file.unlink(),
-    "failed config: *listen: * -> *": lambda node: edit(node, listen="nowhere"),
-    "failed key: *but the config has * -> *restore the right key file": wrong_key,
+    "failed config: *no such file -> specify the path with --config*": lambda node: node.config_file.unlink(),
+    "failed config: *listen: * -> *": lambda node: edit_config(node, listen="nowhere"),
+    "failed key: *but the config lists * -> *restore the correct key file": wrong_key,
     "failed key: *(mode 0644) -> chmod 600 *": lambda node: (node.directory / "key").chmod(0o644),
     "failed certificate: *expired on * -> renew it: *": lambda node: issue(node, days=1, ago=3),
     "warning certificate: *and expires soon -> renew it: *": lambda node: issue(node, days=5, ago=0),
-    "failed tokens: *no such tokens file -> create it: *": lambda node: edit(node, tokens_file="none"),
+    "failed tokens: *no such tokens file -> create it: *": lambda node: edit_config(node, tokens_file="none"),
     "warning tokens: *expired: shop -> *": expired_token,
     "failed data: *other users can write to it -> run: chmod go-w *": lambda node: node.data_dir.chmod(0o777),
     "failed data: *another instance* -> *reset --follow*": lambda n: (n.data_dir / ANOTHER_INSTANCE_NAME).touch(),
@@ -179,7 +179,7 @@ def test_only_packaged_config_files_have_a_unit() -> None:
 async def test_a_busy_port_and_a_foreign_address_of_a_stopped_node_are_reported(node: DevNode) -> None:
     with socket.create_server(("127.0.0.1", 0)) as other:
         port = other.getsockname()[1]
-        edit(node, listen=f"127.0.0.1:{port}", tls={"mutual_listen": "203.0.113.77:50152"})
+        edit_config(node, listen=f"127.0.0.1:{port}", tls={"mutual_listen": "203.0.113.77:50152"})
         findings = await diagnose(node.config_file, timeout_s=PATIENCE_S)
     pytest.LineMatcher(lines(findings)).fnmatch_lines(
         [

@@ -19,11 +19,11 @@ async def test_a_token_is_taken_for_that_of_a_node_only_after_a_refusal(
 
     async def ask(probe: Probe, _channel: object, method: str, *, with_token: bool) -> None:
         called.append(method)
-        probe.error = None if with_token and method == expected[-1] else Forbidden("it lacks the role")
+        probe.error = None if with_token and method == expected[-1] else Forbidden("missing role")
 
     config: Any = SimpleNamespace(tls=None, tokens_file="tokens.yaml", auth_token="secret")
     prober = Prober(Mock(), config, {}, timeout_s=1)
     monkeypatch.setattr(prober, "_connect", AsyncMock())
-    monkeypatch.setattr(prober, "_ask", ask)
+    monkeypatch.setattr(prober, "_fetch_status", ask)
     probe = await prober.probe(Mock(address="127.0.0.1:1", mutual_address=""))
     assert (called, probe.error) == (expected, None)

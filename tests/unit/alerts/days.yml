@@ -1,4 +1,4 @@
-# For `promtool test rules`: the alerts that take days to cause. Time begins at 0, and each series has a value an hour.
+# `promtool test rules` cases for alerts that take days to fire. Time starts at 0, with one sample per hour.
 rule_files: [../../../packaging/monitoring/prometheus-rules.yml]
 evaluation_interval: 1h
 tests:
@@ -14,8 +14,8 @@ tests:
         exp_alerts:
           - exp_labels: {job: replicad, severity: warning}
             exp_annotations:
-              summary: A certificate of replicad expires in 12d 12h 0m 0s.
-              description: Run `replicad-cli pki renew` and copy the new files to nodes and gateways, or run the playbook rotate_certs.
+              summary: A certificate in replicad expires in 12d 12h 0m 0s.
+              description: Run `replicad-cli pki renew` and copy the new files to nodes and gateways, or run the rotate_certs playbook.
       - {eval_time: 3d, alertname: ReplicadCertificateExpires}
 
   - name: the node's certificate was renewed, but not the gateway's
@@ -42,7 +42,7 @@ tests:
         exp_samples: [{labels: '{alertname="ReplicadBackupOverdue"}', value: 1}]
       - {eval_time: 3d, expr: ALERTS}
 
-  - name: the newest backup counts, of day 1, although its node is gone; the cluster is removed on day 4
+  - name: the backup from day 1 counts even though its node is gone; the cluster is removed on day 4
     interval: 1h
     input_series:
       - {series: 'up{job="replicad",instance="a"}', values: 1x95}
@@ -101,7 +101,7 @@ tests:
       - {eval_time: 3h, expr: *firing, exp_samples: [{labels: '{alertname="ReplicadIndexBehind",instance="a"}', value: 1}]}
       - {eval_time: 5h, expr: ALERTS}
 
-  - name: retention waits for three hours, and the free space is within the log's file
+  - name: retention is blocked for three hours, and most free space is inside the database file
     interval: 1h
     input_series:
       - {series: 'replicad_overdue_records{job="replicad",instance="a"}', values: 0 5x2 0x2}

@@ -1,8 +1,8 @@
-# For `promtool test rules`: what must cause no alert, or only one, with the real durations. Each series has a value a minute.
+# `promtool test rules` cases for spurious and duplicate alerts, using the real durations and one sample per minute.
 rule_files: [../../../packaging/monitoring/prometheus-rules.yml]
 evaluation_interval: 1m
 tests:
-  - name: a rolling restart with three switchovers, during which posts are refused
+  - name: a rolling restart with three switchovers, during which posts are rejected
     interval: 1m
     input_series:
       - {series: 'up{job="replicad",instance="a"}', values: 1x5 0x1 1x52}
@@ -15,7 +15,7 @@ tests:
     promql_expr_test:
       - {eval_time: 1h, expr: &fired 'count by (alertname) (last_over_time(ALERTS{alertstate="firing"}[1h]))'}
 
-  - name: Prometheus cannot reach the master, but a worker hears it
+  - name: Prometheus cannot reach the master, but a worker can
     interval: 1m
     input_series:
       - {series: 'up{job="replicad",instance="a"}', values: 0x10}
@@ -25,7 +25,7 @@ tests:
     promql_expr_test:
       - {eval_time: 10m, expr: *fired, exp_samples: [{labels: '{alertname="ReplicadNodeDown"}', value: 1}]}
 
-  - name: a master refuses all posts
+  - name: a master rejects all posts
     interval: 1m
     input_series:
       - {series: 'up{job="replicad",instance="a"}', values: 1x30}
@@ -46,7 +46,7 @@ tests:
     promql_expr_test:
       - {eval_time: 10m, expr: *fired}
 
-  - name: the other nodes cannot call a master that stays
+  - name: the master is unreachable from the other nodes but does not step down
     interval: 1m
     input_series:
       - {series: 'up{job="replicad",instance="a"}', values: 1x10}
@@ -74,7 +74,7 @@ tests:
     promql_expr_test:
       - {eval_time: 10m, expr: *fired, exp_samples: [{labels: '{alertname="ReplicadNodeProblem"}', value: 1}]}
 
-  - name: problems with alerts of their own are not reported twice
+  - name: problems with dedicated alerts are not reported twice
     interval: 1m
     input_series:
       - {series: 'replicad_problem{job="replicad",instance="a",reason="damaged"}', values: 1x10}
@@ -85,7 +85,7 @@ tests:
     promql_expr_test:
       - {eval_time: 10m, expr: *fired}
 
-  - name: two nodes are masters, and one scrape has seen the same during a switchover
+  - name: two masters fire the alert, but an overlap of one scrape during a switchover does not
     interval: 1m
     input_series:
       - {series: 'replicad_is_master{job="replicad",instance="a"}', values: 1x10}

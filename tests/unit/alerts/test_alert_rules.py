@@ -1,4 +1,4 @@
-"""The alerting rules are tested and documented, and their advice works."""
+"""The alerting rules are tested and documented, and their descriptions use valid commands."""
 
 import re
 import shutil
@@ -47,9 +47,9 @@ def test_every_alert_starts_with_a_command_and_uses_only_existing_names(name: st
     assert set(re.findall(r"EVENT=(\w+)", advice)) <= set(EVENTS)
     assert set(re.findall(r"limits\.(\w+)", advice)) <= {key.name for key in keys_of(Limits)}
     assert set(re.findall(r"timeouts\.(\w+)", advice)) <= {key.name for key in keys_of(Timeouts)}
-    assert all((ROOT / f"ansible/playbooks/{each}.yml").exists() for each in re.findall(r"playbook (\w+)", advice))
+    assert all((ROOT / f"ansible/playbooks/{each}.yml").exists() for each in re.findall(r"(\w+) playbook", advice))
 
 
 def test_the_page_lists_the_alerts_as_they_are() -> None:
-    documented = [(row[0], row[1], row[2]) for row in rows("docs/operate/alerts.md", "alert")]
+    documented = [(row[0], row[1], row[2]) for row in rows("docs/operate/alerts.md", "Alert")]
     assert documented == [(f"`{name}`", rule["labels"]["severity"], rule["for"]) for name, rule in ALERTS.items()]

@@ -1,17 +1,17 @@
-"""Import the plugins of the Ansible collection without Ansible."""
+"""Import the Ansible collection's plugins without running Ansible."""
 
 from __future__ import annotations
 
 import importlib
 import sys
-from pathlib import Path
 from typing import Any
 
-ROOT = Path(__file__).resolve().parents[3]
+from tests.support.programs import ROOT
 
 
 def plugin(name: str) -> Any:
-    """Return the module plugins.NAME, such as filter.nodes."""
-    if (path := str(ROOT / ".config")) not in sys.path:
+    """Import a plugin by its dotted name under plugins/, such as filter.nodes."""
+    path = str(ROOT / ".config")
+    if path not in sys.path:
         sys.path.append(path)
     return importlib.import_module(f"ansible_collections.replicad.cluster.plugins.{name}")

@@ -11,7 +11,8 @@ import pytest
 from replicad.config.model import AUDIT_KINDS
 from replicad.config.principals import StreamList
 from replicad.config.values import BadValue
-from tests.unit.ansible.collection import ROOT, plugin
+from tests.support.programs import ROOT
+from tests.unit.ansible.collection import plugin
 from tests.unit.ansible.test_ansible_modules import row
 
 checks, fleet = plugin("filter.checks"), plugin("plugin_utils.fleet")
@@ -54,9 +55,9 @@ def assert_problem(problems: list[str], expected: str) -> None:
     [
         ({}, {}, ""),
         ({"replicad_master": [], "replicad_workers": NAMES}, {}, ""),
-        ({"replicad_master": [], "replicad_workers": NAMES}, {"failover": "manual"}, "must have one host. It has none"),
-        ({"replicad_master": ["n1", "n2"], "replicad_workers": ["n3"]}, {}, "must have one host. It has n1, n2"),
-        ({"replicad_workers": NAMES}, {}, "n1 is in both groups"),
+        ({"replicad_master": [], "replicad_workers": NAMES}, {"failover": "manual"}, "one host, but it is empty"),
+        ({"replicad_master": ["n1", "n2"], "replicad_workers": ["n3"]}, {}, "must contain one host, not n1, n2"),
+        ({"replicad_workers": NAMES}, {}, "n1 is in both replicad_master and replicad_workers"),
         ({"replicad": [*NAMES, "n9"]}, {}, "n9 is in the replicad group but not"),
         ({"replicad_workers": ["n2", "n3", "n4"]}, {}, "needs a replicad group whose children"),
         ({"replicad_workers": [], "workers": ["n2", "n3"]}, {}, "the group names of release 0.5"),
@@ -74,14 +75,14 @@ def assert_problem(problems: list[str], expected: str) -> None:
         ({}, {"tokens": ["shop"]}, "must be a list of entries"),
         ({}, {"tokens": [SHOP | {"name": "operator"}]}, "is reserved"),
         ({}, {"tokens": [SHOP | {"token": "short"}]}, "shop in replicad_tokens has a token with fewer"),
-        ({}, {"tokens": [SHOP | {"hash": "sha256:abc"}]}, "is not sha256: and 64 hex digits"),
-        ({}, {"tokens": [SHOP | {"certificate": "shop", "expire": "2020-01-01"}]}, "has the unknown key expire"),
+        ({}, {"tokens": [SHOP | {"hash": "sha256:abc"}]}, "expected sha256: followed by 64 hex digits"),
+        ({}, {"tokens": [SHOP | {"certificate": "shop", "expire": "2020-01-01"}]}, "has an unknown key expire"),
         ({}, {"tokens": [SHOP | {"roles": "writer"}]}, "a list of roles"),
         ({}, {"tokens": [{"roles": ["writer"]}]}, "The entry 1 in replicad_tokens needs a name"),
         ({}, {"tokens": [SHOP]}, "exactly one of token, hash and certificate"),
         ({}, {"tokens": [LIMITED | {"streams": ["billing", "tenant.*"]}]}, ""),
-        ({}, {"tokens": [SHOP | {"certificate": "shop", "stream": ["billing"]}]}, "has the unknown key stream"),
-        ({}, {"tokens": [LIMITED | {"roles": ["reader", "admin"]}]}, "limit only the roles reader and writer"),
+        ({}, {"tokens": [SHOP | {"certificate": "shop", "stream": ["billing"]}]}, "has an unknown key stream"),
+        ({}, {"tokens": [LIMITED | {"roles": ["reader", "admin"]}]}, "apply only to the reader and writer roles"),
     ],
 )
 def test_each_error_in_the_inventory_is_named(groups: dict[str, Any], variables: dict[str, Any], expected: str) -> None:
@@ -107,7 +108,7 @@ def test_the_inventory_refuses_the_streams_that_a_node_refuses(streams: object) 
         ({}, {STREAM: ""}, "Use one name"),
         ({}, {STREAM: None}, "Use one name"),
         ({}, {STREAM: "journal.*"}, "Use one name"),
-        ({}, {"replicad_journal_streams": ["web"]}, "has the unknown variable replicad_journal_streams"),
+        ({}, {"replicad_journal_streams": ["web"]}, "has an unknown variable replicad_journal_streams"),
         ({STREAM: "journal"}, {}, "Set it for the replicad_journals group"),
     ],
 )
@@ -128,8 +129,8 @@ def test_each_example_inventory_has_all_audit_events(example: str) -> None:
     [
         ("remove", "n1", "automatic", ""),
         ("remove", "n1", "manual", "First swap its group"),
-        ("remove", "n2", "automatic", "SSH does not reach n1"),
-        ("add", "n1", "automatic", "SSH does not reach n1"),
+        ("remove", "n2", "automatic", "Cannot reach n1 over SSH"),
+        ("add", "n1", "automatic", "Cannot reach n1 over SSH"),
         ("add", "n9", "automatic", "n9 is not a node in the inventory"),
     ],
 )
@@ -144,7 +145,7 @@ def test_only_the_removed_host_may_be_down(change: str, worker: str, failover: s
         ("add", NAMES[:2], [row(1), row(2)], ""),
         ("add", [], [], "Run replicad.cluster.deploy first"),
         ("add", NAMES[:1], [row(1)], "also differ in n2"),
-        ("add", NAMES[:2], [row(2)], "There is no open master"),
+        ("add", NAMES[:2], [row(2)], "There is no active master"),
         ("add", NAMES[:2], [row(1), row(2, in_sync=False)], "all voters must be in sync"),
         ("remove", NAMES, [row(1), row(2), row(3, can_remove=True)], ""),
         ("remove", NAMES, [row(1), row(2), row(3, can_remove=False)], "both with and without n3"),
@@ -160,8 +161,8 @@ def test_one_node_changes_at_a_time(change: str, configured: list[str], nodes: l
 def test_each_node_that_has_missed_the_tokens_is_named() -> None:
     assert checks.token_problems(PEERS, {name: {"changed": False} for name in NAMES}) == []
     assert checks.token_problems(PEERS, {"n1": {"unreachable": True}, "n3": {"failed": True, "msg": "no space"}}) == [
-        "n1: SSH does not reach it",
-        "n2: it was not part of this run",
+        "n1: unreachable over SSH",
+        "n2: not included in this run",
         "n3: no space",
     ]
 
@@ -170,7 +171,7 @@ def test_a_record_is_written_once_and_not_in_check_mode(tmp_path: Path) -> None:
     assert fleet.record_event(tmp_path, "n1", "key", "A", check_mode=True)
     assert not list(tmp_path.iterdir())
     assert [fleet.record_event(tmp_path, "n1", "key", "A") for _ in range(2)] == [True, False]
-    with pytest.raises(ValueError, match="not the one that the cluster knows"):
+    with pytest.raises(ValueError, match="does not match the recorded public key"):
         fleet.record_event(tmp_path, "n1", "key", "B")
     assert fleet.fleet_node(tmp_path, "n1") == {"public_key": "A", "former_keys": []}
 

@@ -10,7 +10,8 @@ import yaml
 
 from replicad.config.model import NodeEntry
 from replicad.config.sections import keys_of
-from tests.unit.ansible.collection import ROOT, plugin
+from tests.support.programs import ROOT
+from tests.unit.ansible.collection import plugin
 
 ROLE = ROOT / "ansible/roles/replicad"
 GROUPS = {"replicad_workers": ["log-2", "log-3"], "replicad_master": ["log-1"], "replicad": ["log-2", "log-3", "log-1"]}
@@ -192,11 +193,13 @@ def test_a_wait_that_failed_names_the_addresses_that_a_firewall_refused() -> Non
         {"replicad_wait_host": "log-4", "unreachable": True},
     ]
     assert filters.firewall_hint(tables, 50152) == (
-        "replicad-firewall.service refused calls to port 50152: on log-2 from 10.77.0.1, 10.77.0.9; on log-3"
-        " from fd77::1. If one of these addresses is a node's, add it to replicad_node_networks and run the same"
+        "replicad-firewall.service blocked traffic to port 50152: on log-2 from 10.77.0.1, 10.77.0.9; on log-3"
+        " from fd77::1. If one of these addresses belongs to a node, add it to replicad_node_networks and run the same"
         " playbook again"
     )
-    assert filters.firewall_hint(tables[:1], 50152).startswith("Check that the nodes reach each other on port 50152")
+    assert filters.firewall_hint(tables[:1], 50152).startswith(
+        "Check that the nodes can reach each other on port 50152"
+    )
 
 
 def test_the_leading_host_is_the_first_other_one_that_may_be_elected() -> None:

@@ -132,7 +132,7 @@ def test_a_node_that_does_not_start_or_catch_up_fails_the_task(tmp_path: Path) -
 
 def test_a_log_begins_only_if_every_node_of_the_inventory_is_empty(tmp_path: Path) -> None:
     empty = [row(number, role="worker", verdict={"reason": "new_cluster", "summary": "new"}) for number in (1, 2)]
-    with pytest.raises(ModuleError, match="There is no open master"):
+    with pytest.raises(ModuleError, match="There is no active master"):
         node(host := Played(tmp_path, empty), "n1", new_cluster=["n1", "n2", "n3"], ready_timeout=0)
     assert host.changes == ["reload"]
     node(host := Played(tmp_path, empty, HEALTHY), "n1", new_cluster=["n1", "n2"])
@@ -152,7 +152,7 @@ def test_a_file_is_replaced_only_after_its_check(tmp_path: Path, configure: Any)
     host = Played(tmp_path)
     assert [configure(host, tokens="old", reload=True)["changed"] for _ in range(2)] == [True, False]
     assert host.changes == ["tokens", "reload", "reload"]
-    with pytest.raises(ModuleError, match=f"was not changed, because the new text has errors: {hosts.TOKENS} is wrong"):
+    with pytest.raises(ModuleError, match=f"was not changed: the new content is invalid: {hosts.TOKENS} is wrong"):
         configure(Played(tmp_path, fails="tokens"), tokens="new")
     host.check_mode = True
     [diff] = configure(host, tokens=f"sha256:{'ab' * 32}")["diff"]
@@ -162,7 +162,7 @@ def test_a_file_is_replaced_only_after_its_check(tmp_path: Path, configure: Any)
 
 
 def test_a_refused_reload_of_the_tokens_is_a_failure(tmp_path: Path, configure: Any) -> None:
-    with pytest.raises(ModuleError, match="refused the reload: why"):
+    with pytest.raises(ModuleError, match="rejected the reload: why"):
         configure(Played(tmp_path, events=[{"EVENT": "reload_refused", "MESSAGE": "why"}]), tokens="a", reload=True)
 
 
@@ -204,14 +204,14 @@ def test_a_certificate_stays_only_while_it_fits(tmp_path: Path) -> None:
     wanted |= {"names": ["DNS:n1"], "usages": ["serverAuth"], "renew_days": 30}  # type: ignore[dict-item]
     cases: list[tuple[dict[str, Any], str]] = [
         ({}, ""),
-        ({"key": "missing"}, "there is none"),
+        ({"key": "missing"}, "the key or certificate is missing"),
         ({"key": "other"}, "the key does not match the certificate"),
-        ({"certificate": "key"}, "it cannot be read"),
+        ({"certificate": "key"}, "cannot parse the key or certificate"),
         ({"owner": "no-such-user"}, "the key is not private to no-such-user"),
-        ({"ca": foreign + own}, "another CA has issued it"),
-        ({"names": ["DNS:n1", "IP:192.0.2.1"]}, "it has other names"),
-        ({"usages": ["serverAuth", "clientAuth"]}, "it has other usages"),
-        ({"renew_days": 41}, "it expires soon"),
+        ({"ca": foreign + own}, "the certificate was issued by a different CA"),
+        ({"names": ["DNS:n1", "IP:192.0.2.1"]}, "the subject alternative names do not match"),
+        ({"usages": ["serverAuth", "clientAuth"]}, "the extended key usages do not match"),
+        ({"renew_days": 41}, "the certificate expires soon"),
     ]
     for changes, expected in cases:
         found = plugin("modules.certificate_info").certificate_info(Played(tmp_path), **wanted | changes)

@@ -19,7 +19,8 @@ from replicad.config.role import Role
 from replicad.security import tokens_file
 from replicad.security.id_key import load_id_key
 from replicad.storage.bootstrap import mark_new_cluster
-from tests.unit.ansible.collection import ROOT, plugin
+from tests.support.programs import ROOT
+from tests.unit.ansible.collection import plugin
 from tests.unit.ansible.test_ansible_modules import Played
 
 credentials = plugin("module_utils.credentials")

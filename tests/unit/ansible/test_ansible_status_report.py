@@ -34,10 +34,10 @@ def report(hosts: dict[str, dict[str, Any]], nodes: list[dict[str, Any]], error:
 def test_a_healthy_cluster_has_a_line_for_each_node_and_no_problem() -> None:
     assert report({}, [node("log-1"), node("log-2"), node("log-3", note="not a voter")]) == {
         "lines": [
-            "node   role    state      version  size  lag  health   unit    disk free  certificate until  note",
+            "node   role    state      version  size  lag  health   unit    disk free  cert expires  note",
             "log-1  master  open       0.4.0    7     0    HEALTHY  active  60 %       2026-09-20",
             "log-2  worker  following  0.4.0    7     0    HEALTHY  active  60 %       2026-09-20",
-            "log-3  worker  following  0.4.0    7     0    HEALTHY  active  60 %       2026-09-20         not a voter",
+            "log-3  worker  following  0.4.0    7     0    HEALTHY  active  60 %       2026-09-20    not a voter",
         ],
         "problems": [],
     }
@@ -48,8 +48,8 @@ def test_a_healthy_cluster_has_a_line_for_each_node_and_no_problem() -> None:
     [
         ({"unit": "failed", "status_text": "no key"}, True, "replicad.service is failed (no key); on its host, *"),
         ({"unit": "active", "free": 9}, True, "9 % of its data disk is free; *"),
-        ({}, True, "SSH does not reach its host"),
-        ({}, False, "SSH does not reach its host and the node does not answer; start the host"),
+        ({}, True, "the host is unreachable over SSH"),
+        ({}, False, "the host is unreachable over SSH and the node is not responding; start the host"),
     ],
 )
 def test_a_problem_of_a_host_is_reported(host: dict[str, Any], reachable: bool, problem: str) -> None:
@@ -67,9 +67,9 @@ def test_the_verdict_of_the_cli_is_the_only_problem_of_the_cluster(condition: st
 def test_a_cluster_that_does_not_answer_is_one_problem_with_the_reason() -> None:
     found = report({}, [], "the token is unknown")
     assert found["problems"] == ["cluster: the token is unknown"]
-    assert "does not answer" in found["lines"][1]
+    assert "no response" in found["lines"][1]
 
 
 def test_a_node_that_the_cluster_does_not_list_is_reported() -> None:
-    problem = "log-3: it is not in the cluster's configuration; run replicad.cluster.add_worker"
+    problem = "log-3: missing from the cluster configuration; run replicad.cluster.add_worker"
     assert report({}, [node("log-1"), node("log-2")])["problems"] == [problem]

@@ -15,7 +15,7 @@ pytest.importorskip("boto3", reason="only with the extra archive")
 
 from replicad.archive.s3 import S3Bucket
 from replicad.errors import TargetError
-from tests.support.certificates import new_ca, node_of
+from tests.support.certificates import issue_node, new_ca
 
 
 class EmptyBucket(BaseHTTPRequestHandler):
@@ -38,7 +38,7 @@ def server_ca(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "test")
     monkeypatch.setenv("no_proxy", "*")
     pki = tmp_path / "pki"
-    node_of(new_ca(pki), "s3")
+    issue_node(new_ca(pki), "s3")
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(pki / "s3.crt", pki / "s3.key")
     with HTTPServer(("127.0.0.1", 0), EmptyBucket) as server:

@@ -87,12 +87,10 @@ def test_a_checkout_directory_is_used_as_is() -> None:
 
 
 def test_an_unknown_checkout_or_revision_is_refused_with_a_message(tmp_path: Path) -> None:
-    script = ROOT / "benchmarks" / "compare.py"
+    command = [sys.executable, "-m", "benchmarks", "compare", str(tmp_path / "nothing")]
 
-    ran = subprocess.run(
-        [sys.executable, str(script), str(tmp_path / "nothing")], capture_output=True, text=True, check=False
-    )
+    ran = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
 
     assert ran.returncode == 1
-    assert "neither the directory of a checkout nor a git revision" in ran.stderr
+    assert "neither a checkout directory nor a git revision" in ran.stderr
     assert "Traceback" not in ran.stderr

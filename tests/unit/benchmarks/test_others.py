@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from benchmarks.compare import ROOT
-from benchmarks.others.__main__ import OTHERS, main, table
+from benchmarks.others.command import OTHERS, main, table
 from benchmarks.others.system import (
     BenchmarkError,
     Result,
@@ -34,7 +34,7 @@ def test_percentiles_are_observed_latencies() -> None:
 
 
 def test_a_run_without_answers_has_no_result() -> None:
-    with pytest.raises(BenchmarkError, match="nothing was answered"):
+    with pytest.raises(BenchmarkError, match="no requests completed"):
         result_of([], 1.0)
 
 
@@ -80,7 +80,7 @@ def test_servers_stop_when_the_context_exits(tmp_path: Path) -> None:
 
 
 def test_an_unknown_system_is_named_in_the_error() -> None:
-    command = [sys.executable, "-m", "benchmarks.others", "etcd", "kafka"]
+    command = [sys.executable, "-m", "benchmarks", "others", "etcd", "kafka"]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     assert done.returncode == 2
     assert "'kafka' is not one of etcd, postgresql, redis" in done.stderr
@@ -89,7 +89,7 @@ def test_an_unknown_system_is_named_in_the_error() -> None:
 def test_a_partial_run_cannot_write_the_readme(capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit):
         main(["--readme", "--workload", "W9"])
-    assert "--readme needs all systems and all workloads" in capsys.readouterr().err
+    assert "--readme requires all systems and workloads" in capsys.readouterr().err
 
 
 @pytest.mark.slow

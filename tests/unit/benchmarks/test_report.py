@@ -48,7 +48,7 @@ def test_a_table_row_is_printed_for_each_workload(capsys: pytest.CaptureFixture[
 
 def test_a_skipped_workload_is_reported_once_for_all_sizes(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--workload", "w5", "--address", "127.0.0.1:1"], program=command) == 0
-    assert capsys.readouterr().err.count("W5 is skipped") == 1
+    assert capsys.readouterr().err.count("skipping W5") == 1
 
 
 def test_json_is_an_object_for_each_workload(capsys: pytest.CaptureFixture[str]) -> None:

@@ -4,7 +4,7 @@ from xml.etree import ElementTree as ET
 
 from benchmarks.indexing import DiskUsage
 from benchmarks.others import chart, summary
-from benchmarks.others.__main__ import README
+from benchmarks.others.command import README
 from benchmarks.others.system import Result
 from benchmarks.search import Timing
 
@@ -26,11 +26,11 @@ def test_replicad_is_compared_with_the_best_client_of_the_best_other_system() ->
         *summary.search_rows({"a word": Timing(50, {"replicad": 18, "PostgreSQL": 1.5, "DuckDB, JSON": 1})}),
     ]
     assert summary.markdown(rows, ["replicad", "PostgreSQL", "Redis"]).splitlines()[2:] == [
-        "| W9: events in bulk | msg/s | **4,100** | 4,000 | 1,000 | level |",
-        "| W9: the same through /v1/batch | msg/s | 2,000 | **4,000** | 1,000 | 2.0 times worse |",
-        "| W9: until all are in the search index | msg/s | **900** | 300 |  | 3.0 times better |",
-        "| W9: disk space of an event | bytes | **80** | 400 |  | 5.0 times better |",
-        "| W9: the same with the search index | bytes | **120** | 720 |  | 6.0 times better |",
+        "| W9: bulk events | msg/s | **4,100** | 4,000 | 1,000 | on par |",
+        "| W9: bulk events through /v1/batch | msg/s | 2,000 | **4,000** | 1,000 | 2.0 times worse |",
+        "| W9: bulk events, including indexing | msg/s | **900** | 300 |  | 3.0 times better |",
+        "| W9: disk space per event | bytes | **80** | 400 |  | 5.0 times better |",
+        "| W9: disk space per event, with index | bytes | **120** | 720 |  | 6.0 times better |",
         "| W10: find a word | ms | 18 | **1.5** |  | 12 times worse |",
     ]
 
@@ -45,4 +45,4 @@ def test_a_loss_is_drawn_as_long_as_a_win_by_the_same_factor() -> None:
 def test_a_run_replaces_only_the_beginning_of_the_readme() -> None:
     page = README.read_text()
     rest = page[page.index(summary.END) :]
-    assert summary.with_written_part(page, "new") == f"# Benchmarks\n\n{summary.BEGIN}\n\nnew\n\n{rest}"
+    assert summary.with_generated_section(page, "new") == f"# Benchmarks\n\n{summary.BEGIN}\n\nnew\n\n{rest}"

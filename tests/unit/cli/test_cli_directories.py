@@ -19,7 +19,7 @@ from replicad.storage.quarantine import write_quarantine
 from replicad.storage.sqlite import SqliteStore
 from replicad.wire.frames import encode_batch
 from tests.support.builders import CLUSTER, LogBuilder, messages, signer
-from tests.support.commandline import ROOT
+from tests.support.programs import ROOT
 
 NODE = "n1"
 CONFIG = f"""\

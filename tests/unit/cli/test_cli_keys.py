@@ -92,7 +92,7 @@ def test_an_invalid_key_file_is_an_error_that_hides_its_content(here: Path, caps
     (here / "node-1.key").touch(mode=0o600)
     (here / "node-1.key").write_text("hunter2")
     _, err = run(capsys, "show", "node-1", code=3)
-    assert "not a private key" in err
+    assert "not a PEM private key" in err
     assert "hunter2" not in err
 
 
@@ -119,14 +119,14 @@ def test_generate_fernet_writes_a_private_file_and_does_not_print_the_key(
 @pytest.mark.parametrize("kind", [["generate", "n1"], ["generate-fernet"]])
 def test_a_key_never_replaces_a_directory(kind: list[str], out: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["keys", *kind, "--out", out]) == 3
-    assert f"{out} exists and is not overwritten; use another path" in capsys.readouterr().err
+    assert f"{out} already exists and was not overwritten; use another path" in capsys.readouterr().err
 
 
 def test_generate_id_prints_only_the_fingerprint_and_replaces_no_key(
     here: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     out, err = run(capsys, "generate-id")
-    assert "is not overwritten" in run(capsys, "generate-id", code=3)[1]
+    assert "was not overwritten" in run(capsys, "generate-id", code=3)[1]
     key = load_id_key(here / "id.key")
     assert out == f"{key.fingerprint}\n"
     assert key.secret.hex() not in err

@@ -19,7 +19,7 @@ from replicad.cli.errors import service_failure
 from replicad.cli.main import COMMANDS, cli, main
 from replicad.daemon import command as daemon_command
 from replicad.errors import Unauthorized
-from tests.support.commandline import ROOT
+from tests.support.programs import ROOT
 from tests.support.scripted_server import ScriptedServer, forever
 
 RUN = [sys.executable, "-m", "replicad.cli"]

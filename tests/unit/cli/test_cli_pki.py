@@ -40,7 +40,9 @@ def test_the_commands_go_from_init_to_a_renewed_ca(capsys: pytest.CaptureFixture
     assert client["expires_ms"] < node["expires_ms"] < ca["expires_ms"]
 
     objects(capsys, "renew", "ca")
-    assert "an old CA has issued billing, node-1" in run(capsys, "renew", "ca", "--drop-old", code=3)[1]
+    assert (
+        "certificates from an old CA remain for billing, node-1" in run(capsys, "renew", "ca", "--drop-old", code=3)[1]
+    )
     renewed = {each["name"]: each["usages"] for each in objects(capsys, "renew")}
     assert renewed == {"billing": ["client"], "node-1": ["server", "client"], "web": ["server"]}
     (new,) = objects(capsys, "renew", "ca", "--drop-old")
@@ -90,7 +92,7 @@ def test_renewal_can_be_limited_to_expiring_certificates(capsys: pytest.CaptureF
         (("renew", "--days", "36501"), 2, "36501 is not in the range 1<=x<=36500"),
         (("init", "--name", ""), 2, "is not a valid name for a CA"),
         (("issue", "client", "../x"), 2, "is not a valid name"),
-        (("issue", "node", "n", "--host", "bad host"), 2, "neither a host name nor an IP address"),
+        (("issue", "node", "n", "--host", "bad host"), 2, "not a valid host name or IP address"),
         (("renew", "ca", "n"), 2, "cannot be combined"),
         (("renew", "--drop-old"), 2, "--drop-old is valid only with `renew ca`"),
         (("renew", "nobody"), 3, "nobody.crt does not exist"),

@@ -14,7 +14,7 @@ from replicad.client import AsyncClient, Client, NewMessage, Record
 from replicad.errors import BadRequest
 from tests.support.builders import LogBuilder
 from tests.support.results import all_posted_async
-from tests.support.scripted_server import ScriptedServer, listing
+from tests.support.scripted_server import ScriptedServer, list_response
 
 BEYOND = 1 << 63
 
@@ -191,7 +191,7 @@ async def test_an_invalid_message_from_an_async_iterable_is_refused(server: Scri
 
 
 async def test_the_maximum_values_are_accepted(server: ScriptedServer) -> None:
-    server.scripts.append([listing(LogBuilder().add(1).batch.body)])
+    server.scripts.append([list_response(LogBuilder().add(1).batch.body)])
     largest = BEYOND - 1
     async with AsyncClient(server.address, token="") as client:
         records = client.list(

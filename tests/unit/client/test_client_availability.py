@@ -31,12 +31,12 @@ async def test_timeouts_log_one_outage_that_only_a_successful_post_ends(
 ) -> None:
     async with AsyncClient(server.address, token="", timeout_s=math.inf) as client:
         await soon(client.status())
-        server.refuse_streams = Unavailable("no master")
+        server.reject_streams = Unavailable("no master")
         while not logged(caplog):  # a slow machine may not have the refusal in time
             await asyncio.gather(*(client.post("x", timeout_s=s) for s in (0.05, 0.1)), return_exceptions=True)
         await soon(client.status())
         assert logged(caplog) == ["unavailable:"]
-        server.refuse_streams = None
+        server.reject_streams = None
         for _ in range(2):
             await soon(client.post("x"))
     assert logged(caplog) == ["unavailable:", "available"]
@@ -72,7 +72,7 @@ async def test_reads_log_an_outage_too(server: ScriptedServer, caplog: pytest.Lo
 
 
 async def test_a_refusal_is_not_an_outage(server: ScriptedServer, caplog: pytest.LogCaptureFixture) -> None:
-    server.on_frame = lambda call, frame: call.refuse(frame, RateLimited("slow down", retry_after_s=1000))
+    server.on_frame = lambda call, frame: call.reject(frame, RateLimited("slow down", retry_after_s=1000))
     async with AsyncClient(server.address, token="", timeout_s=100) as client:
         with pytest.raises(ReplicadError) as caught:
             await client.post("x")

@@ -150,11 +150,11 @@ async def test_each_message_has_a_result_and_an_invalid_one_stops_no_other(
     def answer(call: PostCall, frame: PostFrame) -> None:
         ids = frame.messages.ids
         if "large" in ids:
-            call.refuse(frame, TooLarge())
+            call.reject(frame, TooLarge())
         else:
             runs = tuple(Run(n, 1, int(each), duplicate=False) for n, each in enumerate(ids) if each != "taken")
             errors = tuple((n, IdConflict(offset=99)) for n, each in enumerate(ids) if each == "taken")
-            call.answer(FrameResult(frame.sequence, runs, errors))
+            call.respond(FrameResult(frame.sequence, runs, errors))
 
     async def as_stream() -> AsyncIterator[NewMessage]:
         for message in messages:
@@ -178,7 +178,7 @@ async def test_a_frame_that_was_lost_is_sent_again_whole(server: ScriptedServer,
     call = await server.call()
     again = await call.frame()
     assert again.messages == lost.messages
-    call.answer(FrameResult(again.sequence, (Run(0, 2, 0, True), Run(2, 1, 2, False)), nodes=2))
+    call.respond(FrameResult(again.sequence, (Run(0, 2, 0, True), Run(2, 1, 2, False)), nodes=2))
     posted = await soon(results)
     assert [(each.offset, each.duplicate) for each in posted] == [(0, True), (1, True), (2, False)]
 
@@ -187,10 +187,10 @@ async def test_only_the_rest_of_a_partly_accepted_frame_is_resent(server: Script
     results = asyncio.ensure_future(all_posted_async(client.post_many(["a", "b"])))
     call = await server.call()
     frame = await call.frame()
-    call.answer(FrameResult(frame.sequence, (Run(0, 1, 0, False),), ((1, Unavailable("stopping")),), nodes=2))
+    call.respond(FrameResult(frame.sequence, (Run(0, 1, 0, False),), ((1, Unavailable("stopping")),), nodes=2))
     again = await call.frame()
     assert again.messages.ids == frame.messages.ids[1:]
-    call.answer(FrameResult(again.sequence, (Run(0, 1, 1, False),), nodes=2))
+    call.respond(FrameResult(again.sequence, (Run(0, 1, 1, False),), nodes=2))
     posted = await soon(results)
     assert [each.offset for each in posted] == [0, 1]
 
@@ -200,7 +200,7 @@ async def test_a_server_that_wants_smaller_frames_gets_them(server: ScriptedServ
 
     def small_only(call: PostCall, frame: PostFrame) -> None:
         if len(frame.messages) > 10:
-            call.refuse(frame, TooLarge("at most 10 messages are taken"))
+            call.reject(frame, TooLarge("at most 10 messages are taken"))
         else:
             log.accept(call, frame)
 
@@ -243,7 +243,7 @@ async def test_bulk_and_single_posts_share_the_stream(server: ScriptedServer, cl
 
 
 async def test_a_full_disk_ends_a_bulk_post_at_once(server: ScriptedServer, client: AsyncClient) -> None:
-    server.on_frame = lambda call, frame: call.refuse(frame, StorageFull("disk full"))
+    server.on_frame = lambda call, frame: call.reject(frame, StorageFull("disk full"))
     posting = client.post_many([bytes(FRAME_BYTES)] * 100)
     assert [type(each) for each in await soon(anext(posting))] == [StorageFull]
     with pytest.raises(StorageFull):

@@ -17,7 +17,7 @@ from replicad.errors import Unavailable
 from replicad.v1 import log_pb2 as public
 from replicad.wire.v1 import log_pb2
 from tests.support.builders import LogBuilder
-from tests.support.scripted_server import ScriptedServer, listing, soon
+from tests.support.scripted_server import ScriptedServer, list_response, soon
 from tests.support.silent_port import silent_port
 
 
@@ -39,7 +39,7 @@ async def test_silent_addresses_leave_a_new_client_time_to_reach_a_live_one(
     server: ScriptedServer, silent: list[str], what: str
 ) -> None:
     server.on_frame = lambda call, frame: call.accept(frame)
-    server.scripts.append([listing(LogBuilder().add(1).batch.body)])
+    server.scripts.append([list_response(LogBuilder().add(1).batch.body)])
     server.unary = lambda request: (
         log_pb2.StatusResponse(node="n4") if isinstance(request, log_pb2.StatusRequest) else public.OutcomeResponse()
     )

@@ -58,7 +58,7 @@ async def conflicting(server: ScriptedServer, client: AsyncClient) -> tuple[asyn
     """A post of "hello" under the id "a" that the server has answered with a conflict."""
     post = asyncio.create_task(client.post("hello", id="a"))
     call = await server.call()
-    call.answer(FrameResult((await call.frame()).sequence, errors=((0, CONFLICT),)))
+    call.respond(FrameResult((await call.frame()).sequence, errors=((0, CONFLICT),)))
     return post, call
 
 
@@ -69,7 +69,7 @@ async def test_a_library_retry_sends_the_same_ciphertext(server: ScriptedServer,
     post = asyncio.create_task(client.post("hello", id="a"))
     call = await server.call()
     first = await call.frame()
-    call.refuse(first, Unavailable("no"))
+    call.reject(first, Unavailable("no"))
     again = await (await server.call()).frame()
     assert b"hello" not in first.messages.payloads[0]
     assert again.messages == first.messages
@@ -113,9 +113,9 @@ async def test_other_tasks_run_while_a_frame_is_encrypted(server: ScriptedServer
 
 
 async def test_an_oversized_ciphertext_error_gives_both_sizes(server: ScriptedServer, client: AsyncClient) -> None:
-    server.on_frame = lambda call, frame: call.refuse(frame, TooLarge("at most 1000 are taken"))
+    server.on_frame = lambda call, frame: call.reject(frame, TooLarge("at most 1000 are taken"))
     error = await error_of(asyncio.create_task(client.post(b"x" * 900)))
-    assert str(error) == "at most 1000 are taken; its 900 bytes are 1292 bytes if encrypted"
+    assert str(error) == "at most 1000 are taken; encryption expands its 900 bytes to 1292"
     assert [str(each) for each in await anext(client.post_many([b"x" * 900]))] == [str(error)]
 
 
@@ -188,7 +188,7 @@ async def test_a_conflict_with_an_identical_stored_record_is_still_raised(
 ) -> None:
     server.scripts = [[stored_sealed(OLD.seal("a", b"hello"))]]
     post, call = await conflicting(server, client)
-    call.answer(FrameResult((await call.frame()).sequence, errors=((0, CONFLICT),)))
+    call.respond(FrameResult((await call.frame()).sequence, errors=((0, CONFLICT),)))
     assert isinstance(await error_of(post), IdConflict)
 
 

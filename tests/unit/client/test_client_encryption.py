@@ -109,7 +109,7 @@ def test_encryption_needs_room_for_one_more_header() -> None:
 
 
 def test_callers_cannot_set_reserved_headers() -> None:
-    with pytest.raises(BadRequest, match=r"'replicad:encrypted' begins with 'replicad:'.*rename it"):
+    with pytest.raises(BadRequest, match=r"'replicad:encrypted' starts with 'replicad:'.*rename it"):
         headers_bytes({"replicad:encrypted": "fernet:" + "a" * 43})
 
 

@@ -83,5 +83,5 @@ def test_the_expiry_reason_names_only_the_start_offset() -> None:
 
 
 def test_every_code_is_documented() -> None:
-    page = (Path(__file__).parents[3] / "docs/use/search.md").read_text()
+    page = (Path(__file__).parents[3] / "docs/reference/search.md").read_text()
     assert [code for code in HintCode if f"| `{code}` |" not in page] == []

@@ -26,7 +26,7 @@ async def servers() -> AsyncIterator[list[ScriptedServer]]:
 
 def leads(server: ScriptedServer, epoch: int) -> None:
     """Make the server a master that accepts each frame, at the offset ``epoch``."""
-    server.refuse_streams, server.epoch = None, epoch
+    server.reject_streams, server.epoch = None, epoch
     server.on_frame = lambda call, frame: call.accept(frame, first_offset=epoch)
 
 
@@ -52,7 +52,7 @@ async def test_a_post_moves_from_a_hung_master_to_a_newer_one_and_keeps_its_id(
 ) -> None:
     servers[0].epoch, servers[0].greets = 3, greets
     servers[1].greets = False  # it hangs, too
-    servers[2].refuse_streams = Unavailable("no master", retry_after_s=0.25)
+    servers[2].reject_streams = Unavailable("no master", retry_after_s=0.25)
     async with client_of(servers) as client:
         posting = asyncio.create_task(client.post(b"x"))
         first = await (await servers[0].call()).frame()
@@ -65,7 +65,7 @@ async def test_a_post_moves_from_a_hung_master_to_a_newer_one_and_keeps_its_id(
 
 async def test_a_new_master_is_found_at_an_address_that_only_a_worker_knows(servers: list[ScriptedServer]) -> None:
     servers[0].epoch = 3
-    servers[1].refuse_streams = NotMaster("a worker", master_address=servers[2].address)
+    servers[1].reject_streams = NotMaster("a worker", master_address=servers[2].address)
     leads(servers[2], 4)
     async with client_of(servers[:2]) as client:
         assert (await client.post(b"x")).offset == 4
@@ -77,7 +77,7 @@ async def test_the_client_waits_for_a_silent_master_until_a_newer_one_exists(
 ) -> None:
     """The master may itself be waiting for an unreachable node."""
     servers[0].epoch = 3
-    servers[1].refuse_streams = NotMaster("a worker", master_address=servers[0].address)
+    servers[1].reject_streams = NotMaster("a worker", master_address=servers[0].address)
     leads(servers[2], epoch)
     async with client_of(servers) as client:
         posting = asyncio.create_task(client.post(b"x"))

@@ -28,7 +28,7 @@ from replicad.errors import (
 )
 from replicad.log.results import FrameResult, Run
 from replicad.wire.posts import PostFrame
-from tests.support.ending_call import EndingCall, broken
+from tests.support.ending_call import EndingCall, socket_closed_error
 from tests.support.scripted_server import PostCall, ScriptedServer, soon
 
 SHORT_S = 0.5  # for posts that must time out
@@ -144,7 +144,7 @@ async def test_posts_follow_a_redirect_from_a_worker_to_the_master(
     posts = posting(client, "x", "y")
     worker = await a.call()
     frame = await worker.frame()
-    worker.refuse(frame, NotMaster("ask b", master="b", master_address=b.address))
+    worker.reject(frame, NotMaster("ask b", master="b", master_address=b.address))
     master = await b.call()
     again = await master.frame()
     assert again.messages == frame.messages
@@ -160,7 +160,7 @@ async def test_frames_still_waiting_on_the_old_master_get_their_answers_from_it(
     first = await a.call()
     waiting = await first.frame()
     [new] = posting(client, "new")
-    first.refuse(await first.frame(), NotMaster(master_address=b.address))
+    first.reject(await first.frame(), NotMaster(master_address=b.address))
     second = await b.call()
     second.accept(await second.frame())
     await soon(new)
@@ -172,7 +172,7 @@ async def test_a_node_that_knows_no_master_is_left_for_the_next_address(a: Scrip
     async with client_without_probes(a, b) as client:
         [post] = posting(client, "x")
         worker = await a.call()
-        worker.refuse(await worker.frame(), NotMaster("nobody knows"))
+        worker.reject(await worker.frame(), NotMaster("nobody knows"))
         master = await b.call()
         master.accept(await master.frame(), first_offset=3)
         assert (await soon(post)).offset == 3
@@ -217,7 +217,7 @@ async def test_refusals_until_the_timeout_mean_not_applied(a: ScriptedServer) ->
 
     def refuse(call: PostCall, frame: PostFrame) -> None:
         refused.append(frame)
-        call.refuse(frame, Unavailable("only 1 of 3 nodes is there"))
+        call.reject(frame, Unavailable("only 1 of 3 nodes is there"))
 
     a.on_frame = refuse
     async with AsyncClient(a.address, token="", timeout_s=SHORT_S) as client:
@@ -231,7 +231,7 @@ async def test_a_refused_message_is_not_resent_just_before_its_deadline(a: Scrip
     client._start_poster(PostTiming(min_retry_left_s=60.0))
     [post] = posting(client, "x")
     call = await a.call()
-    call.refuse(await call.frame(), Unavailable("only 1 of 3 nodes is there"))
+    call.reject(await call.frame(), Unavailable("only 1 of 3 nodes is there"))
     error = await error_of(post)
     assert (type(error), error.applied) == (Unavailable, Applied.NO)
 
@@ -255,7 +255,7 @@ async def test_a_lost_attempt_stays_unknown_after_refusals_by_other_nodes(a: Scr
     async with AsyncClient([a.address, b.address], token="", timeout_s=SHORT_S) as client:
         [post] = posting(client, "x")
         await (await a.call()).frame()
-        b.on_frame = lambda call, frame: call.refuse(frame, NotMaster("not me"))
+        b.on_frame = lambda call, frame: call.reject(frame, NotMaster("not me"))
         await a.stop()
         error = await error_of(post)
     assert (type(error), error.applied) == (OutcomeUnknown, Applied.UNKNOWN)
@@ -267,7 +267,7 @@ async def test_a_final_refusal_after_a_lost_attempt_is_an_unknown_outcome(a: Scr
         await (await a.call()).frame()
         await a.stop()
         call = await b.call()
-        call.refuse(await call.frame(), StorageFull("disk full"))
+        call.reject(await call.frame(), StorageFull("disk full"))
         error = await error_of(post)
     assert (type(error), error.applied) == (StorageFull, Applied.UNKNOWN)
 
@@ -278,7 +278,7 @@ async def test_a_permanent_refusal_is_raised_at_once(
 ) -> None:
     [post] = posting(client, "x")
     call = await a.call()
-    call.refuse(await call.frame(), kind("no"))
+    call.reject(await call.frame(), kind("no"))
     error = await error_of(post)
     assert (type(error), error.message, error.applied) == (kind, "no", Applied.NO)
     assert call.frames.empty()
@@ -292,9 +292,9 @@ async def test_a_post_without_a_timeout_waits_out_a_full_disk_and_a_missing_node
     call = await a.call()
     first = await call.frame()
     assert await client.delay_reason() is None
-    call.refuse(first, error)
+    call.reject(first, error)
     second = await call.frame()
-    call.answer(FrameResult(second.sequence, errors=((0, error),)))
+    call.respond(FrameResult(second.sequence, errors=((0, error),)))
     third = await call.frame()
     assert first.messages == second.messages == third.messages
     reason = await client.delay_reason()
@@ -313,7 +313,7 @@ async def test_refused_frames_are_resent_in_order(a: ScriptedServer, client: Asy
         posts += posting(client, each)
         frames.append(await call.frame())
     for frame in frames:
-        call.refuse(frame, RateLimited("slower", retry_after_s=0.05))
+        call.reject(frame, RateLimited("slower", retry_after_s=0.05))
     again = [await call.frame() for _ in frames]
     assert [frame.messages.ids for frame in again] == [["x"], ["y"], ["z"]]
     call.accept(*again)
@@ -325,7 +325,7 @@ async def test_a_write_concern_timeout_reports_offset_and_nodes(a: ScriptedServe
     call = await a.call()
     frame = await call.frame()
     errors = tuple((index, WriteConcernTimeout("late", offset=5 + index, nodes=2)) for index in range(2))
-    call.answer(FrameResult(frame.sequence, errors=errors))
+    call.respond(FrameResult(frame.sequence, errors=errors))
     received = [await error_of(post) for post in posts]
     assert [(type(each), each.offset, each.nodes, each.applied) for each in received] == [
         (WriteConcernTimeout, 5, 2, Applied.YES),
@@ -338,7 +338,7 @@ async def test_a_conflict_affects_only_its_own_caller(a: ScriptedServer, client:
     call = await a.call()
     frame = await call.frame()
     runs = (Run(0, 1, 8, False), Run(2, 1, 9, False))
-    call.answer(FrameResult(frame.sequence, runs, ((1, IdConflict("y is taken", offset=3)),), nodes=2))
+    call.respond(FrameResult(frame.sequence, runs, ((1, IdConflict("y is taken", offset=3)),), nodes=2))
     error = await error_of(y)
     assert (type(error), error.offset) == (IdConflict, 3)
     assert [(await soon(x)).offset, (await soon(z)).offset] == [8, 9]
@@ -358,7 +358,7 @@ async def test_a_message_that_invalidates_its_frame_fails_no_other_message(
             offset += len(frame.messages)
             answered += len(frame.messages)
         else:
-            call.refuse(frame, TooLarge("too large"))
+            call.reject(frame, TooLarge("too large"))
             answered += len(frame.messages) == 1
     error = await error_of(posts.pop(4))
     assert (type(error), error.applied) == (TooLarge, Applied.NO)
@@ -372,7 +372,7 @@ async def test_only_retryable_messages_are_resent(a: ScriptedServer, client: Asy
     call = await a.call()
     frame = await call.frame()
     errors = ((0, OutcomeUnknown("stopped")), (2, Unavailable("stopped")))
-    call.answer(FrameResult(frame.sequence, (Run(1, 1, 4, False),), errors, nodes=2))
+    call.respond(FrameResult(frame.sequence, (Run(1, 1, 4, False),), errors, nodes=2))
     assert (await soon(y)).offset == 4
     again = await call.frame()
     assert again.messages.ids == ["x", "z"]
@@ -383,9 +383,9 @@ async def test_only_retryable_messages_are_resent(a: ScriptedServer, client: Asy
 async def test_an_unknown_outcome_stays_unknown_after_later_refusals(a: ScriptedServer) -> None:
     def fail_first(call: PostCall, frame: PostFrame) -> None:
         if frame.sequence == 1:
-            call.answer(FrameResult(frame.sequence, errors=((0, OutcomeUnknown("stopped")),)))
+            call.respond(FrameResult(frame.sequence, errors=((0, OutcomeUnknown("stopped")),)))
         else:
-            call.refuse(frame, Unavailable("stopping"))
+            call.reject(frame, Unavailable("stopping"))
 
     a.on_frame = fail_first
     async with AsyncClient(a.address, token="", timeout_s=SHORT_S) as client:
@@ -397,7 +397,7 @@ async def test_a_rate_limited_client_pauses_for_the_requested_time(a: ScriptedSe
     [post] = posting(client, "x")
     call = await a.call()
     loop = asyncio.get_running_loop()
-    call.refuse(await call.frame(), RateLimited("slow down", retry_after_s=0.15))
+    call.reject(await call.frame(), RateLimited("slow down", retry_after_s=0.15))
     refused_at = loop.time()
     [later] = posting(client, "y")
     for frame in (await call.frame(), await call.frame()):
@@ -409,14 +409,14 @@ async def test_a_rate_limited_client_pauses_for_the_requested_time(a: ScriptedSe
 async def test_a_pause_longer_than_the_timeout_fails_at_once(a: ScriptedServer, client: AsyncClient) -> None:
     [post] = posting(client, "x", timeout_s=5.0)
     call = await a.call()
-    call.refuse(await call.frame(), RateLimited("come back later", retry_after_s=60))
+    call.reject(await call.frame(), RateLimited("come back later", retry_after_s=60))
     error = await error_of(post)
     assert (type(error), error.retry_after_s, error.applied) == (RateLimited, 60.0, Applied.NO)
 
 
 async def test_a_persistent_internal_error_leaves_the_outcome_unknown(a: ScriptedServer) -> None:
     def fail_first(call: PostCall, frame: PostFrame) -> None:
-        call.refuse(frame, InternalError("a bug") if frame.sequence == 1 else Unavailable("stopping"))
+        call.reject(frame, InternalError("a bug") if frame.sequence == 1 else Unavailable("stopping"))
 
     a.on_frame = fail_first
     async with AsyncClient(a.address, token="", timeout_s=SHORT_S) as client:
@@ -427,7 +427,7 @@ async def test_a_persistent_internal_error_leaves_the_outcome_unknown(a: Scripte
 async def test_an_internal_error_is_retried(a: ScriptedServer, client: AsyncClient) -> None:
     [post] = posting(client, "x")
     call = await a.call()
-    call.refuse(await call.frame(), InternalError("a bug"))
+    call.reject(await call.frame(), InternalError("a bug"))
     call.accept(await call.frame(), first_offset=2)
     assert (await soon(post)).offset == 2
 
@@ -439,7 +439,7 @@ async def test_a_message_awaiting_retry_survives_many_distinct_timeouts(a: Scrip
     call = await a.call()
     refused = await call.frame()
     a.on_frame = lambda call, frame: call.accept(frame)
-    call.refuse(refused, InternalError("a bug"))
+    call.reject(refused, InternalError("a bug"))
     [probe] = posting(client, "probe", concern=1)
     await soon(probe)  # the refusal was heard before this
     await soon(asyncio.gather(*(client.post("y", timeout_s=20.0 + index) for index in range(100))))
@@ -447,7 +447,7 @@ async def test_a_message_awaiting_retry_survives_many_distinct_timeouts(a: Scrip
 
 
 async def test_a_wrong_token_fails_all_waiting_posts_at_once(a: ScriptedServer) -> None:
-    a.refuse_streams = Unauthorized("who are you?")
+    a.reject_streams = Unauthorized("who are you?")
     async with AsyncClient(a.address, token="wrong") as client:
         posts = [*posting(client, "x", concern=1), *posting(client, "y", concern=2)]
         errors = [await error_of(post) for post in posts]
@@ -522,7 +522,7 @@ async def test_a_result_that_does_not_match_its_frame_is_rejected(a: ScriptedSer
         posts = posting(client, "x", "y")
         liar = await a.call()
         frame = await liar.frame()
-        liar.answer(FrameResult(frame.sequence, (Run(0, 1, 3, False),)))
+        liar.respond(FrameResult(frame.sequence, (Run(0, 1, 3, False),)))
         call = await b.call()
         call.accept(await call.frame(), first_offset=8)
         assert [each.offset for each in await soon(asyncio.gather(*posts))] == [8, 9]
@@ -538,7 +538,7 @@ async def test_a_cancelled_caller_does_not_affect_the_others(a: ScriptedServer, 
     assert x.cancelled()
 
 
-@pytest.mark.parametrize("end", [None, broken])
+@pytest.mark.parametrize("end", [None, socket_closed_error])
 async def test_closing_does_not_hang_while_the_stream_is_ending(
     a: ScriptedServer, monkeypatch: pytest.MonkeyPatch, end: Callable[[], Exception] | None
 ) -> None:
@@ -603,7 +603,7 @@ async def test_credentials_that_expire_during_a_post_leave_its_outcome_unknown(a
         [post] = posting(client, "x")
         call = await a.call()
         await call.frame()
-        a.refuse_streams = Unauthorized("who are you?")
+        a.reject_streams = Unauthorized("who are you?")
         call.end(Unauthorized("who are you?"))
         error = await error_of(post)
     assert (type(error), error.applied) == (Unauthorized, Applied.UNKNOWN)
@@ -627,7 +627,7 @@ async def test_connections_closed_for_renewed_tls_files_are_reopened(a: Scripted
 
 async def test_the_error_says_why_a_redirect_target_is_unreachable(a: ScriptedServer, b: ScriptedServer) -> None:
     await a.stop()
-    b.on_frame = lambda call, frame: call.refuse(
+    b.on_frame = lambda call, frame: call.reject(
         frame, NotMaster("n2 is a worker; the master is n1", master="n1", master_address=a.address)
     )
     async with AsyncClient([a.address, b.address], token="", timeout_s=SHORT_S) as client:

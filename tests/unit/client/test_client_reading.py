@@ -18,8 +18,8 @@ from replicad.log.limits import MAX_INT64
 from replicad.v1 import log_pb2 as public
 from replicad.wire.v1 import log_pb2
 from tests.support.builders import LogBuilder, messages
-from tests.support.ending_call import EndingCall, broken
-from tests.support.scripted_server import ScriptedServer, forever, listing, soon
+from tests.support.ending_call import EndingCall, socket_closed_error
+from tests.support.scripted_server import ScriptedServer, forever, list_response, soon
 
 
 @pytest.fixture
@@ -71,7 +71,7 @@ async def first_offsets(records: AsyncIterator[Record], count: int) -> list[int]
 
 async def test_a_list_gives_every_record_of_every_response(a: ScriptedServer, client: AsyncClient) -> None:
     first, second, third = log(3, 1, 2)
-    a.scripts.append([listing(first, second), listing(third)])
+    a.scripts.append([list_response(first, second), list_response(third)])
     records = [record async for record in client.list()]
     assert [record.offset for record in records] == list(range(6))
     assert records[4].id == "m-000004"
@@ -93,27 +93,27 @@ async def test_last_counts_back_from_the_end_of_the_requested_level(
     a: ScriptedServer, client: AsyncClient, level: str
 ) -> None:
     first, second = log(3, 2)
-    a.scripts += [[listing(commit_size=5)], [listing(second, commit_size=5)]]
+    a.scripts += [[list_response(commit_size=5)], [list_response(second, commit_size=5)]]
     assert await offsets(client.list(last=2, level=level, include_system=True)) == [3, 4]
     assert a.requests == [
         log_pb2.ListRequest(from_offset=MAX_INT64 - 1, level=level, blocks=True),
         log_pb2.ListRequest(from_offset=3, limit=2, level=level, min_offset=4, blocks=True),
     ]
-    a.scripts += [[listing(commit_size=3)], [listing(first, commit_size=3)]]
+    a.scripts += [[list_response(commit_size=3)], [list_response(first, commit_size=3)]]
     assert await offsets(client.list(last=9, limit=2, level=level, include_system=True)) == [0, 1]
 
 
 async def test_last_at_level_local_counts_the_records_on_disk(a: ScriptedServer, client: AsyncClient) -> None:
     a.unary = lambda _: log_pb2.StatusResponse(size=5, commit_size=3)
-    a.scripts.append([listing(log(3, 2)[1])])
+    a.scripts.append([list_response(log(3, 2)[1])])
     assert await offsets(client.list(last=2, level="local", include_system=True)) == [3, 4]
 
 
 async def test_a_tail_begins_with_the_last_records_or_with_none(a: ScriptedServer, client: AsyncClient) -> None:
     second = log(3, 2)[1]
-    a.scripts += [[listing(commit_size=5)], [listing(), listing(second)]]
+    a.scripts += [[list_response(commit_size=5)], [list_response(), list_response(second)]]
     assert await first_offsets(client.tail(last=2, include_system=True), 2) == [3, 4]
-    a.scripts += [[listing(commit_size=3)], [listing(), listing(second)]]
+    a.scripts += [[list_response(commit_size=3)], [list_response(), list_response(second)]]
     assert await first_offsets(client.tail(last=0), 1) == [3]
     with pytest.raises(BadRequest, match="specify only one"):
         client.tail(7, last=2)
@@ -121,13 +121,13 @@ async def test_a_tail_begins_with_the_last_records_or_with_none(a: ScriptedServe
 
 async def test_each_response_is_one_batch(a: ScriptedServer, client: AsyncClient) -> None:
     first, second = log(3, 2)
-    a.scripts.append([listing(first), listing(second)])
+    a.scripts.append([list_response(first), list_response(second)])
     assert [len(batch) async for batch in client.list_batches()] == [3, 2]
 
 
 async def test_a_limit_holds_even_when_the_server_sends_more(a: ScriptedServer, client: AsyncClient) -> None:
     first, second = log(3, 3)
-    a.scripts.append([listing(first, second)])
+    a.scripts.append([list_response(first, second)])
     assert await offsets(client.list(limit=4)) == [0, 1, 2, 3]
     assert await offsets(client.list(limit=0)) == []
     assert len(a.requests) == 1
@@ -135,8 +135,8 @@ async def test_a_limit_holds_even_when_the_server_sends_more(a: ScriptedServer, 
 
 async def test_an_interrupted_list_resumes_on_another_node(a: ScriptedServer, b: ScriptedServer) -> None:
     first, second, third = log(3, 1, 2)
-    a.scripts.append([listing(first, commit_size=6), Unavailable("going down")])
-    b.scripts.append([listing(second, third, commit_size=6)])
+    a.scripts.append([list_response(first, commit_size=6), Unavailable("going down")])
+    b.scripts.append([list_response(second, third, commit_size=6)])
     async with AsyncClient([a.address, b.address], token="") as client:
         assert await offsets(client.list()) == list(range(6))
     assert b.requests == [log_pb2.ListRequest(from_offset=3, level="committed", min_offset=5, blocks=True)]
@@ -144,8 +144,8 @@ async def test_an_interrupted_list_resumes_on_another_node(a: ScriptedServer, b:
 
 async def test_an_interrupted_list_with_a_limit_requests_only_the_rest(a: ScriptedServer, b: ScriptedServer) -> None:
     first, second = log(3, 2)
-    a.scripts.append([listing(first, commit_size=100), Unavailable("going down")])
-    b.scripts.append([listing(second)])
+    a.scripts.append([list_response(first, commit_size=100), Unavailable("going down")])
+    b.scripts.append([list_response(second)])
     async with AsyncClient([a.address, b.address], token="") as client:
         assert await offsets(client.list(limit=5)) == list(range(5))
     assert b.requests == [log_pb2.ListRequest(from_offset=3, limit=2, level="committed", min_offset=4, blocks=True)]
@@ -155,11 +155,11 @@ async def test_a_read_moves_to_another_node_if_its_node_dies(a: ScriptedServer, 
     first, second = log(3, 2)
 
     async def dies(request: object) -> AsyncIterator[bytes | ServiceError]:
-        yield listing(first)
+        yield list_response(first)
         await forever()
 
     a.scripts.append(dies)
-    b.scripts.append([listing(second)])
+    b.scripts.append([list_response(second)])
     async with AsyncClient([a.address, b.address], token="") as client:
         records = client.list()
         assert await first_offsets(records, 3) == [0, 1, 2]
@@ -172,7 +172,10 @@ async def test_a_node_that_skips_or_repeats_a_record_is_an_error(
     a: ScriptedServer, client: AsyncClient, kept: list[int]
 ) -> None:
     bodies = log(2, 2, 2)
-    for script in ([listing(*(bodies[index] for index in kept))], [listing(bodies[index]) for index in kept]):
+    for script in (
+        [list_response(*(bodies[index] for index in kept))],
+        [list_response(bodies[index]) for index in kept],
+    ):
         a.scripts.append(script)
         with pytest.raises(PeerError, match="expected offset") as caught:
             await offsets(client.list())
@@ -184,9 +187,9 @@ async def test_a_node_that_skips_or_repeats_a_record_is_an_error(
 
 async def test_a_list_by_time_may_leave_out_records_but_not_repeat_them(a: ScriptedServer, client: AsyncClient) -> None:
     bodies = log(2, 2, 2)
-    a.scripts.append([listing(bodies[0], bodies[2])])
+    a.scripts.append([list_response(bodies[0], bodies[2])])
     assert await offsets(client.list(since=at_ms(1))) == [0, 1, 4, 5]
-    a.scripts.append([listing(bodies[2], bodies[0])])
+    a.scripts.append([list_response(bodies[2], bodies[0])])
     with pytest.raises(PeerError):
         await offsets(client.list(until=at_ms(1 << 45)))
 
@@ -194,7 +197,7 @@ async def test_a_list_by_time_may_leave_out_records_but_not_repeat_them(a: Scrip
 async def test_a_linearizable_list_follows_a_redirect_to_the_master(a: ScriptedServer, b: ScriptedServer) -> None:
     [body] = log(2)
     a.scripts.append([NotMaster("ask b", master="b", master_address=b.address)])
-    b.scripts.append([listing(body)])
+    b.scripts.append([list_response(body)])
     async with AsyncClient(a.address, token="") as client:
         assert await offsets(client.list(level="linearizable")) == [0, 1]
     assert b.requests[0].level == "linearizable"
@@ -203,7 +206,7 @@ async def test_a_linearizable_list_follows_a_redirect_to_the_master(a: ScriptedS
 async def test_reads_stay_with_the_address_that_works(a: ScriptedServer, b: ScriptedServer) -> None:
     [body] = log(2)
     await a.stop()
-    b.scripts += [[listing(body)], [listing(body)]]
+    b.scripts += [[list_response(body)], [list_response(body)]]
     async with AsyncClient([a.address, b.address], token="") as client:
         await offsets(client.list())
         await a.start()
@@ -229,7 +232,7 @@ async def test_records_damaged_on_every_node_end_a_read_with_the_resume_offset(
 
     async def damaged(request: log_pb2.TailRequest) -> AsyncIterator[bytes | ServiceError]:
         a.scripts.append(damaged)
-        yield listing(*[first][request.from_offset :])
+        yield list_response(*[first][request.from_offset :])
         yield Unavailable("offsets 3 to 3 can't be read", offset=4)
 
     a.scripts.append(damaged)
@@ -244,8 +247,8 @@ async def test_records_damaged_on_every_node_end_a_read_with_the_resume_offset(
 
 async def test_a_tail_continues_on_a_node_where_the_next_record_is_intact(a: ScriptedServer, b: ScriptedServer) -> None:
     first, second = log(3, 2)
-    a.scripts.append([listing(), listing(first), Unavailable("offsets 3 to 4 can't be read", offset=5)])
-    b.scripts.append([listing(), listing(second)])
+    a.scripts.append([list_response(), list_response(first), Unavailable("offsets 3 to 4 can't be read", offset=5)])
+    b.scripts.append([list_response(), list_response(second)])
     async with AsyncClient([a.address, b.address], token="") as client:
         assert await first_offsets(client.tail(), 5) == list(range(5))
 
@@ -261,18 +264,18 @@ async def test_a_read_does_not_wait_forever_for_a_stalled_node(a: ScriptedServer
     first, second = log(2, 2)
 
     async def hangs(request: object) -> AsyncIterator[bytes | ServiceError]:
-        yield listing(first)
+        yield list_response(first)
         await forever()
 
     a.scripts.append(hangs)
-    b.scripts.append([listing(second)])
+    b.scripts.append([list_response(second)])
     async with AsyncClient([a.address, b.address], token="", timeout_s=0.2) as client:
         assert await offsets(client.list()) == [0, 1, 2, 3]
 
 
 async def test_a_rate_limited_reader_retries_after_the_requested_delay(a: ScriptedServer, client: AsyncClient) -> None:
     [body] = log(2)
-    a.scripts += [[RateLimited("too many", retry_after_s=0.1)], [listing(body)]]
+    a.scripts += [[RateLimited("too many", retry_after_s=0.1)], [list_response(body)]]
     loop = asyncio.get_running_loop()
     begun = loop.time()
     assert await offsets(client.list()) == [0, 1]
@@ -281,7 +284,7 @@ async def test_a_rate_limited_reader_retries_after_the_requested_delay(a: Script
 
 async def test_a_large_record_is_read_intact(a: ScriptedServer, client: AsyncClient) -> None:
     payload = bytes(32 << 20)
-    a.scripts.append([listing(LogBuilder().add_messages(messages("large", payloads=[payload])).batch.body)])
+    a.scripts.append([list_response(LogBuilder().add_messages(messages("large", payloads=[payload])).batch.body)])
     [record] = [record async for record in client.list()]
     assert record.payload == payload
 
@@ -292,10 +295,10 @@ async def test_a_tail_yields_new_records_and_skips_keepalives(a: ScriptedServer,
 
     async def follow(request: Any) -> AsyncIterator[bytes | ServiceError]:
         assert (request.from_offset, request.level) == (0, "local")
-        yield listing(first, commit_size=1)
-        yield listing(commit_size=1)
+        yield list_response(first, commit_size=1)
+        yield list_response(commit_size=1)
         await more.wait()
-        yield listing(second, commit_size=3)
+        yield list_response(second, commit_size=3)
         await forever()
 
     a.scripts.append(follow)
@@ -311,11 +314,15 @@ async def test_a_tail_resumes_after_every_kind_of_interruption(a: ScriptedServer
     bodies = log(2, 2, 2, 2)
 
     async def dies(request: object) -> AsyncIterator[bytes | ServiceError]:
-        yield listing(bodies[2])
+        yield list_response(bodies[2])
         await forever()
 
-    a.scripts += [[listing(bodies[0])], dies]  # the first ends well, which a tail never should
-    b.scripts += [[listing(bodies[1]), Unavailable("going down")], [listing(bodies[3])], [RateLimited("x")] * 99]
+    a.scripts += [[list_response(bodies[0])], dies]  # the first ends well, which a tail never should
+    b.scripts += [
+        [list_response(bodies[1]), Unavailable("going down")],
+        [list_response(bodies[3])],
+        [RateLimited("x")] * 99,
+    ]
     async with AsyncClient([a.address, b.address], token="") as client:
         tail = client.tail()
         assert await first_offsets(tail, 6) == list(range(6))
@@ -328,7 +335,7 @@ async def test_a_tail_resumes_after_every_kind_of_interruption(a: ScriptedServer
 
 async def test_an_established_tail_never_gives_up_and_reports_that_it_waits(a: ScriptedServer) -> None:
     first, second = log(2, 1)
-    a.scripts.append([listing(first)])
+    a.scripts.append([list_response(first)])
     async with AsyncClient(a.address, token="", timeout_s=0.5) as client:
         told: asyncio.Queue[ServiceError | None] = asyncio.Queue()
         tail = client.tail_batches(waits=told.put_nowait)
@@ -338,7 +345,7 @@ async def test_an_established_tail_never_gives_up_and_reports_that_it_waits(a: S
         assert isinstance(await soon(told.get()), Unavailable)
         done, _ = await asyncio.wait([following], timeout=1.5)  # several times the client's timeout
         assert not done
-        a.scripts[:] = [[listing(second)]]
+        a.scripts[:] = [[list_response(second)]]
         await a.start()
         assert [record.offset for record in await soon(following)] == [2]
         assert [told.get_nowait(), told.empty()] == [None, True], "each is told once"
@@ -358,7 +365,7 @@ async def test_leaving_a_tail_ends_the_call_on_the_server(a: ScriptedServer, cli
 
     async def follow(request: object) -> AsyncIterator[bytes | ServiceError]:
         try:
-            yield listing(body)
+            yield list_response(body)
             await forever()
         finally:
             left.set()
@@ -387,9 +394,9 @@ async def test_invalid_arguments_are_refused_at_once(a: ScriptedServer, client: 
 
 async def test_an_interrupted_list_by_time_is_not_ended_by_a_lagging_node(a: ScriptedServer, b: ScriptedServer) -> None:
     first, _ = log(2, 2)
-    a.scripts.append([listing(first, commit_size=4), Unavailable("gone")])
+    a.scripts.append([list_response(first, commit_size=4), Unavailable("gone")])
     b.scripts.append([Unavailable("it is behind")])
-    a.scripts.append([listing(commit_size=4)])
+    a.scripts.append([list_response(commit_size=4)])
     async with AsyncClient([a.address, b.address], token="") as client:
         assert await offsets(client.list(since=at_ms(1), limit=3)) == [0, 1]
     assert [(each.HasField("min_offset"), each.min_offset) for each in b.requests] == [(True, 3)]
@@ -399,7 +406,7 @@ async def test_closing_ends_reads_with_a_client_error_and_refuses_new_ones(a: Sc
     [body] = log(1)
 
     async def waits(_: object) -> AsyncIterator[bytes | ServiceError]:
-        yield listing(body)
+        yield list_response(body)
         await forever()
 
     a.scripts += [waits, waits]
@@ -424,7 +431,7 @@ async def test_a_node_that_hangs_leaves_time_for_the_others(a: ScriptedServer, b
         yield b""
 
     a.scripts += [hangs] * 4
-    b.scripts += [[listing(body)]] * 4
+    b.scripts += [[list_response(body)]] * 4
     async with AsyncClient([a.address, b.address], token="", timeout_s=3.0) as client:
         async with asyncio.timeout(3.0):
             reads = await asyncio.gather(*(offsets(client.list()) for _ in range(4)))
@@ -450,7 +457,7 @@ async def _hangs(_: object) -> AsyncIterator[bytes | ServiceError]:
 async def test_a_tail_whose_first_node_hangs_goes_to_another(a: ScriptedServer, b: ScriptedServer) -> None:
     [body] = log(1)
     a.scripts.append(_hangs)
-    b.scripts.append([listing(), listing(body)])
+    b.scripts.append([list_response(), list_response(body)])
     async with AsyncClient([a.address, b.address], token="", timeout_s=3.0) as client:
         assert (await soon(anext(client.tail()))).offset == 0
 
@@ -460,8 +467,8 @@ async def test_immediate_errors_do_not_extend_the_timeout_for_a_silent_node(
 ) -> None:
     first, second = log(1, 1)
     refused = [Unavailable("restarting")]
-    a.scripts += [[listing(first), *refused], refused, refused, refused, _hangs]
-    b.scripts += [refused] * 4 + [[listing(), listing(second)]]
+    a.scripts += [[list_response(first), *refused], refused, refused, refused, _hangs]
+    b.scripts += [refused] * 4 + [[list_response(), list_response(second)]]
     async with AsyncClient([a.address, b.address], token="") as client:
         client._nodes = Nodes([a.address, b.address], client._connections, timeout_s=10.0, tail_silence_s=0.3)
         tail = client.tail()
@@ -471,7 +478,7 @@ async def test_immediate_errors_do_not_extend_the_timeout_for_a_silent_node(
 
 
 async def test_a_tail_backs_off_from_a_node_that_only_greets(a: ScriptedServer) -> None:
-    a.scripts += [[listing(), Unavailable("offset 0 is damaged")]] * 5000
+    a.scripts += [[list_response(), Unavailable("offset 0 is damaged")]] * 5000
     async with AsyncClient(a.address, token="") as client:
         with pytest.raises(TimeoutError):
             await asyncio.wait_for(anext(client.tail()), 1.0)
@@ -480,7 +487,7 @@ async def test_a_tail_backs_off_from_a_node_that_only_greets(a: ScriptedServer) 
 
 async def test_a_reader_cancelled_while_its_call_ends_is_cancelled() -> None:
     """Otherwise the reader of a closed client would continue on the next node."""
-    call = EndingCall(broken)
+    call = EndingCall(socket_closed_error)
     task = asyncio.create_task(read_response(cast("Any", call), "127.0.0.1:1"))
     await soon(call.waited_for.wait())
     task.cancel()
@@ -512,7 +519,7 @@ async def test_a_search_that_goes_backwards_is_an_error(a: ScriptedServer, clien
 
 async def test_a_list_ends_at_its_limit_although_the_node_sends_more(a: ScriptedServer, client: AsyncClient) -> None:
     async def endless(_: object) -> AsyncIterator[bytes | ServiceError]:
-        yield listing(*log(3))
+        yield list_response(*log(3))
         await forever()
 
     a.scripts.append(endless)

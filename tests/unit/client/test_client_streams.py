@@ -17,7 +17,7 @@ from replicad.client.streams import chosen_stream, filter_of
 from replicad.errors import ErrorVariant
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.v1 import log_pb2
-from tests.support.scripted_server import ScriptedServer, listing, soon
+from tests.support.scripted_server import ScriptedServer, list_response, soon
 
 LIMITED = Forbidden("limited", variant=ErrorVariant.LIMITED)
 
@@ -77,7 +77,7 @@ async def test_a_tail_does_not_resume_with_other_streams(
 
 
 async def test_a_scan_does_not_resume_as_a_search(node: ScriptedServer, client: AsyncClient) -> None:
-    node.scripts = [[listing()], [LIMITED]]
+    node.scripts = [[list_response()], [LIMITED]]
     with pytest.raises(Unavailable, match="have changed"):
         await soon(anext(client.tail()))
 

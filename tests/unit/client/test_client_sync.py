@@ -19,8 +19,8 @@ from replicad.v1 import log_pb2 as public
 from replicad.wire.posts import PostFrame
 from replicad.wire.v1 import log_pb2
 from tests.support.builders import LogBuilder
-from tests.support.commandline import ROOT
-from tests.support.scripted_server import PostCall, ScriptedServer, forever, listing, soon
+from tests.support.programs import ROOT
+from tests.support.scripted_server import PostCall, ScriptedServer, forever, list_response, soon
 from tests.support.silent_port import silent_port
 from tests.support.waiting import eventually_true
 
@@ -84,7 +84,7 @@ async def test_posts_of_many_threads_each_get_their_own_answer(server: ScriptedS
 
 
 async def test_an_error_is_raised_in_the_calling_thread(server: ScriptedServer, client: Client) -> None:
-    server.on_frame = lambda call, frame: call.answer(
+    server.on_frame = lambda call, frame: call.respond(
         FrameResult(frame.sequence, errors=((0, IdConflict("taken", offset=3)),))
     )
     with pytest.raises(IdConflict, match="taken"):
@@ -102,7 +102,7 @@ async def test_bulk_results_come_in_order(server: ScriptedServer, client: Client
 async def test_post_many_has_a_result_for_each_message(server: ScriptedServer, client: Client) -> None:
     def answer(call: PostCall, frame: PostFrame) -> None:
         if "bad" in frame.messages.ids:
-            call.refuse(frame, IdConflict("taken"))
+            call.reject(frame, IdConflict("taken"))
         else:
             call.accept(frame)
 
@@ -120,12 +120,12 @@ async def test_a_list_and_the_head_of_a_tail_are_plain_iterators(server: Scripte
 
     async def follow(request: object) -> AsyncIterator[bytes]:
         try:
-            yield listing(*bodies)
+            yield list_response(*bodies)
             await forever()
         finally:
             left.set()
 
-    server.scripts += [[listing(bodies[0]), listing(bodies[1])], [listing(*bodies)], follow]
+    server.scripts += [[list_response(bodies[0]), list_response(bodies[1])], [list_response(*bodies)], follow]
     assert await asyncio.to_thread(lambda: [each.offset for each in client.list()]) == [0, 1, 2, 3, 4]
     assert await asyncio.to_thread(lambda: [len(each) for each in client.list_batches()]) == [5]
     assert await asyncio.to_thread(lambda: [each.offset for each in islice(client.tail(), 4)]) == [0, 1, 2, 3]
@@ -201,7 +201,7 @@ async def test_readers_get_an_error_when_another_thread_closes_the_client(server
 
 
 async def _one_and_no_more() -> AsyncIterator[bytes]:
-    yield listing(LogBuilder().add(1).batch.body)
+    yield list_response(LogBuilder().add(1).batch.body)
     await forever()
 
 

@@ -12,16 +12,16 @@ from replicad.client import AsyncClient
 from replicad.client.connection import Connection, Connections
 from replicad.client.tls import ClientTls, TlsFiles
 from replicad.errors import ConfigError, Unavailable
-from tests.support.certificates import Shown, client_of, new_ca
+from tests.support.certificates import TlsIdentity, issue_client, new_ca
 
 
 @pytest.fixture
-def shown(tmp_path: Path) -> Shown:
-    return client_of(new_ca(tmp_path / "pki"), "billing")
+def shown(tmp_path: Path) -> TlsIdentity:
+    return issue_client(new_ca(tmp_path / "pki"), "billing")
 
 
 @pytest.fixture
-def files(shown: Shown) -> TlsFiles:
+def files(shown: TlsIdentity) -> TlsFiles:
     return TlsFiles(str(shown.ca), str(shown.certificate), str(shown.key))
 
 
@@ -29,7 +29,7 @@ def test_only_changed_files_are_reloaded_and_only_once(files: TlsFiles, tmp_path
     mine = ClientTls(files, check_interval_s=0.0)
     assert not mine.reload_if_changed()
     before = mine.credentials
-    client_of(new_ca(tmp_path / "pki"), "billing")
+    issue_client(new_ca(tmp_path / "pki"), "billing")
     assert mine.reload_if_changed()
     assert mine.credentials is not before
     assert not mine.reload_if_changed()
@@ -68,12 +68,12 @@ async def test_old_connections_stay_open_until_the_second_change(files: TlsFiles
     await connections.close()
 
 
-async def test_unusable_files_are_reported_when_the_client_is_created(shown: Shown) -> None:
+async def test_unusable_files_are_reported_when_the_client_is_created(shown: TlsIdentity) -> None:
     with pytest.raises(ConfigError, match=r"^ca: /none: no such file; get ca.crt from the cluster's administrator"):
         AsyncClient("127.0.0.1:1", ca="/none")
     assert shown.key
     shown.key.chmod(0o644)
-    with pytest.raises(ConfigError, match=r"^key: .*group or others have permissions for it"):
+    with pytest.raises(ConfigError, match=r"^key: .*is accessible by group or others"):
         AsyncClient("127.0.0.1:1", ca=str(shown.ca), certificate=str(shown.certificate), key=str(shown.key))
 
 
@@ -89,7 +89,7 @@ async def test_a_redirect_address_gets_no_token_in_plaintext(files: TlsFiles) ->
         await connection.close()
 
 
-async def test_an_http_port_is_named_and_not_dialled_for_each_retry(shown: Shown) -> None:
+async def test_an_http_port_is_named_and_not_dialled_for_each_retry(shown: TlsIdentity) -> None:
     handshakes = []
 
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

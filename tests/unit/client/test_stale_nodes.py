@@ -10,11 +10,12 @@ import pytest
 from replicad.client import AsyncClient
 from replicad.wire.records import encode_list_response
 from tests.support.script import master_log
-from tests.support.scripted_server import ScriptedServer, listing, soon
+from tests.support.scripted_server import ScriptedServer, list_response, soon
 
 BODY = master_log(3).appends[0].batch.body  # begins at offset 0
 FRESH, STALE, STALE_AND_EMPTY = (
-    listing(*bodies, commit_size=9, stale=stale) for bodies, stale in (([BODY], False), ([BODY], True), ([], True))
+    list_response(*bodies, commit_size=9, stale=stale)
+    for bodies, stale in (([BODY], False), ([BODY], True), ([], True))
 )
 Servers = tuple[ScriptedServer, ScriptedServer, AsyncClient]
 

@@ -227,7 +227,7 @@ def test_a_reload_that_conflicts_with_the_retained_values_is_refused() -> None:
     with pytest.raises(ConfigError) as caught:
         plan(config(), wanted)
     (fault,) = caught.value.faults
-    assert fault.startswith("write_concern.default: is 5, but only 3 nodes have a vote; ")
+    assert fault.startswith("write_concern.default: 5 exceeds the number of voters (3); ")
     assert fault.endswith("; or restart the node to apply the whole file")
 
 

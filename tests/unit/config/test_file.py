@@ -103,8 +103,18 @@ def test_an_inline_key_is_reported_even_if_a_credential_overrides_it(tmp_path: P
 
 #: what is changed in GOOD: (pattern, replacement, the one fault's beginning, words of its remedy)
 FAULTS: dict[str, tuple[str, str, str, str]] = {
-    "bad value": ("50053", "x", "replicad.yaml:13: nodes[1].address: '127.0.0.1:x' is not HOST:PORT", "write it like"),
-    "value on a line of its own": ("role: master", "role:\n    boss", "replicad.yaml:4: role: is 'boss'", "worker"),
+    "bad value": (
+        "50053",
+        "x",
+        "replicad.yaml:13: nodes[1].address: '127.0.0.1:x' is not HOST:PORT",
+        "use an address such as",
+    ),
+    "value on a line of its own": (
+        "role: master",
+        "role:\n    boss",
+        "replicad.yaml:4: role: invalid value: 'boss'",
+        "worker",
+    ),
     "unknown key": ("role:", "rolle: x\nrole:", "replicad.yaml:4: rolle: no such key", "did you mean role?"),
     "missing key of a node": (
         "    address: 127.0.0.1:50053\n",
@@ -116,23 +126,33 @@ FAULTS: dict[str, tuple[str, str, str, str]] = {
     "section that is none": (
         "role: master",
         "role: master\nlimits: 5",
-        "replicad.yaml:5: limits: is 5",
+        "replicad.yaml:5: limits: must be a mapping, not 5",
         "payload, window",
     ),
     "rule between keys": (
         "role: master",
         "role: master\ntimeouts:\n  idle_stream: 3s\n  heartbeat: 5s",
-        "replicad.yaml:7: timeouts.heartbeat: 5s is not below timeouts.suspect (2s)",
+        "replicad.yaml:7: timeouts.heartbeat: 5s is not less than timeouts.suspect (2s)",
         "raise timeouts.suspect",
     ),
-    "YAML on": ("cluster: example", "cluster: on", "replicad.yaml:2: cluster: is true (YAML reads on", "quotes"),
-    "key that is YAML on": ("role: master", "role: master\non: 1", "replicad.yaml:5: on: no such key", "the keys here"),
-    "date": ("example", "2024-01-02", "replicad.yaml:2: cluster: is a date, not text", "quotes"),
+    "YAML on": (
+        "cluster: example",
+        "cluster: on",
+        "replicad.yaml:2: cluster: must be a string, not true (YAML reads on",
+        "quotes",
+    ),
+    "key that is YAML on": (
+        "role: master",
+        "role: master\non: 1",
+        "replicad.yaml:5: on: no such key",
+        "valid keys are",
+    ),
+    "date": ("example", "2024-01-02", "replicad.yaml:2: cluster: must be a string, not a date", "quotes"),
     "date that there is not": (
         "example",
         "2024-13-02",
         "replicad.yaml:2: cluster: is not a valid YAML 'timestamp'",
-        "with quotes around text",
+        "quote it if it is a string",
     ),
     "number without end": (
         "example",
@@ -143,26 +163,26 @@ FAULTS: dict[str, tuple[str, str, str, str]] = {
     "key twice": (
         "role: master",
         "role: master\ncluster: other",
-        "replicad.yaml:5: cluster: is already in line 2",
+        "replicad.yaml:5: cluster: is already set on line 2",
         "remove one of the two",
     ),
     "key of a node twice": (
         "    address: 127.0.0.1:50053",
         "    address: 127.0.0.1:50053\n    address: 127.0.0.1:50053",
-        "replicad.yaml:14: nodes[1].address: is already in line 13",
+        "replicad.yaml:14: nodes[1].address: is already set on line 13",
         "remove one",
     ),
     "alias": (
         "data_dir: data",
         "data_dir: *x",
         "replicad.yaml:6: data_dir: is not a valid YAML 'alias *x'",
-        "write a plain value",
+        "use a plain value",
     ),
     "vault": ("example", "!vault x", "replicad.yaml:2: cluster: is not a valid YAML '!vault'", "plain value"),
     "Python object": (
         "role: master",
         "role: master\nlog: !!python/dict {level: info}",
-        "replicad.yaml:5: log: has the YAML tag",
+        "replicad.yaml:5: log: uses the YAML tag",
         "remove the tag",
     ),
     "private key": (
@@ -174,7 +194,7 @@ FAULTS: dict[str, tuple[str, str, str, str]] = {
     "token": ("role:", "auth_token: hunter2hunter2\nrole:", "replicad.yaml:4: auth_token: a token", "set AUTH_TOKEN"),
     "tab": ("  - name: node-2", "\t- name: node-2", "replicad.yaml:12:1: not valid YAML:", "spaces, not tabs"),
     "no colon": ("role: master", "role master", "replicad.yaml:4:1: not valid YAML: could not find expected", "colons"),
-    "open quote": ("example", '"example', "replicad.yaml:2:10: not valid YAML: found unexpected", "quotes there"),
+    "open quote": ("example", '"example', "replicad.yaml:2:10: not valid YAML: found unexpected", "colons and quotes"),
     "bare IPv6": (
         "listen: 127.0.0.1:50052",
         "listen: [2001:db8::1]:50052",
@@ -218,7 +238,7 @@ def test_errors_are_in_file_order_with_the_environment_last(tmp_path: Path) -> N
 
 def test_a_missing_file_or_a_directory_is_reported_with_a_remedy(tmp_path: Path) -> None:
     (missing,) = faults_in(tmp_path / "none.yaml")
-    assert missing.startswith("none.yaml: no such file; give the path with --config")
+    assert missing.startswith("none.yaml: no such file; specify the path with --config")
     (directory,) = faults_in(tmp_path)
     assert "cannot be read (Is a directory); check the path" in directory
 
@@ -230,7 +250,7 @@ def test_a_missing_file_or_a_directory_is_reported_with_a_remedy(tmp_path: Path)
         (b"# nothing\n", "replicad.yaml: is empty"),
         (b"- a\n- b\n", "replicad.yaml:1: the config is not a mapping"),
         (b"cluster: x\nnode: \xff\n", "replicad.yaml:2: is not UTF-8 text; save the file as UTF-8"),
-        (b"x" * (FILE_BYTES + 1), f"replicad.yaml: has more than {FILE_BYTES} bytes"),
+        (b"x" * (FILE_BYTES + 1), f"replicad.yaml: is larger than {FILE_BYTES} bytes"),
         (b"[" * 100_000, "replicad.yaml: is nested too deeply"),
         (b"? [a, b]\n: c\n", "replicad.yaml:1: ?: no such key"),
     ],
@@ -294,7 +314,7 @@ def test_the_example_loads_when_its_keys_are_filled_in(tmp_path: Path) -> None:
 
 def test_the_unedited_example_gives_one_error_with_a_remedy(tmp_path: Path) -> None:
     (fault,) = faults_in(EXAMPLE)
-    assert fault.startswith("replicad.yaml: is still the example; edit it: ")
+    assert fault.startswith("replicad.yaml: is still the example config; create ")
     assert "`replicad-cli keys generate NODE`" in fault
     (fault,) = faults_in(write(tmp_path, EXAMPLE.read_text(encoding="utf-8").replace("role: master", "role: boss")))
     assert "is still the example" in fault
@@ -311,7 +331,7 @@ def test_a_half_filled_example_asks_only_for_the_remaining_keys(tmp_path: Path) 
 def test_the_role_example_matches_the_cluster_and_repeats_no_default(role: str, tmp_path: Path) -> None:
     path = EXAMPLE.with_name(f"{role}.yaml")
     (fault,) = faults_in(path)
-    assert fault.startswith(f"{role}.yaml: is still the example; edit it: ")
+    assert fault.startswith(f"{role}.yaml: is still the example config; create ")
     config = load_config(write(tmp_path, example_with_keys(tmp_path, path)), {})
     assert config.role == role
     assert config.this_node.address == config.listen

@@ -158,42 +158,46 @@ FAULTS: dict[str, tuple[object, str, str]] = {
         "limits.payload_bytes:",
         "did you mean payload?",
     ),
-    "unheard-of key": (sample(zzz=1), "zzz: no such key", "remove it; the keys here are cluster"),
+    "unheard-of key": (sample(zzz=1), "zzz: no such key", "remove it; valid keys are cluster"),
     "key that is no text": (sample(**{"log": {True: 1}}), "log.true: no such key", "level, format"),
-    "YAML on": (sample(cluster=True), "cluster: is true (YAML reads on", "put the value in quotes"),
-    "number for a text": (sample(node=12), "node: is 12, not text", "put the value in quotes"),
+    "YAML on": (sample(cluster=True), "cluster: must be a string, not true (YAML reads on", "put the value in quotes"),
+    "number for a text": (sample(node=12), "node: must be a string, not 12", "put the value in quotes"),
     "no value": (sample(node=None), "node: has no value", "set a value"),
     "empty text": (sample(data_dir=" "), "data_dir: is empty", "set a value"),
-    "endless text": (sample(data_dir="x" * 5000), "data_dir: has 5000 characters", "at most 4096"),
-    "bad name": (sample(cluster="My Log"), "cluster: 'My Log' is not a name", "1 to 64 of a-z"),
-    "name with a plus": (with_node(0, name="a+b"), "nodes[0].name: 'a+b' is not a name", "a-z"),
+    "endless text": (sample(data_dir="x" * 5000), "data_dir: is 5000 characters long", "at most 4096"),
+    "bad name": (sample(cluster="My Log"), "cluster: 'My Log' is not a valid name", "1 to 64 characters from a-z"),
+    "name with a plus": (with_node(0, name="a+b"), "nodes[0].name: 'a+b' is not a valid name", "a-z"),
     "long name": (sample(cluster="x" * 65), "cluster: 'xxx", "1 to 64"),
-    "name that begins with a dot": (sample(cluster=".x"), "cluster: '.x' is not a name", "letter or digit first"),
+    "name that begins with a dot": (
+        sample(cluster=".x"),
+        "cluster: '.x' is not a valid name",
+        "starting with a letter or digit",
+    ),
     "path with ~": (sample(key="~/node.key"), "key: '~/node.key': ~ is not expanded", "full path"),
     "path with a newline": (sample(key="a\nb"), "key: 'a\\nb' contains control", "one line"),
-    "bad role": (sample(role="mastre"), "role: is 'mastre'", "did you mean master?"),
+    "bad role": (sample(role="mastre"), "role: invalid value: 'mastre'", "did you mean master?"),
     "no port": (sample(listen="127.0.0.1"), "listen: '127.0.0.1' is not HOST:PORT", "127.0.0.1:50052"),
-    "port 0": (sample(listen="127.0.0.1:0"), "listen: '127.0.0.1:0' is not HOST:PORT", "port 1 to 65535"),
+    "port 0": (sample(listen="127.0.0.1:0"), "listen: '127.0.0.1:0' is not HOST:PORT", "port from 1 to 65535"),
     "bare IPv6": (sample(listen="::1:50052"), "listen: '::1:50052' is not HOST:PORT", "[::1]:50052"),
     "listen beyond loopback": (
         sample(listen="0.0.0.0:50052"),
-        "listen: '0.0.0.0' is not a loopback address, which is not allowed without TLS",
+        "listen: '0.0.0.0' is not a loopback address, so TLS is required",
         "`replicad-cli pki init` and, for each node, `replicad-cli pki issue node NAME --host HOST`",
     ),
     "address beyond loopback": (
         with_node(1, address="log-2.example.org:50052"),
         "nodes[1].address: 'log-2.example.org' is not a loopback",
-        "add the section tls",
+        "add a tls section",
     ),
     "tls without mutual addresses": (
         with_tls(node_3=None),
-        "nodes[2].mutual_address: is missing, and with TLS the nodes connect to each other there",
+        "nodes[2].mutual_address: is missing, but nodes need it to connect to each other over TLS",
         "tls.mutual_listen",
     ),
     "mutual address without tls": (
         with_node(1, mutual_address="127.0.0.1:6002"),
-        "nodes[1].mutual_address: needs TLS",
-        "add the section, or remove this key",
+        "nodes[1].mutual_address: requires TLS",
+        "add a tls section, or remove this key",
     ),
     "same mutual address": (
         with_tls(node_3="log-2.example.org:6002"),
@@ -202,7 +206,7 @@ FAULTS: dict[str, tuple[object, str, str]] = {
     ),
     "mutual address that is an address": (
         with_tls(node_3="127.0.0.1:50053"),
-        "nodes[2].mutual_address: is the same as nodes[1].address, which accepts calls without a certificate",
+        "nodes[2].mutual_address: is the same as nodes[1].address, which accepts requests without a certificate",
         "use another port",
     ),
     "mutual_listen that is listen": (
@@ -211,12 +215,16 @@ FAULTS: dict[str, tuple[object, str, str]] = {
         "use another port",
     ),
     "tls empty of a path": (with_tls(ca=...), "tls.ca: is missing", "CA bundle"),
-    "warnings before notices": (with_tls(warn_days=31), "tls.warn_days: tls.warn_days (31) is above", "lower"),
+    "warnings before notices": (with_tls(warn_days=31), "tls.warn_days: tls.warn_days (31) exceeds", "lower"),
     "private key as tls.key": (with_tls(key=f"{PEM_HEAD}x"), "tls.key: contains a private key (not shown)", "file"),
-    "nodes not a list": (sample(nodes={"a": 1}), "nodes: is a mapping, not a list", "name, address, public_key"),
+    "nodes not a list": (sample(nodes={"a": 1}), "nodes: must be a list, not a mapping", "name, address, public_key"),
     "no nodes": (sample(nodes=[]), "nodes: has 0 entries", "a list of 1 to 31"),
-    "node not a mapping": (sample(nodes=["node-1"]), "nodes[0]: is 'node-1', not a mapping", "name, address"),
-    "node unknown": (sample(node="node-9"), "node: node-9 is not under nodes (node-1, node-2, node-3)", "add the node"),
+    "node not a mapping": (sample(nodes=["node-1"]), "nodes[0]: must be a mapping, not 'node-1'", "name, address"),
+    "node unknown": (
+        sample(node="node-9"),
+        "node: node-9 is not listed under nodes (node-1, node-2, node-3)",
+        "add the node",
+    ),
     "same address": (
         with_node(2, address="localhost:50052"),
         "nodes[2].address: is the same as nodes[0].address",
@@ -230,18 +238,18 @@ FAULTS: dict[str, tuple[object, str, str]] = {
     ),
     "key of another node": (
         with_node(1, public_key=vkey("node-1x")),
-        "nodes[1].public_key: is the key of 'node-1x', not of node-2",
+        "nodes[1].public_key: belongs to 'node-1x', not node-2",
         "keys show` prints on node-2",
     ),
     "concern above V": (
         sample(write_concern={"default": 4}),
-        "write_concern.default: is 4, but only 3 nodes have a vote",
+        "write_concern.default: 4 exceeds the number of voters (3)",
         "1 to 3, majority or all",
     ),
-    "concern 0": (sample(write_concern={"default": 0}), "write_concern.default: is 0", "majority or all"),
+    "concern 0": (sample(write_concern={"default": 0}), "write_concern.default: invalid value: 0", "majority or all"),
     "concern in quotes": (
         sample(write_concern={"default": "2"}),
-        "write_concern.default: is a number in quotes",
+        "write_concern.default: is a quoted number",
         "remove",
     ),
     "concern misspelt": (
@@ -249,48 +257,60 @@ FAULTS: dict[str, tuple[object, str, str]] = {
         "write_concern.default:",
         "did you mean majority?",
     ),
-    "min_nodes": (sample(min_nodes=2), "min_nodes: is 2", "write 1, majority or all"),
-    "flag in quotes": (sample(reflection="on"), "reflection: is 'on'", "true or false, without quotes"),
+    "min_nodes": (sample(min_nodes=2), "min_nodes: invalid value: 2", "use 1, majority or all"),
+    "flag in quotes": (sample(reflection="on"), "reflection: invalid value: 'on'", "true or false, without quotes"),
     "count in quotes": (
         sample(limits={"connections": "9"}),
-        "limits.connections: is a number in quotes",
+        "limits.connections: is a quoted number",
         "remove the quotes",
     ),
     "count as a float": (
         sample(limits={"connections": 9.0}),
-        "limits.connections: is 9.0, not a whole number",
+        "limits.connections: must be a whole number, not 9.0",
         "1 to 65536",
     ),
     "count too high": (
         sample(limits={"connections": 10**5000}),
-        "limits.connections: is a number of 20 digits",
+        "limits.connections: a number of 20 digits or more is out of range",
         "1 to 65536",
     ),
-    "negative count": (sample(limits={"connections": -1}), "limits.connections: is -1", "from 1 to 65536"),
-    "unit that is not one": (sample(limits={"payload": "1MB"}), "limits.payload: is '1MB', not a size", "1MiB"),
-    "size that is no number": (sample(limits={"payload": "big"}), "limits.payload: is 'big', not a size", "1MiB"),
-    "payload above 64 MiB": (sample(limits={"payload": "65MiB"}), "limits.payload: is '65MiB'", "from 1B to 64MiB"),
-    "fraction of a byte": (sample(limits={"payload": 9.5}), "limits.payload: is 9.5, not a size", "whole number"),
-    "duration of nothing": (sample(timeouts={"heartbeat": 0}), "timeouts.heartbeat: is 0", "from 10ms to 1m"),
-    "duration too long": (sample(timeouts={"heartbeat": "61s"}), "timeouts.heartbeat: is '61s'", "from 10ms to 1m"),
+    "negative count": (sample(limits={"connections": -1}), "limits.connections: -1 is out of range", "from 1 to 65536"),
+    "unit that is not one": (sample(limits={"payload": "1MB"}), "limits.payload: must be a size, not '1MB'", "1MiB"),
+    "size that is no number": (sample(limits={"payload": "big"}), "limits.payload: must be a size, not 'big'", "1MiB"),
+    "payload above 64 MiB": (
+        sample(limits={"payload": "65MiB"}),
+        "limits.payload: '65MiB' is out of range",
+        "from 1B to 64MiB",
+    ),
+    "fraction of a byte": (sample(limits={"payload": 9.5}), "limits.payload: must be a size, not 9.5", "whole number"),
+    "duration of nothing": (
+        sample(timeouts={"heartbeat": 0}),
+        "timeouts.heartbeat: 0 is out of range",
+        "from 10ms to 1m",
+    ),
+    "duration too long": (
+        sample(timeouts={"heartbeat": "61s"}),
+        "timeouts.heartbeat: '61s' is out of range",
+        "from 10ms to 1m",
+    ),
     "endless duration": (
         sample(timeouts={"heartbeat": float("inf")}),
-        "timeouts.heartbeat: is inf, not a duration",
-        "write 500ms, 5s",
+        "timeouts.heartbeat: must be a duration, not inf",
+        "use a value such as 500ms, 5s",
     ),
     "duration unit": (
         sample(timeouts={"heartbeat": "5 sec"}),
-        "timeouts.heartbeat: is '5 sec', not a duration",
-        "write 500ms, 5s, 2m, 1h",
+        "timeouts.heartbeat: must be a duration, not '5 sec'",
+        "use a value such as 500ms, 5s, 2m, 1h",
     ),
     "slow heartbeat": (
         sample(timeouts={"heartbeat": "3s"}),
-        "timeouts.heartbeat: 3s is not below timeouts.suspect (2s)",
+        "timeouts.heartbeat: 3s is not less than timeouts.suspect (2s)",
         "lower it, or raise timeouts.suspect",
     ),
     "quick suspicion": (
         sample(timeouts={"suspect": "250ms"}),
-        "timeouts.heartbeat: 250ms is not below timeouts.suspect (250ms)",
+        "timeouts.heartbeat: 250ms is not less than timeouts.suspect (250ms)",
         "lower it, or raise timeouts.suspect",
     ),
     "elections for a late heartbeat": (
@@ -300,25 +320,25 @@ FAULTS: dict[str, tuple[object, str, str]] = {
     ),
     "late elections": (
         sample(timeouts={"failover": "11s"}),
-        "timeouts.failover: 11s is above timeouts.unhealthy (10s)",
+        "timeouts.failover: 11s exceeds timeouts.unhealthy (10s)",
         "lower it, or raise timeouts.unhealthy",
     ),
     "suspect above unhealthy": (
         sample(timeouts={"suspect": 20, "unhealthy": 10}),
-        "timeouts.suspect: 20s is not below timeouts.unhealthy (10s)",
+        "timeouts.suspect: 20s is not less than timeouts.unhealthy (10s)",
         "lower it",
     ),
     "metrics without TLS": (
         sample(metrics={"listen": "0.0.0.0:9469"}),
         "metrics.listen: '0.0.0.0' is not a loopback address",
-        "add the section tls",
+        "add a tls section",
     ),
     "metrics on the port of gRPC": (
         sample(metrics={"listen": sample()["listen"]}),
         "metrics.listen: is the same as listen",
         "use another port",
     ),
-    "log level": (sample(log={"level": "warn"}), "log.level: is 'warn'", "did you mean warning?"),
+    "log level": (sample(log={"level": "warn"}), "log.level: invalid value: 'warn'", "did you mean warning?"),
     "token": (sample(auth_token="hunter2hunter2"), "auth_token: a token (not shown)", "set AUTH_TOKEN"),
     "token in a section": (sample(log={"token": "hunter2hunter2"}), "log.token: a token (not shown)", "set AUTH_TOKEN"),
     "private key for its path": (
@@ -329,7 +349,7 @@ FAULTS: dict[str, tuple[object, str, str]] = {
     "private key as a key": (sample(private=f"{PEM_HEAD}\nMC4C"), "private: contains a private key", "mode 0600"),
     "private key for a number": (
         sample(limits={"payload": f"{PEM_HEAD}MC4C"}),
-        "limits.payload: is a private key (not shown)",
+        "limits.payload: must be a size, not a private key (not shown)",
         "1MiB",
     ),
     "signer line for a public key": (
@@ -357,7 +377,7 @@ def test_one_mistake_gives_one_error_with_path_and_remedy(case: str) -> None:
 def test_duplicate_node_names_and_keys_are_reported() -> None:
     mapping = with_node(1, name="node-1", public_key=vkey("node-1"))
     assert faults_of(mapping) == [
-        "nodes[1].name: is the same as nodes[0].name; give every node a unique name, also among former_nodes",
+        "nodes[1].name: is the same as nodes[0].name; give every node a unique name, including former_nodes",
         "nodes[1].public_key: is the same as nodes[0].public_key;"
         " create a key on every node: replicad-cli keys generate NODE",
     ]
@@ -388,9 +408,9 @@ def test_a_former_key_belongs_to_one_node_and_appears_once() -> None:
         {"until": 5},
     ]
     assert [fault.partition("; ")[0] for fault in faults_of(with_node(0, former_keys=former))] == [
-        "nodes[0].former_keys[2].until: is -1",
+        "nodes[0].former_keys[2].until: -1 is out of range",
         "nodes[0].former_keys[3].public_key: is missing",
-        "nodes[0].former_keys[0].public_key: is the key of 'node-2', not of node-1",
+        "nodes[0].former_keys[0].public_key: belongs to 'node-2', not node-1",
         "nodes[0].former_keys[1].public_key: is the same as nodes[0].public_key",
         "nodes[1].public_key: is the same as nodes[0].former_keys[0].public_key",
     ]
@@ -418,7 +438,7 @@ def test_a_former_node_needs_a_unique_name_and_unique_keys_with_until() -> None:
     assert [fault.partition("; ")[0] for fault in faults_of(sample(former_nodes=former))] == [
         "former_nodes[1].keys[1].until: is missing",
         "former_nodes[2].keys: has 0 entries",
-        "former_nodes[1].keys[0].public_key: is the key of 'node-2', not of node-0",
+        "former_nodes[1].keys[0].public_key: belongs to 'node-2', not node-0",
         "former_nodes[0].name: is the same as nodes[0].name",
         "former_nodes[0].keys[0].public_key: is the same as nodes[0].public_key",
         "former_nodes[1].keys[0].public_key: is the same as nodes[1].public_key",
@@ -436,20 +456,20 @@ def test_quorums_count_only_voters(without_vote: list[int], voters: int, commit_
 
 def test_the_master_must_be_a_voter_and_one_voter_is_required() -> None:
     assert faults_of(with_node(0, voter=False)) == [
-        "nodes[0].voter: is false, and node-1 is the master; give it a vote, or make a node with a vote the master"
+        "nodes[0].voter: is false, but node-1 is the master; set it to true, or choose a voter as the master"
     ]
     worker = with_node(0, voter=False) | {"role": "worker"}
     assert parse(worker, env={}).voters == 2
     for node in worker["nodes"]:
         node["voter"] = False
-    assert faults_of(worker) == ["nodes[0].voter: is false for every node; give at least one node a vote"]
-    assert faults_of(with_node(0, voter=0)) == ["nodes[0].voter: is 0; write true or false, without quotes"]
+    assert faults_of(worker) == ["nodes[0].voter: is false for every node; make at least one node a voter"]
+    assert faults_of(with_node(0, voter=0)) == ["nodes[0].voter: invalid value: 0; use true or false, without quotes"]
 
 
 def test_the_default_write_concern_counts_only_voters() -> None:
     mapping = with_node(2, voter=False) | {"write_concern": {"default": 3}}
     assert faults_of(mapping) == [
-        "write_concern.default: is 3, but only 2 nodes have a vote; write a number from 1 to 2, majority or all"
+        "write_concern.default: 3 exceeds the number of voters (2); use a number from 1 to 2, majority or all"
     ]
 
 
@@ -497,14 +517,14 @@ def test_the_token_comes_from_the_environment_and_is_not_in_the_repr() -> None:
         ("PORT", "", "'' is not a port", "unset it"),
         ("PORT", "65536", "'65536' is not a port", "1 to 65535"),
         ("PORT", "\u0663", "is not a port", "1 to 65535"),
-        ("MACHINE_ID", "Node 1", "'Node 1' is not a name", "a-z"),
+        ("MACHINE_ID", "Node 1", "'Node 1' is not a valid name", "a-z"),
         ("MACHINE_ID", "", "is empty", "set a value"),
-        ("MACHINE_ID", "node-9", "node-9 is not under nodes", "use one of these names"),
-        ("AUTH_TOKEN", "1234567", "the token has 7 characters", "8 to 4096"),
-        ("AUTH_TOKEN", "", "the token has 0 characters", "or unset it"),
-        ("AUTH_TOKEN", "with a space", "the token contains white space", "without spaces"),
-        ("AUTH_TOKEN", "newline-at-end\n", "the token contains white space", "without spaces"),
-        ("AUTH_TOKEN", "x" * 5000, "the token has 5000 characters", "8 to 4096"),
+        ("MACHINE_ID", "node-9", "node-9 is not listed under nodes", "use one of these names"),
+        ("AUTH_TOKEN", "1234567", "the token is 7 characters long", "8 to 4096"),
+        ("AUTH_TOKEN", "", "the token is 0 characters long", "or unset it"),
+        ("AUTH_TOKEN", "with a space", "the token contains whitespace", "without spaces"),
+        ("AUTH_TOKEN", "newline-at-end\n", "the token contains whitespace", "without spaces"),
+        ("AUTH_TOKEN", "x" * 5000, "the token is 5000 characters long", "8 to 4096"),
     ],
 )
 def test_an_invalid_variable_is_reported_under_its_own_name(variable: str, value: str, wrong: str, remedy: str) -> None:

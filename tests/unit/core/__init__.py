@@ -1,1 +1,1 @@
-"""Tests of replicad.core. A package, so that module names may repeat in other directories."""
+"""Tests for replicad.core. This is a package so that other directories can reuse its module names."""

@@ -74,7 +74,7 @@ def test_a_post_that_waits_for_nodes_keeps_no_payload() -> None:
     assert sys.getrefcount(payload) == references
     stage = with_a_log("b")
     stage.post("a", "b", w=3, payloads=[payload, b"payload of b"])
-    while stage.asked:
+    while stage.lookups:
         stage.disk()
     stage.posts.take(max_bytes=1 << 20, max_records=10)
     assert sys.getrefcount(payload) == references
@@ -85,7 +85,7 @@ def test_a_large_looked_up_post_keeps_little_memory_per_message_while_it_waits()
     ids = [f"{n:05}" for n in range(4000)]
     stage = with_a_log(*ids[:2000])
     stage.post(*ids[:2000], "a", *ids[2000:], w=3)
-    while stage.asked:
+    while stage.lookups:
         stage.disk()
     (frame,) = stage.posts._admitted.values()
     assert [(run.first_index, run.count, run.duplicate) for run in frame.runs] == [(0, 2000, True), (2000, 2001, False)]
@@ -116,7 +116,7 @@ def test_beyond_the_limit_of_waiting_frames_posts_are_refused_until_one_is_answe
     stage.post("a")
     stage.post("b")
     assert stage.post("c") == ["answer #3: all RATE_LIMITED applied=no"]
-    error = stage.answers[3].error
+    error = stage.responses[3].error
     assert isinstance(error, RateLimited)
     assert error.retry_after_s is not None
     stage.seal()
@@ -160,8 +160,8 @@ def test_headers_are_part_of_the_content() -> None:
     for _ in range(6):
         stage.disk()
     stage.reach(1)
-    assert stage.answers[1].runs[0].duplicate
-    assert [show_all([Respond(n, stage.answers[n])]) for n in (2, 3)] == [
+    assert stage.responses[1].runs[0].duplicate
+    assert [show_all([Respond(n, stage.responses[n])]) for n in (2, 3)] == [
         ["answer #2: [0] ID_CONFLICT applied=no @0"],
         ["answer #3: [0] ID_CONFLICT applied=no @0"],
     ]
@@ -178,7 +178,7 @@ def test_an_id_that_the_disk_does_not_know_is_new() -> None:
 def test_a_frame_of_which_the_disk_has_no_id_is_admitted_as_a_whole() -> None:
     stage = with_a_log("m")
     posted = messages("b", "z", "a")
-    stage.out(stage.posts.submit(Submit(1, posted, "author", 1, 1e9), stored_size=stage.stored, now=0))
+    stage.record_effects(stage.posts.submit(Submit(1, posted, "author", 1, 1e9), stored_size=stage.stored, now=0))
     assert stage.disk() == []
     [part] = stage.posts.take(max_bytes=1 << 20, max_records=10, tip=1)
     assert part.messages is posted
@@ -194,8 +194,8 @@ def test_no_id_is_new_if_the_lookup_fails(ids: list[str], in_record: bool, error
     stage.post("y")
     stage.seal()
     stage.post(*ids)
-    stage.out(stage.posts.read_failed(2, "damaged", in_record=in_record))
-    assert type(stage.answers[2].error) is error
+    stage.record_effects(stage.posts.read_failed(2, "damaged", in_record=in_record))
+    assert type(stage.responses[2].error) is error
     assert not stage.posts.queued
 
 
@@ -209,7 +209,7 @@ def test_a_frame_in_lookup_counts_as_queued_until_batched_or_answered() -> None:
     assert stage.posts.queue_bytes == 300
     stage.seal()
     assert stage.posts.queue_bytes == 200
-    stage.out(stage.posts.read_failed(2, "damaged"))
+    stage.record_effects(stage.posts.read_failed(2, "damaged"))
     assert stage.posts.queue_bytes == 100
     stage.disk()
     stage.disk()
@@ -230,12 +230,12 @@ def test_a_retry_of_an_unstored_message_counts_as_queued_until_resolved(end: str
         stage.disk()
     elif end == "expired":
         stage.seal()
-        stage.out(stage.posts.expired(5.0, [0]))
+        stage.record_effects(stage.posts.expired(5.0, [0]))
     elif end == "refused":
-        stage.out(stage.posts.reject_queued(FULL, tip=0))
+        stage.record_effects(stage.posts.reject_queued(FULL, tip=0))
     else:
         stage.seal()
-        stage.out(stage.posts.abandon(OutcomeUnknown("over")))
+        stage.record_effects(stage.posts.abandon(OutcomeUnknown("over")))
     assert stage.posts.queue_bytes == 0
 
 
@@ -391,7 +391,7 @@ def test_duplicates_in_a_frame_after_messages_from_the_log_get_the_new_offsets()
     stage.disk()
     assert stage.seal() == 2
     stage.sync()
-    assert [(run.first_index, run.first_offset, run.duplicate) for run in stage.answers[1].runs] == [
+    assert [(run.first_index, run.first_offset, run.duplicate) for run in stage.responses[1].runs] == [
         (0, 0, True),
         (1, 1, False),
         (2, 0, True),
@@ -451,8 +451,8 @@ def test_an_id_admitted_during_its_lookup_is_found_in_memory() -> None:
     stage = PostStage(log=log, recent_ids=1)
     stage.post("a", "b")  # #1: the disk is asked about both, and knows only m
     stage.post("a")  # #2 asks too
-    (first, second), stage.asked = stage.asked, []
-    stage.asked = [second]
+    (first, second), stage.lookups = stage.lookups, []
+    stage.lookups = [second]
     assert stage.disk() == []
     stage.seal()
     stage.sync()
@@ -460,12 +460,12 @@ def test_an_id_admitted_during_its_lookup_is_found_in_memory() -> None:
         stage.post(f"z{n:02}")
         stage.seal()
         stage.sync()
-    stage.asked = [first]
+    stage.lookups = [first]
     assert stage.disk() == ["disk: content of 1 for #1"]
     stage.disk()
     assert stage.seal() == 1
     stage.sync()
-    assert [(run.first_offset, run.duplicate) for run in stage.answers[1].runs] == [(1, True), (22, False)]
+    assert [(run.first_offset, run.duplicate) for run in stage.responses[1].runs] == [(1, True), (22, False)]
 
 
 def test_an_id_evicted_during_another_lookup_is_looked_up_too() -> None:
@@ -497,7 +497,7 @@ def test_refused_messages_were_not_applied_and_their_ids_are_free_again() -> Non
     stage.post("a")
     stage.seal()
     stage.post("b", "c")
-    assert stage.out(stage.posts.reject_queued(FULL, tip=1)) == [
+    assert stage.record_effects(stage.posts.reject_queued(FULL, tip=1)) == [
         "answer #2: [0] STORAGE_FULL applied=no, [1] STORAGE_FULL applied=no"
     ]
     assert not stage.posts.queued
@@ -513,7 +513,7 @@ def test_duplicates_in_a_refused_frame_keep_waiting_for_their_write_concern() ->
     stage.post("a", "z", w=2)
     stage.disk()
     stage.disk()
-    assert stage.out(stage.posts.reject_queued(FULL, tip=1)) == []
+    assert stage.record_effects(stage.posts.reject_queued(FULL, tip=1)) == []
     assert stage.reach(1, 0) == []
     assert stage.reach(1, 1) == ["answer #1: [0]@0 duplicate, [1] STORAGE_FULL applied=no, on 2"]
 
@@ -523,9 +523,9 @@ def test_duplicates_in_a_refused_frame_time_out_normally() -> None:
     stage.post("a", "z", w=2, deadline=7.0)
     stage.disk()
     stage.disk()
-    stage.out(stage.posts.reject_queued(FULL, tip=1))
+    stage.record_effects(stage.posts.reject_queued(FULL, tip=1))
     assert stage.posts.next_deadline() == 7.0
-    assert stage.out(stage.posts.expired(7.0, [1, 0])) == [
+    assert stage.record_effects(stage.posts.expired(7.0, [1, 0])) == [
         "answer #1: [1] STORAGE_FULL applied=no, [0] WRITE_CONCERN_TIMEOUT applied=yes @0 on 1"
     ]
 
@@ -534,7 +534,7 @@ def test_a_retry_of_a_withdrawn_message_is_not_applied_either() -> None:
     stage = PostStage()
     stage.post("a")
     stage.post("a")
-    assert stage.out(stage.posts.reject_queued(FULL, tip=0)) == [
+    assert stage.record_effects(stage.posts.reject_queued(FULL, tip=0)) == [
         "answer #1: [0] STORAGE_FULL applied=no",
         "answer #2: [0] STORAGE_FULL applied=no",
     ]
@@ -546,7 +546,7 @@ def test_a_retry_of_a_batched_message_is_not_reported_as_not_applied() -> None:
     stage.post("a")
     stage.seal()
     stage.post("a")
-    assert stage.out(stage.posts.reject_queued(FULL, tip=1)) == []
+    assert stage.record_effects(stage.posts.reject_queued(FULL, tip=1)) == []
     assert stage.sync() == ["disk: content of 0 for #2", "answer #1: [0]@0 new, on 1"]
     stage.disk()
     assert stage.reach(1) == ["answer #2: [0]@0 duplicate, on 1"]
@@ -558,7 +558,7 @@ def test_a_frame_waiting_for_a_sealed_and_a_refused_message_gets_both_results() 
     stage.seal()
     stage.post("b")
     stage.post("a", "b", "c")
-    assert stage.out(stage.posts.reject_queued(FULL, tip=1)) == [
+    assert stage.record_effects(stage.posts.reject_queued(FULL, tip=1)) == [
         "answer #2: [0] STORAGE_FULL applied=no",
         "answer #3: [0] OUTCOME_UNKNOWN applied=unknown, [1] STORAGE_FULL applied=no, [2] STORAGE_FULL applied=no",
     ]
@@ -568,7 +568,7 @@ def test_a_frame_in_lookup_survives_a_refusal_and_replaces_the_refused_message()
     stage = with_a_log("m")
     stage.post("a")
     stage.post("z")
-    stage.out(stage.posts.reject_queued(FULL, tip=1))
+    stage.record_effects(stage.posts.reject_queued(FULL, tip=1))
     stage.disk()
     stage.seal()
     assert stage.sync() == ["answer #1: [0]@1 new, on 1"]
@@ -580,16 +580,16 @@ def test_a_large_partly_refused_frame_gets_a_result_for_every_message() -> None:
     stage.post(*ids, *(f"z{n:05}" for n in range(300)), *ids)
     stage.disk()
     stage.disk()
-    assert stage.out(stage.posts.reject_queued(FULL, tip=300)) == []
+    assert stage.record_effects(stage.posts.reject_queued(FULL, tip=300)) == []
     stage.reach(300)
-    assert [(run.first_index, run.count) for run in stage.answers[1].runs] == [(0, 300), (600, 300)]
-    assert [index for index, _ in stage.answers[1].errors] == list(range(300, 600))
+    assert [(run.first_index, run.count) for run in stage.responses[1].runs] == [(0, 300), (600, 300)]
+    assert [index for index, _ in stage.responses[1].errors] == list(range(300, 600))
 
 
 def test_a_conflict_with_a_message_of_the_same_frame_ends_when_that_is_refused() -> None:
     stage = PostStage()
     stage.post("a", "a", payloads=[b"1", b"2"])
-    assert stage.out(stage.posts.reject_queued(FULL, tip=0)) == [
+    assert stage.record_effects(stage.posts.reject_queued(FULL, tip=0)) == [
         "answer #1: [1] STORAGE_FULL applied=no, [0] STORAGE_FULL applied=no"
     ]
 
@@ -602,8 +602,8 @@ def test_a_timed_out_frame_reports_offset_and_node_count_of_each_message() -> No
     stage.post("a", "b", w=3, deadline=5.0)
     stage.seal()
     stage.sync()
-    assert stage.out(stage.posts.expired(4.9, [2, 2, 1])) == []
-    assert stage.out(stage.posts.expired(5.0, [2, 2, 1])) == [
+    assert stage.record_effects(stage.posts.expired(4.9, [2, 2, 1])) == []
+    assert stage.record_effects(stage.posts.expired(5.0, [2, 2, 1])) == [
         "answer #1: [0]@0 new, [1] WRITE_CONCERN_TIMEOUT applied=yes @1 on 2, on 3"
     ]
     assert stage.reach(2, 2, 2) == []
@@ -612,7 +612,9 @@ def test_a_timed_out_frame_reports_offset_and_node_count_of_each_message() -> No
 def test_a_timed_out_frame_reports_unstored_messages_as_unknown() -> None:
     stage = PostStage()
     stage.post("a", deadline=5.0)
-    assert stage.out(stage.posts.expired(5.0, [0, 0, 0])) == ["answer #1: [0] OUTCOME_UNKNOWN applied=unknown"]
+    assert stage.record_effects(stage.posts.expired(5.0, [0, 0, 0])) == [
+        "answer #1: [0] OUTCOME_UNKNOWN applied=unknown"
+    ]
     assert stage.seal() == 1  # it is in the queue, and stays
     assert stage.sync() == []
 
@@ -624,7 +626,7 @@ def test_conflicts_stay_conflicts_after_the_deadline() -> None:
     stage.disk()
     stage.seal()
     stage.sync()
-    assert stage.out(stage.posts.expired(6.0, [2, 1])) == [
+    assert stage.record_effects(stage.posts.expired(6.0, [2, 1])) == [
         "answer #1: [0] ID_CONFLICT applied=no @0, [1] WRITE_CONCERN_TIMEOUT applied=yes @1 on 1"
     ]
 
@@ -652,7 +654,7 @@ def test_a_retry_whose_original_does_not_reach_the_disk_has_a_deadline_too() -> 
     stage.post("a", deadline=9.0)
     stage.post("a", deadline=5.0)
     assert stage.posts.next_deadline() == 5.0
-    assert stage.out(stage.posts.expired(5.0, [0])) == ["answer #2: all OUTCOME_UNKNOWN applied=unknown"]
+    assert stage.record_effects(stage.posts.expired(5.0, [0])) == ["answer #2: all OUTCOME_UNKNOWN applied=unknown"]
     assert stage.posts.next_deadline() == 9.0
     stage.seal()
     assert stage.sync() == ["answer #1: [0]@0 new, on 1"]
@@ -666,7 +668,7 @@ def test_abandoning_answers_every_pending_frame_once() -> None:
     stage.post("z")  # admitted
     stage.post("a")  # held: the disk is asked
     stage.post("z")  # waits for the disk
-    assert stage.out(stage.posts.abandon(OutcomeUnknown("gone"))) == [
+    assert stage.record_effects(stage.posts.abandon(OutcomeUnknown("gone"))) == [
         "answer #1: all OUTCOME_UNKNOWN applied=unknown",
         "answer #2: all OUTCOME_UNKNOWN applied=unknown",
         "answer #3: all OUTCOME_UNKNOWN applied=unknown",

@@ -22,7 +22,7 @@ from tests.support.script import (
     adjusted,
     master_log,
     promise,
-    sends,
+    send_batch,
     stored,
 )
 
@@ -72,7 +72,7 @@ def campaigns(script: WorkerScript, *, within_s: float = 3.0, **answer: Any) -> 
 
 def grants(script: WorkerScript) -> bool:
     """Return whether the worker grants a pre-vote to n3."""
-    lines = script.says("n3#1", PreVote(CLUSTER, "n3"))
+    lines = script.receive("n3#1", PreVote(CLUSTER, "n3"))
     return next("granted" in line for line in lines if line.startswith("n3#1 < pre-vote reply"))
 
 
@@ -240,7 +240,7 @@ def test_an_unfit_node_grants_its_pre_vote_and_does_not_campaign() -> None:
 @pytest.mark.parametrize(("silent_s", "granted"), [(0.0, False), (FAILOVER_S - 0.01, False), (FAILOVER_S, True)])
 def test_a_voter_grants_its_pre_vote_when_it_hears_no_master(silent_s: float, granted: bool) -> None:
     script = follower()
-    script.says("n1#1", Heartbeat(0, 0))
+    script.receive("n1#1", Heartbeat(0, 0))
     script.now += silent_s
     assert grants(script) == granted
 
@@ -313,7 +313,7 @@ def test_a_promoted_node_waits_for_a_silent_master_and_exceeds_every_promise() -
 def test_no_request_replaces_an_open_master(event: Promote | FrameArrived, writes: bool) -> None:
     script = asked(event)
     if writes:
-        sends(script, master_log(3).add().batch)
+        send_batch(script, master_log(3).add().batch)
     assert (reply(script, granted=False), reply(script, "n1", leads=True, granted=False)) == (None, None)
     assert "n1 is still the master" in script.machine.election.request_failure
 
@@ -389,7 +389,7 @@ def test_one_of_two_workers_is_enough() -> None:
     script = master()
     for _ in range(10):
         script.tick(HEARTBEAT_S)
-        script.says("n3", Ack(script.machine.log.tip, 0))
+        script.receive("n3", Ack(script.machine.log.tip, 0))
     assert script.machine.state.value == "open"
 
 
@@ -397,7 +397,7 @@ def test_pre_votes_count_as_contact_although_acknowledgements_are_late() -> None
     script = master()
     for _ in range(10):
         script.tick(HEARTBEAT_S)
-        script.is_called("n3#1", PreVote(CLUSTER, "n3"))
+        script.receive_inbound("n3#1", PreVote(CLUSTER, "n3"))
     assert script.machine.state.value == "open"
 
 
@@ -417,7 +417,7 @@ def test_pre_votes_of_a_worker_that_cannot_replicate_are_not_contact() -> None:
     script = master()
     script.down("n3")
     script.tick(1.0)
-    script.is_called("n3#1", PreVote(CLUSTER, "n3"))
+    script.receive_inbound("n3#1", PreVote(CLUSTER, "n3"))
     assert script.tick(HEARTBEAT_S)[-1] == "become worker, 1 to n1"
 
 
@@ -428,7 +428,7 @@ def test_an_opening_without_progress_is_abandoned() -> None:
     for _ in range(2):  # only the first promise of a node is progress
         assert turn(script.tick(UNHEALTHY_S - 1)) is None
         script.up("n2")
-        script.says("n2", promise("n2"))
+        script.receive("n2", promise("n2"))
     follow = script.machine.step(Tick(), now=script.now + 1, wall_ms=0)[-1]
     assert isinstance(follow, Follow)
     worker = Worker(script.machine.settings, script.store.load(), keyring=keyring(), follow=follow)
@@ -457,7 +457,7 @@ def test_a_master_with_a_full_disk_hands_over_if_the_others_can_continue(
     lines = []
     for _ in range(6):
         script.acks("n2", 2)
-        script.says("n3", Ack(2, 0, unfit=n3_is_unfit))
+        script.receive("n3", Ack(2, 0, unfit=n3_is_unfit))
         assert (script.machine.state.value, script.machine.successor) == ("read-only", successor)
         lines += (answer := script.post("b"))
         assert ("UNAVAILABLE" if successor else "STORAGE_FULL") in answer[0]

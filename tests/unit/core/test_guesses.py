@@ -22,10 +22,10 @@ def stage_with_secret() -> PostStage:
 
 def guess(stage: PostStage, author: str, payloads: list[bytes]) -> FrameResult:
     stage.post(*["code"] * len(payloads), payloads=payloads, author=author)
-    while stage.asked:
+    while stage.lookups:
         stage.disk()
     stage.sync()
-    return stage.answers[stage.tickets]
+    return stage.responses[stage.tickets]
 
 
 def test_excess_guesses_get_the_same_result_right_or_wrong() -> None:

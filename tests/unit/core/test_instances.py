@@ -27,41 +27,44 @@ class Observer:
     def __init__(self, *streams: str) -> None:
         self.instances, self.log = Instances(), LocalLog.restore(stored(master_log()).load(), 0)
         self.passed: list[object] = []
-        self.lines = [line for stream in streams for line in self.says(stream, FIRST[stream])]
+        self.lines = [line for stream in streams for line in self.receive(stream, FIRST[stream])]
 
     def feed(self, event: Event, now: float = 100.0) -> list[str]:
         effects, events = self.instances.step(event, settings("n1"), self.log, now)
         self.passed += [each.frame for each in events if isinstance(each, FrameArrived)]
         return show_all(effects)
 
-    def says(self, stream: str, frame: MasterFrame) -> list[str]:
+    def receive(self, stream: str, frame: MasterFrame) -> list[str]:
         return self.feed(FrameArrived(stream, frame))
 
 
 def test_a_node_introduces_itself_on_its_own_streams_and_answers_pings() -> None:
     node = Observer("old")
     assert node.feed(PeerUp("n3")) + node.feed(PeerUp("n3#1")) == ["n3 < pre-vote of n1"]
-    assert node.says("n3", Ping(4)) + node.says("old", Ping(5)) == ["n3 < ping 4, is_answer", "old < ping 5, is_answer"]
+    assert node.receive("n3", Ping(4)) + node.receive("old", Ping(5)) == [
+        "n3 < ping 4, is_answer",
+        "old < ping 5, is_answer",
+    ]
 
 
 @pytest.mark.parametrize("order", [("old", "young"), ("young", "old")])
 def test_the_younger_instance_is_refused_if_the_older_one_answers(order: tuple[str, str]) -> None:
     node = Observer(*order)
     assert node.lines == ["old < ping 1"]
-    node.says("young", PREPARE)
-    assert node.says("old", Ping(0, is_answer=True)) == [], "the answer to an earlier ping proves nothing"
-    assert node.says("old", Ping(1, is_answer=True)) == [
+    node.receive("young", PREPARE)
+    assert node.receive("old", Ping(0, is_answer=True)) == [], "the answer to an earlier ping proves nothing"
+    assert node.receive("old", Ping(1, is_answer=True)) == [
         "young < refused another_instance, promised 0",
         "hang up young: another instance is running",
     ]
-    node.says("young", PREPARE)
+    node.receive("young", PREPARE)
     assert PREPARE not in node.passed
 
 
 @pytest.mark.parametrize("silent", [False, True])
 def test_a_restarted_node_is_accepted_with_all_its_frames(silent: bool) -> None:
     node = Observer("old", "young")
-    node.says("young", PREPARE)
+    node.receive("young", PREPARE)
     if silent:
         assert node.feed(Tick(), node.instances.wake_at()) == ["hang up old: the node has restarted"]
     else:
@@ -77,11 +80,11 @@ def test_a_restarted_node_is_accepted_with_all_its_frames(silent: bool) -> None:
 )
 def test_a_harmless_pre_vote_is_not_taken_for_a_second_instance(frame: PreVote) -> None:
     node = Observer("old")
-    assert node.says("second", frame) == []
+    assert node.receive("second", frame) == []
     assert node.passed == [FIRST["old"], frame]
 
 
 def test_only_a_known_node_can_stop_this_one() -> None:
     node, refusal = Observer("old"), Refused(ANOTHER_INSTANCE, "text", 0)
-    assert node.says("stranger", refusal) == []
-    assert node.says("old", refusal) == node.says("n3", refusal) == ["stop: another_instance"]
+    assert node.receive("stranger", refusal) == []
+    assert node.receive("old", refusal) == node.receive("n3", refusal) == ["stop: another_instance"]

@@ -139,7 +139,7 @@ def test_w3_is_answered_when_the_worker_is_back_and_has_caught_up() -> None:
     script.settle()
     script.acks("n2", 2)
     script.up("n3")
-    assert script.says("n3", promise_up_to(script, "n3", 1)) == ["n3 < append 1..2 e1 commit=2"]
+    assert script.receive("n3", promise_up_to(script, "n3", 1)) == ["n3 < append 1..2 e1 commit=2"]
     assert script.acks("n3", 2) == ["answer #1: [0]@1 new, on 3"]
 
 
@@ -194,7 +194,7 @@ def test_the_commit_size_moves_only_over_a_record_of_this_epoch() -> None:
     script.start()
     script.disk()
     script.up("n2")
-    script.says("n2", promise("n2", log))
+    script.receive("n2", promise("n2", log))
     assert script.acks("n2", 3) == []
     assert script.machine.log.commit_size == 0
     script.settle()
@@ -280,7 +280,7 @@ def test_a_worker_that_lags_beyond_memory_is_fed_from_the_disk_within_its_window
         script.settle()
         script.acks("n2", n + 2)
     script.up("n3")
-    script.says("n3", promise_up_to(script, "n3", 1))
+    script.receive("n3", promise_up_to(script, "n3", 1))
     assert script.disk() == ["disk: read 1..7 for n3"]
     assert script.disk() == [
         "n3 < append 1..2 e1 commit=7",
@@ -339,12 +339,12 @@ def test_a_silent_worker_is_suspected_then_unhealthy_and_its_stream_is_ended() -
         script.tick(0.7)
         script.acks("n3", 1)
     assert health() == [Health.SUSPECTED, Health.HEALTHY]
-    assert script.events_noted.count("suspected") == 1
+    assert script.logged_event_names.count("suspected") == 1
     for _ in range(11):
         script.tick(0.7)
         script.acks("n3", 1)
     assert health() == [Health.SUSPECTED, Health.HEALTHY]
-    assert script.events_noted.count("suspected") == 1
+    assert script.logged_event_names.count("suspected") == 1
     assert "hang up n2: silent for 10.5 s" in script.tick(0.7)
     assert health() == [Health.UNHEALTHY, Health.HEALTHY]
     assert n2.phase is Phase.DOWN
@@ -362,7 +362,7 @@ def test_a_lost_worker_is_logged_once() -> None:
     script = opened()
     script.down("n2")
     script.down("n2")
-    assert script.events_noted.count("peer_lost") == 1
+    assert script.logged_event_names.count("peer_lost") == 1
 
 
 # --- min_nodes --------------------------------------------------------------------------------------------------
@@ -376,7 +376,7 @@ def test_below_min_nodes_posts_are_refused_before_any_append() -> None:
     assert script.machine.log.tip == 2
     script.up("n3")
     assert script.post("b") == ["answer #3: all UNAVAILABLE applied=no"]  # only a worker that follows is reachable
-    script.says("n3", promise_up_to(script, "n3", 1))
+    script.receive("n3", promise_up_to(script, "n3", 1))
     script.settle()
     assert script.post("b")[0] == "disk: store 2..3 e1 commit=1"
 
@@ -460,10 +460,10 @@ def test_a_worker_that_refuses_batches_does_not_count_while_it_reconnects() -> N
     script = opened(voters=2)
     script.post("a")
     script.disk()
-    script.says("n2", Refused("full", "the disk is full", 1))
+    script.receive("n2", Refused("full", "the disk is full", 1))
     script.down("n2")
     script.up("n2")
-    script.says("n2", promise_up_to(script, "n2", 1))
+    script.receive("n2", promise_up_to(script, "n2", 1))
     script.settle()
     assert (script.machine.reachable, script.machine.obstacle) == (2, Obstacle.NO_MAJORITY)
     script.acks("n2", 2)

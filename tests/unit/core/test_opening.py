@@ -67,7 +67,7 @@ def test_no_prepare_is_sent_before_the_local_promise_is_on_disk() -> None:
     script = MasterScript()
     script.start()
     assert script.up("n2") == []
-    assert script.says("n2", promise("n2")) == []  # an answer to a question that was not asked
+    assert script.receive("n2", promise("n2")) == []  # an answer to a question that was not asked
     assert script.disk() == ["n2 < prepare e1 from n1"]
     assert script.up("n3") == ["n3 < prepare e1 from n1"]
 
@@ -91,8 +91,8 @@ def test_the_epoch_begins_when_a_majority_has_promised(voters: int, promises_nee
     for worker in workers:
         script.up(worker)
     for worker in workers[: promises_needed - 1]:
-        assert script.says(worker, promise(worker)) == []
-    lines = script.says(workers[promises_needed - 1], promise(workers[promises_needed - 1]))
+        assert script.receive(worker, promise(worker)) == []
+    lines = script.receive(workers[promises_needed - 1], promise(workers[promises_needed - 1]))
     if promises_needed > 1:
         assert lines == ["n2 < heartbeat commit=0 probe=1", "n3 < heartbeat commit=0 probe=1"]
         lines = script.confirm_promises()
@@ -107,7 +107,7 @@ def test_the_master_opens_when_its_first_record_is_on_the_commit_quorum(voters: 
     workers = list(script.machine.workers)
     for worker in workers:
         script.up(worker)
-        script.says(worker, promise(worker))
+        script.receive(worker, promise(worker))
     script.confirm_promises()
     script.settle()
     for worker in workers[: acks_needed - 1]:
@@ -123,7 +123,7 @@ def test_opening_also_waits_for_the_local_disk() -> None:
     script.disk()
     for worker in ("n2", "n3"):
         script.up(worker)
-        script.says(worker, promise(worker))
+        script.receive(worker, promise(worker))
     store_own, *roots = list(script.pending)
     script.pending.clear()
     script.pending.extend(roots)
@@ -140,7 +140,7 @@ def test_posts_are_refused_before_any_append_until_the_master_is_open() -> None:
     assert script.post("early") == ["answer #1: all UNAVAILABLE applied=no"]
     script.disk()
     script.up("n2")
-    script.says("n2", promise("n2"))
+    script.receive("n2", promise("n2"))
     script.settle()
     assert script.post("early") == ["answer #2: all UNAVAILABLE applied=no"]
     assert script.acks("n2", 1) == ["state open"]
@@ -153,11 +153,11 @@ def test_a_worker_lost_before_the_quorum_is_complete_does_not_count() -> None:
     script.disk()
     for worker in ("n2", "n3"):
         script.up(worker)
-    script.says("n2", promise("n2"))
+    script.receive("n2", promise("n2"))
     script.down("n2")
-    assert script.says("n3", promise("n3")) == []
+    assert script.receive("n3", promise("n3")) == []
     assert script.up("n2") == ["n2 < prepare e1 from n1"]
-    script.says("n2", promise("n2"))
+    script.receive("n2", promise("n2"))
     assert script.confirm_promises()[0] == "disk: store 0..1 e1 commit=0"
 
 
@@ -166,11 +166,11 @@ def test_a_stream_that_replaces_another_needs_a_promise_of_its_own() -> None:
     script.start()
     script.disk()
     script.up("n2")
-    script.says("n2", promise("n2"))
+    script.receive("n2", promise("n2"))
     assert script.up("n2") == ["n2 < prepare e1 from n1"]  # no event reports that the old one is down
     script.up("n3")
-    assert script.says("n3", promise("n3")) == []
-    script.says("n2", promise("n2"))
+    assert script.receive("n3", promise("n3")) == []
+    script.receive("n2", promise("n2"))
     assert script.confirm_promises()[0] == "disk: store 0..1 e1 commit=0"
 
 
@@ -181,12 +181,12 @@ def test_a_promise_counts_only_after_its_node_answers_a_later_probe() -> None:
     script.disk()
     for worker in ("n2", "n3"):
         script.up(worker)
-        script.says(worker, promise(worker))
+        script.receive(worker, promise(worker))
     assert script.acks("n2", 0, probe=0) + script.acks("n3", 0, probe=1) == []
     script.up("n2")
-    assert script.says("n2", replace(promise("n2"), partial=True)) + script.acks("n2", 0, probe=1) == []
+    assert script.receive("n2", replace(promise("n2"), partial=True)) + script.acks("n2", 0, probe=1) == []
     script.up("n4")
-    script.says("n4", promise("n4"))
+    script.receive("n4", promise("n4"))
     assert script.acks("n4", 0, probe=2) + script.acks("n2", 0, probe=2) == []
     assert script.acks("n3", 0, probe=2)[0] == "disk: store 0..1 e1 commit=0"
 
@@ -196,8 +196,8 @@ def test_a_wrong_node_at_the_address_of_a_worker_is_rejected() -> None:
     script.start()
     script.disk()
     script.up("n2")
-    assert script.says("n2", promise("n3")) == ["hang up n2: misplaced"]
-    assert script.events_noted[-1] == "wrong_peer_address"
+    assert script.receive("n2", promise("n3")) == ["hang up n2: misplaced"]
+    assert script.logged_event_names[-1] == "wrong_peer_address"
     assert script.machine.state is State.OPENING
 
 
@@ -210,7 +210,7 @@ def test_an_opening_master_yields_to_an_equal_or_higher_promise(epoch: int, to: 
     script.start()
     script.disk()
     script.up("n2")
-    assert script.says("n2", Refused("epoch", "promised", epoch, to))[-1] == f"become worker, {follows}"
+    assert script.receive("n2", Refused("epoch", "promised", epoch, to))[-1] == f"become worker, {follows}"
 
 
 def test_a_refusal_without_a_higher_promise_ends_only_the_stream() -> None:
@@ -218,7 +218,7 @@ def test_a_refusal_without_a_higher_promise_ends_only_the_stream() -> None:
     script.start()
     script.disk()
     script.up("n2")
-    assert script.says("n2", Refused("cluster", "this node is of cluster x", 0)) == ["hang up n2: cluster"]
+    assert script.receive("n2", Refused("cluster", "this node is of cluster x", 0)) == ["hang up n2: cluster"]
     assert script.machine.workers["n2"].fault == "this node is of cluster x"
     assert script.machine.epoch == 1
 
@@ -232,9 +232,9 @@ def test_a_master_that_lacks_a_tail_fetches_it_before_its_epoch_begins() -> None
     assert script.start() == ["disk: promise 3 to n1"]
     script.disk()
     script.up("n2")
-    assert script.says("n2", promise("n2", ahead)) == ["n2 < root? 2"]
-    assert script.says("n2", RootAnswer(2, own.tree.root())) == ["n2 < fetch 2"]
-    assert script.says("n2", supply(ahead, 2)) == [
+    assert script.receive("n2", promise("n2", ahead)) == ["n2 < root? 2"]
+    assert script.receive("n2", RootAnswer(2, own.tree.root())) == ["n2 < fetch 2"]
+    assert script.receive("n2", supply(ahead, 2)) == [
         "disk: store 2..3 e2 commit=0",
         "disk: store 3..4 e2 commit=0",
         "disk: store 4..5 e2 commit=0",
@@ -243,7 +243,7 @@ def test_a_master_that_lacks_a_tail_fetches_it_before_its_epoch_begins() -> None
     assert script.disk(1) == ["disk: store 5..6 e3 commit=0", "n2 < append 5..6 e3 commit=0"]
     assert script.disk() == []
     assert script.acks("n2", 6) == ["state open"]
-    assert [name for name in script.events_noted if name == "fetch"] == ["fetch"]
+    assert [name for name in script.logged_event_names if name == "fetch"] == ["fetch"]
 
 
 def opening_behind(theirs: int = 3, *, voters: int = 3, own_records: int = 0) -> tuple[MasterScript, LogBuilder]:
@@ -258,18 +258,18 @@ def opening_behind(theirs: int = 3, *, voters: int = 3, own_records: int = 0) ->
 
 def test_a_tail_is_fetched_in_parts_of_the_requested_size() -> None:
     script, ahead = opening_behind(theirs=3)
-    assert script.says("n2", promise("n2", ahead)) == ["n2 < root? 2"]
-    script.says("n2", RootAnswer(2, ahead.appends[1].batch.root))
-    script.says("n2", supply(ahead, 2, count=1))
+    assert script.receive("n2", promise("n2", ahead)) == ["n2 < root? 2"]
+    script.receive("n2", RootAnswer(2, ahead.appends[1].batch.root))
+    script.receive("n2", supply(ahead, 2, count=1))
     assert script.disk() == ["n2 < fetch 3"]
-    script.says("n2", supply(ahead, 3, count=2))
+    script.receive("n2", supply(ahead, 3, count=2))
     assert script.disk() == ["disk: store 5..6 e3 commit=0", "n2 < append 5..6 e3 commit=0"]
 
 
 def test_the_most_recent_log_is_chosen_by_last_epoch_and_then_by_size() -> None:
     script, ahead = opening_behind(theirs=1, own_records=9)
     assert ahead.size < script.store.load().size
-    assert script.says("n2", promise("n2", ahead)) == ["disk: root at 3 for n2"]
+    assert script.receive("n2", promise("n2", ahead)) == ["disk: root at 3 for n2"]
 
 
 def test_records_are_fetched_from_the_worker_with_the_most_recent_log() -> None:
@@ -281,8 +281,8 @@ def test_records_are_fetched_from_the_worker_with_the_most_recent_log() -> None:
     script.disk()
     for worker in ("n2", "n3"):
         script.up(worker)
-    assert script.says("n2", promise("n2", ahead)) == []
-    assert script.says("n3", promise("n3", further)) == ["n3 < root? 2"]
+    assert script.receive("n2", promise("n2", ahead)) == []
+    assert script.receive("n3", promise("n3", further)) == ["n3 < root? 2"]
 
 
 def test_a_shorter_log_of_a_later_epoch_is_preferred_to_the_longest() -> None:
@@ -296,8 +296,8 @@ def test_a_shorter_log_of_a_later_epoch_is_preferred_to_the_longest() -> None:
     script.disk()
     for worker in ("n2", "n3"):
         script.up(worker)
-    assert script.says("n2", promise("n2", longer)) == []
-    assert script.says("n3", promise("n3", later)) == ["n3 < root? 2"]
+    assert script.receive("n2", promise("n2", longer)) == []
+    assert script.receive("n3", promise("n3", later)) == ["n3 < root? 2"]
 
 
 def test_a_tail_is_not_fetched_from_a_worker_that_has_the_same_log_or_less() -> None:
@@ -306,12 +306,12 @@ def test_a_tail_is_not_fetched_from_a_worker_that_has_the_same_log_or_less() -> 
     script.start()
     script.disk()
     script.up("n2")
-    assert script.says("n2", promise("n2", own))[0] == "disk: store 3..4 e2 commit=0"
+    assert script.receive("n2", promise("n2", own))[0] == "disk: store 3..4 e2 commit=0"
 
 
 def test_a_divergent_local_tail_is_quarantined_before_the_fetch() -> None:
     script, ahead = opening_behind(theirs=3, own_records=2)
-    assert script.says("n2", promise("n2", ahead)) == ["n2 < root? 4"]
+    assert script.receive("n2", promise("n2", ahead)) == ["n2 < root? 4"]
     assert agree_on(script, ahead, 4) == ["disk: root at 2 for n2", "n2 < root? 2"]
     script.disk()
     assert agree_on(script, ahead, 2) == ["disk: root at 3 for n2", "n2 < root? 3"]
@@ -319,14 +319,14 @@ def test_a_divergent_local_tail_is_quarantined_before_the_fetch() -> None:
     assert agree_on(script, ahead, 3) == ["disk: truncate to 2"]
     assert script.disk() == ["n2 < fetch 2"]
     assert script.dropped == [(2, 4)]
-    script.says("n2", supply(ahead, 2))
+    script.receive("n2", supply(ahead, 2))
     assert script.disk()[-2:] == ["disk: store 5..6 e3 commit=0", "n2 < append 5..6 e3 commit=0"]
     assert [batch.root for batch in script.store.read(0, max_bytes=1 << 20)] == [a.batch.root for a in ahead.appends]
 
 
 def agree_on(script: MasterScript, ahead: LogBuilder, size: int) -> list[str]:
     """n2 answers with the root of its log at a size."""
-    return script.says("n2", RootAnswer(size, stored(ahead).root_at(size)))
+    return script.receive("n2", RootAnswer(size, stored(ahead).root_at(size)))
 
 
 def test_a_log_that_diverges_below_the_local_commit_size_is_never_adopted() -> None:
@@ -338,17 +338,17 @@ def test_a_log_that_diverges_below_the_local_commit_size_is_never_adopted() -> N
     script.start()
     script.disk()
     script.up("n2")
-    assert script.says("n2", promise("n2", other)) == ["n2 < root? 2"]
+    assert script.receive("n2", promise("n2", other)) == ["n2 < root? 2"]
     (hang_up,) = agree_on(script, other, 2)
     assert "different committed records below offset 2" in hang_up
-    assert script.events_noted[-1] == "fork"
+    assert script.logged_event_names[-1] == "fork"
     assert (script.dropped, script.machine.state) == ([], State.OPENING)
 
 
 def fetching() -> tuple[MasterScript, LogBuilder]:
     """A master that is fetching missing records from n2."""
     script, ahead = opening_behind()
-    script.says("n2", promise("n2", ahead))
+    script.receive("n2", promise("n2", ahead))
     assert agree_on(script, ahead, 2) == ["n2 < fetch 2"]
     return script, ahead
 
@@ -367,8 +367,8 @@ def test_a_fetched_tail_is_verified_and_an_invalid_one_changes_nothing(
     reason: str, bad: Callable[[LogBuilder], Supply]
 ) -> None:
     script, ahead = fetching()
-    assert script.says("n2", bad(ahead)) == [f"hang up n2: {reason}"]
-    assert script.notes[-1].fields["reason"] == reason
+    assert script.receive("n2", bad(ahead)) == [f"hang up n2: {reason}"]
+    assert script.log_events[-1].fields["reason"] == reason
     assert script.store.load().size == 2
 
 
@@ -381,19 +381,19 @@ def test_the_valid_prefix_of_an_invalid_tail_is_kept() -> None:
     script, ahead = fetching()
     good = supply(ahead, 2)
     bad = replace(good, batches=(good.batches[0], replace(good.batches[1], signature=bytes(64)), good.batches[2]))
-    assert script.says("n2", bad) == ["disk: store 2..3 e2 commit=0", "hang up n2: signature"]
+    assert script.receive("n2", bad) == ["disk: store 2..3 e2 commit=0", "hang up n2: signature"]
     script.settle()
     assert script.store.load().size == 3
 
 
 def test_the_fetch_restarts_when_its_source_reconnects() -> None:
     script, ahead = fetching()
-    script.says("n2", supply(ahead, 2, count=1))
+    script.receive("n2", supply(ahead, 2, count=1))
     assert script.down("n2") == []
     assert script.disk() == []
     assert script.up("n2") == ["n2 < prepare e3 from n1"]
-    assert script.says("n2", supply(ahead, 3)) == []  # nothing was asked for on this stream
-    assert script.says("n2", promise("n2", ahead)) == ["n2 < root? 3"]
+    assert script.receive("n2", supply(ahead, 3)) == []  # nothing was asked for on this stream
+    assert script.receive("n2", promise("n2", ahead)) == ["n2 < root? 3"]
     assert agree_on(script, ahead, 3) == ["n2 < fetch 3"]
 
 
@@ -406,7 +406,7 @@ def test_the_fetch_moves_to_the_next_node_ahead_if_its_source_is_lost() -> None:
     script.disk()
     for worker, log in (("n2", ahead), ("n3", further), ("n4", own)):
         script.up(worker)
-        script.says(worker, promise(worker, log))
+        script.receive(worker, promise(worker, log))
     assert script.down("n3") == ["n2 < root? 2"]
     assert agree_on(script, ahead, 2) == ["n2 < fetch 2"]
 
@@ -415,15 +415,15 @@ def test_the_epoch_begins_without_a_lost_source_if_a_quorum_remains() -> None:
     """The source is not needed: records that only it has were never committed."""
     script, _ = fetching()
     script.up("n3")
-    assert script.says("n3", promise("n3")) == []
+    assert script.receive("n3", promise("n3")) == []
     assert script.down("n2")[0] == "disk: store 2..3 e3 commit=0"
 
 
 def test_a_pending_tail_of_a_lost_source_is_stored_before_the_epoch_begins() -> None:
     script, ahead = fetching()
-    script.says("n2", supply(ahead, 2, count=2))
+    script.receive("n2", supply(ahead, 2, count=2))
     script.up("n3")
-    script.says("n3", promise("n3"))
+    script.receive("n3", promise("n3"))
     assert script.down("n2") == []
     assert script.disk(1) == []
     assert script.disk(1)[0] == "disk: store 4..5 e3 commit=0"
@@ -432,7 +432,7 @@ def test_a_pending_tail_of_a_lost_source_is_stored_before_the_epoch_begins() -> 
 def test_the_ids_of_a_fetched_tail_are_detected_as_duplicates() -> None:
     """They are not in memory, so the disk is asked, and a retry gets its original offset."""
     script, ahead = fetching()
-    script.says("n2", supply(ahead, 2))
+    script.receive("n2", supply(ahead, 2))
     script.settle()
     assert script.acks("n2", 6) == ["state open"]
     retried = ahead.appends[4].ids[0]
@@ -444,14 +444,14 @@ def test_the_ids_of_a_fetched_tail_are_detected_as_duplicates() -> None:
 def test_a_full_disk_during_the_fetch_ends_the_stream_and_restarts_the_fetch() -> None:
     script, ahead = fetching()
     script.full = True
-    script.says("n2", supply(ahead, 2))
+    script.receive("n2", supply(ahead, 2))
     assert script.disk() == ["hang up n2: full"]
     script.down("n2")
     script.full = False
     script.up("n2")
-    assert script.says("n2", promise("n2", ahead)) == ["n2 < root? 2"]
+    assert script.receive("n2", promise("n2", ahead)) == ["n2 < root? 2"]
     assert agree_on(script, ahead, 2) == ["n2 < fetch 2"]
-    script.says("n2", supply(ahead, 2))
+    script.receive("n2", supply(ahead, 2))
     script.settle()
     assert script.acks("n2", 6) == ["state open"]
 
@@ -459,11 +459,11 @@ def test_a_full_disk_during_the_fetch_ends_the_stream_and_restarts_the_fetch() -
 def test_a_promoted_node_without_disk_space_for_the_tail_gives_up() -> None:
     script, ahead = fetching()
     script.full = True
-    script.says("n2", supply(ahead, 2))
+    script.receive("n2", supply(ahead, 2))
     script.disk()
     epoch = script.machine.epoch
     script.up("n3")
-    lines = script.says("n3", Refused("epoch", "promised", epoch + 1, "n2"))
+    lines = script.receive("n3", Refused("epoch", "promised", epoch + 1, "n2"))
     assert lines[-1] == f"become worker, {epoch + 1} to n2"
 
 
@@ -473,10 +473,10 @@ def test_the_epoch_record_is_retried_after_a_full_disk() -> None:
     script.disk()
     script.up("n2")
     script.full = True
-    assert script.says("n2", promise("n2")) == ["disk: store 0..1 e1 commit=0", "n2 < append 0..1 e1 commit=0"]
+    assert script.receive("n2", promise("n2")) == ["disk: store 0..1 e1 commit=0", "n2 < append 0..1 e1 commit=0"]
     assert script.disk() == []
     assert script.machine.detail == "waiting for free space on this node's disk: disk says full"
-    assert script.events_noted[-1] == "disk_full"
+    assert script.logged_event_names[-1] == "disk_full"
     assert script.acks("n2", 1) == []
     assert script.tick(0.5) == ["n2 < heartbeat commit=0 probe=0"]
     script.full = False
@@ -489,11 +489,11 @@ def test_a_worker_that_connects_after_the_epoch_began_replicates_normally() -> N
     script.start()
     script.disk()
     script.up("n2")
-    script.says("n2", promise("n2"))
+    script.receive("n2", promise("n2"))
     script.settle()
     script.acks("n2", 1)
     script.up("n3")
-    assert script.says("n3", promise("n3")) == ["n3 < append 0..1 e1 commit=1"]
+    assert script.receive("n3", promise("n3")) == ["n3 < append 0..1 e1 commit=1"]
 
 
 def test_a_late_worker_with_extra_records_is_truncated() -> None:
@@ -503,12 +503,12 @@ def test_a_late_worker_with_extra_records_is_truncated() -> None:
     script.start()
     script.disk()
     script.up("n3")
-    script.says("n3", promise("n3", own))
+    script.receive("n3", promise("n3", own))
     script.settle()
     script.acks("n3", 3)
     script.up("n2")
     # n2's log ends at 4, this one at 3: they are compared at 3 first
-    assert script.says("n2", promise("n2", ahead)) == ["n2 < root? 3"]
+    assert script.receive("n2", promise("n2", ahead)) == ["n2 < root? 3"]
     assert agree_on(script, ahead, 3) == ["disk: root at 1 for n2", "n2 < root? 1"]
     script.disk()
     assert agree_on(script, ahead, 1) == ["disk: root at 2 for n2", "n2 < root? 2"]

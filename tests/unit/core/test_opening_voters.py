@@ -46,7 +46,7 @@ def opening(
 
 def all_promise(script: MasterScript, *names: str) -> list[str]:
     """These workers promise the epoch. They have the master's whole log."""
-    lines = [line for name in names for line in script.says(name, promise_up_to(script, name))]
+    lines = [line for name in names for line in script.receive(name, promise_up_to(script, name))]
     return lines + script.confirm_promises()
 
 
@@ -67,7 +67,7 @@ def began(script: MasterScript) -> EpochLists:
 
 def test_the_first_record_of_an_epoch_names_its_voters() -> None:
     script = opening(stored(), nodes=("n1", "n2", "n3", "n4"), without_vote=["n3"])
-    script.says("n2", promise("n2"))
+    script.receive("n2", promise("n2"))
     assert began(script) == EpochLists(("n1", "n2", "n4"))
 
 
@@ -84,7 +84,7 @@ def test_a_release_0_1_log_names_no_voters_and_opens_with_the_configured_list() 
 def test_a_jump_to_other_voters_does_not_open_and_logs_the_reason_once() -> None:
     script = opening(stored(log_of(), commit_size=2), nodes=NEW)
     all_promise(script, "n4", "n5")
-    (note,) = script.notes
+    (note,) = script.log_events
     assert (note.level, note.event, note.text) == ("error", "unknown_voters", script.machine.detail)
     assert script.machine.detail == (
         "the voter list n1, n2, n3 may still be in force, so 2 of them must promise the new epoch;"
@@ -96,7 +96,7 @@ def test_a_jump_to_other_voters_does_not_open_and_logs_the_reason_once() -> None
     script.down("n5")
     script.up("n5")
     all_promise(script, "n5")
-    assert script.events_noted.count("unknown_voters") == 1
+    assert script.logged_event_names.count("unknown_voters") == 1
 
 
 def test_the_same_list_opens_with_a_former_voter_as_a_non_voter() -> None:
@@ -104,7 +104,7 @@ def test_the_same_list_opens_with_a_former_voter_as_a_non_voter() -> None:
     all_promise(script, "n4")
     assert script.machine.detail.startswith("the voter list n1, n2, n3 may still be in force")
     assert script.machine.detail.endswith("waiting for n2; missing from `nodes` in this config: n3")
-    assert script.events_noted == [], "it has only to answer"
+    assert script.logged_event_names == [], "it has only to answer"
     all_promise(script, "n2")
     assert began(script) == EpochLists(NEW, (OLD,))
 
@@ -138,7 +138,7 @@ def test_once_open_only_the_configured_voters_count() -> None:
 def test_a_non_voter_replicates_and_counts_in_no_quorum() -> None:
     script = opening(stored(), nodes=("n1", "n2", "n3"), without_vote=["n3"])
     for worker in ("n2", "n3"):
-        script.says(worker, promise(worker))
+        script.receive(worker, promise(worker))
     script.settle()
     assert script.acks("n3", 1) == []
     assert script.machine.state is State.OPENING, "two voters, and both must have the first record"
@@ -180,11 +180,11 @@ def test_fetched_records_may_replace_the_list_of_voters() -> None:
     theirs.add_epoch(2, node="n4", lists=EpochLists(NEW, (OLD,)))
     theirs.add_epoch(3, node="n4", lists=EpochLists(NEW))
     script = opening(stored(mine, commit_size=2, promised=(3, "n4")), nodes=NEW)
-    assert script.says("n4", promise("n4", theirs, commit_size=4)) == ["n4 < root? 2"]
-    assert script.says("n4", RootAnswer(2, mine.tree.root())) == ["n4 < fetch 2"]
-    script.says("n4", Supply(tuple(append.batch for append in theirs.appends[2:]), theirs.size))
+    assert script.receive("n4", promise("n4", theirs, commit_size=4)) == ["n4 < root? 2"]
+    assert script.receive("n4", RootAnswer(2, mine.tree.root())) == ["n4 < fetch 2"]
+    script.receive("n4", Supply(tuple(append.batch for append in theirs.appends[2:]), theirs.size))
     assert began(script) == EpochLists(NEW)
-    assert script.events_noted == ["fetch", "worker_replicating"], "it never was blocked"
+    assert script.logged_event_names == ["fetch", "worker_replicating"], "it never was blocked"
 
 
 def test_fetched_records_may_add_a_list_of_voters() -> None:
@@ -192,9 +192,9 @@ def test_fetched_records_may_add_a_list_of_voters() -> None:
     theirs = mine.fork()
     theirs.add_epoch(2, node="n2", lists=EpochLists(("n2", "n4", "n5"), (OLD,)))
     script = opening(stored(mine, commit_size=2, promised=(2, "n2")), nodes=(*OLD, "n4"), without_vote=["n4"])
-    script.says("n2", promise("n2", theirs, commit_size=2))
-    script.says("n2", RootAnswer(2, mine.tree.root()))
-    script.says("n2", Supply((theirs.appends[2].batch,), 3))
+    script.receive("n2", promise("n2", theirs, commit_size=2))
+    script.receive("n2", RootAnswer(2, mine.tree.root()))
+    script.receive("n2", Supply((theirs.appends[2].batch,), 3))
     script.settle()
     assert script.store.load().size == 3, "fetched, and not begun"
     assert script.machine.detail.startswith("the voter list n2, n4, n5 may still be in force")
@@ -209,12 +209,12 @@ def test_lists_of_voters_in_quarantined_records_do_not_count() -> None:
     mine.add_epoch(2, lists=EpochLists(NEW, (OLD,)))
     theirs.add_epoch(3, node="n2", lists=EpochLists(OLD))
     script = opening(stored(mine, commit_size=2, promised=(3, "n2")), nodes=OLD)
-    script.says("n2", promise("n2", theirs, commit_size=3))
+    script.receive("n2", promise("n2", theirs, commit_size=3))
     script.settle()
-    script.says("n2", RootAnswer(2, theirs.appends[1].batch.root))
+    script.receive("n2", RootAnswer(2, theirs.appends[1].batch.root))
     script.settle()
     assert script.dropped == [(2, 3)]
-    script.says("n2", Supply((theirs.appends[2].batch,), 3))
+    script.receive("n2", Supply((theirs.appends[2].batch,), 3))
     assert began(script) == EpochLists(OLD)
 
 
@@ -223,9 +223,9 @@ def test_a_tail_with_an_invalid_list_of_voters_is_refused() -> None:
     bad = mine.fork("n2", epoch=2)
     bad.add_messages(messages("replicad:epoch:2", payloads=[b"{}"]), author="node:n2")
     script = opening(stored(mine, commit_size=2, promised=(2, "n2")), nodes=OLD)
-    script.says("n2", promise("n2", bad))
-    script.says("n2", RootAnswer(2, mine.tree.root()))
-    lines = script.says("n2", Supply((bad.appends[2].batch,), 3))
+    script.receive("n2", promise("n2", bad))
+    script.receive("n2", RootAnswer(2, mine.tree.root()))
+    lines = script.receive("n2", Supply((bad.appends[2].batch,), 3))
     assert lines[-1] == "hang up n2: malformed"
     assert script.store.load().size == 2
 
@@ -237,7 +237,7 @@ def test_with_too_many_lists_of_voters_the_epoch_does_not_begin() -> None:
     all_promise(script, "n3", "n2", *members)
     assert script.machine.detail.startswith("18 voter lists may still be in force")
     assert script.store.load().size == 2
-    assert "unknown_voters" in script.events_noted
+    assert "unknown_voters" in script.logged_event_names
 
 
 # --- when an operator accepts that data is lost -----------------------------------------------------------------
@@ -253,7 +253,7 @@ def test_a_waiver_of_lost_voters_is_recorded_in_the_log() -> None:
     script = opening(script.store, nodes=("n1", "n4"), accept_data_loss=True)
     all_promise(script, "n4")
     assert began(script) == EpochLists(("n1", "n4"), (), (OLD,))
-    waived, follows = script.notes
+    waived, follows = script.log_events
     assert [waived.event, follows.event] == ["data_loss_accepted", "worker_replicating"]
     assert waived.level == "error"
     assert waived.text == (
@@ -274,10 +274,10 @@ def test_with_accept_data_loss_all_configured_voters_must_promise() -> None:
     all_promise(script, "n4")
     assert script.store.load().size == 2, "2 of 3 are not enough"
     assert script.machine.detail == "--accept-data-loss requires all configured voters; waiting for n5"
-    script.says("n5", promise("n5", theirs))
+    script.receive("n5", promise("n5", theirs))
     script.settle()
-    script.says("n5", RootAnswer(2, mine.tree.root()))
-    script.says("n5", Supply((theirs.appends[-1].batch,), 3))
+    script.receive("n5", RootAnswer(2, mine.tree.root()))
+    script.receive("n5", Supply((theirs.appends[-1].batch,), 3))
     script.settle()
     assert began(script) == EpochLists(("n1", "n4", "n5"), (), (OLD,))
     assert script.store.load().size == 4, "what the fifth alone had is in the log"
@@ -287,7 +287,7 @@ def test_a_forced_opening_with_all_quorums_waives_nothing() -> None:
     script = opening(stored(log_of(), commit_size=2), nodes=("n1", "n2"), accept_data_loss=True)
     all_promise(script, "n2")
     assert began(script) == EpochLists(("n1", "n2"), (OLD,))
-    assert script.events_noted == ["worker_replicating"]
+    assert script.logged_event_names == ["worker_replicating"]
 
 
 def test_accept_data_loss_needs_no_dead_voter_once_the_old_list_has_a_quorum() -> None:
@@ -341,7 +341,7 @@ def test_an_old_log_gets_a_history_and_new_leaves_without_waiting_for_all_nodes(
 
 def test_a_worker_of_release_0_3_is_refused_with_the_remedy_and_its_promise_does_not_count() -> None:
     script = opening(stored(), nodes=OLD)
-    script.says("n2", replace(promise("n2"), format=0))
+    script.receive("n2", replace(promise("n2"), format=0))
     assert script.outbox[-1] == Hangup("n2", "format")
     assert script.machine.workers["n2"].fault == "n2 runs release 0.3 or older; upgrade it one release at a time"
     assert script.machine.log.tip == 0

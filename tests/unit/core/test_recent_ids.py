@@ -103,7 +103,7 @@ class PlainLog:
         self.offsets: dict[str, int] = {}
         self.order: list[str] = []
         self.stored_size = 0
-        self.asked: dict[int, int] = {}
+        self.lookups: dict[int, int] = {}
         self.ids = RecentIds(limit=limit, greatest_id="")
 
     def tell(self, message_id: str, known_to_disk: int) -> int | None:
@@ -118,7 +118,7 @@ class PlainLog:
     def check(self, message_id: str) -> None:
         truth = self.offsets.get(message_id)
         assert self.tell(message_id, self.stored_size) == truth
-        for stored_size in self.asked.values():
+        for stored_size in self.lookups.values():
             assert self.tell(message_id, stored_size) == truth
         if self.ids.all_new([message_id]):
             assert truth is None
@@ -153,11 +153,11 @@ def test_recent_ids_agree_with_a_plain_set_under_random_use(seed: int, rising: b
             log.stored_size = rng.randint(log.stored_size, len(log.order))
             log.ids.trim(stored_size=log.stored_size)
         elif draw < 0.82:
-            log.asked[step] = log.stored_size
+            log.lookups[step] = log.stored_size
             log.ids.hold(step, stored_size=log.stored_size)
-        elif draw < 0.9 and log.asked:
-            ticket = rng.choice(list(log.asked))
-            del log.asked[ticket]
+        elif draw < 0.9 and log.lookups:
+            ticket = rng.choice(list(log.lookups))
+            del log.lookups[ticket]
             log.ids.release(ticket)
         elif draw < 0.92:
             log.take_back()

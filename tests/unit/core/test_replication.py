@@ -16,9 +16,9 @@ from tests.support.script import AUTOMATIC, HEARTBEAT_S, MasterScript, WorkerScr
 def emptied(script: MasterScript) -> list[str]:
     """Let n2 return with a new disk, store the whole log, and answer the first probe."""
     script.up("n2")
-    script.says("n2", replace(promise("n2"), partial=True))
+    script.receive("n2", replace(promise("n2"), partial=True))
     script.settle()
-    return script.says("n2", Ack(script.machine.log.tip, 1, partial=True))
+    return script.receive("n2", Ack(script.machine.log.tip, 1, partial=True))
 
 
 def test_a_partial_worker_counts_for_no_post_read_or_majority() -> None:
@@ -29,7 +29,7 @@ def test_a_partial_worker_counts_for_no_post_read_or_majority() -> None:
     assert script.machine.log.commit_size == 1
     for _ in range(4):
         script.tick(HEARTBEAT_S)
-        script.says("n2", Ack(2, 2, partial=True))
+        script.receive("n2", Ack(2, 2, partial=True))
     assert script.tick(HEARTBEAT_S)[-1] == "become worker, 1 to n1"
 
 
@@ -39,7 +39,7 @@ def test_the_acknowledgements_of_a_lost_disk_are_forgotten() -> None:
     script.acks("n2", 2)
     emptied(script)
     assert script.acks("n3", 2) == []
-    assert "worker_lost_records" in script.events_noted
+    assert "worker_lost_records" in script.logged_event_names
 
 
 def test_the_acknowledgements_of_a_refused_copy_are_forgotten() -> None:
@@ -54,17 +54,17 @@ def test_the_acknowledgements_of_a_refused_copy_are_forgotten() -> None:
 def test_a_worker_is_whole_once_others_commit_its_log_and_answer_a_probe(too_little: Ack) -> None:
     script = opened()
     script.post("a", w=3)
-    assert emptied(script) + script.says("n3", too_little) == []
+    assert emptied(script) + script.receive("n3", too_little) == []
     assert script.acks("n3", 2, probe=1) == ["n2 < heartbeat commit=2 probe=1, whole"]
-    assert script.says("n2", Ack(2, 1, partial=True)) == []
+    assert script.receive("n2", Ack(2, 1, partial=True)) == []
     assert script.acks("n2", 2, probe=1) == ["answer #1: [0]@1 new, on 3"]
 
 
 def test_a_worker_that_lacks_records_stays_partial() -> None:
     script = opened()
     script.up("n2")
-    script.says("n2", replace(promise("n2"), partial=True))
-    assert script.acks("n3", 1, probe=1) + script.says("n2", Ack(0, 1, partial=True)) == []
+    script.receive("n2", replace(promise("n2"), partial=True))
+    assert script.acks("n3", 1, probe=1) + script.receive("n2", Ack(0, 1, partial=True)) == []
 
 
 def test_a_partial_worker_does_not_open_an_epoch() -> None:
@@ -72,15 +72,15 @@ def test_a_partial_worker_does_not_open_an_epoch() -> None:
     script.start()
     script.disk()
     script.up("n3")
-    script.says("n3", promise("n3"))
+    script.receive("n3", promise("n3"))
     assert emptied(script) + script.acks("n3", 0, probe=1) == []
     assert script.acks("n3", 1, probe=1) == ["n2 < heartbeat commit=1 probe=1, whole", "state open"]
 
 
 def test_a_worker_reports_that_it_is_whole_only_when_that_is_on_disk() -> None:
     script = WorkerScript(store=new_disk()).following()
-    assert script.says("n1#1", Heartbeat(0, 1)) == ["n1#1 < ack 0 probe=1, partial"]
-    assert script.says("n1#1", Heartbeat(0, 1, whole=True)) == [
+    assert script.receive("n1#1", Heartbeat(0, 1)) == ["n1#1 < ack 0 probe=1, partial"]
+    assert script.receive("n1#1", Heartbeat(0, 1, whole=True)) == [
         "disk: promise 1 to n1",
         "n1#1 < ack 0 probe=1, partial",
     ]
@@ -89,4 +89,4 @@ def test_a_worker_reports_that_it_is_whole_only_when_that_is_on_disk() -> None:
 
 def test_a_partial_worker_refuses_a_switchover() -> None:
     script = WorkerScript(store=new_disk()).following()
-    assert script.says("n1#1", TimeoutNow(1))[0] == "n1#1 < refused unfit, promised 1"
+    assert script.receive("n1#1", TimeoutNow(1))[0] == "n1#1 < refused unfit, promised 1"

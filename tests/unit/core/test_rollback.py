@@ -45,7 +45,7 @@ class Node:
         ping = replace(PING, **fields)
         return self.keeper.ping_arrived(sender, ping, self.log.membership, has_master=has_master, wall_ms=wall_ms)
 
-    def says(self) -> Ping:
+    def receive(self) -> Ping:
         return self.keeper.stamped(Ping(LINK_PING), self.log.membership, to="n2")
 
     def check(self, *, is_disk_full: bool = False) -> list[Effect]:
@@ -58,14 +58,14 @@ class Node:
         """Complete the write that is due, if any, and return the stamp that the node sends then."""
         if self.check():
             self.written()
-        return self.says().stamp
+        return self.receive().stamp
 
 
 def test_a_stamp_is_sent_only_when_it_is_on_disk() -> None:
     node = Node()
     node.hears()
     assert node.check() == [StoreStamps(replace(STORED, own=NOW_MS))]
-    assert node.says().stamp == STORED.own
+    assert node.receive().stamp == STORED.own
     node.written(no_space=True)
     assert [node.next_stamp(), node.next_stamp()] == [STORED.own, NOW_MS]  # every second check writes
 
@@ -90,9 +90,9 @@ def test_only_the_highest_stamp_of_an_answer_in_the_same_log_is_remembered() -> 
     node.hears(stamp=2500, is_answer=True)
     node.hears(stamp=4000)
     node.hears(stamp=4000, is_answer=True, log_id=8)
-    assert node.says().receiver_stamp == 3000
+    assert node.receive().receiver_stamp == 3000
     node.log.membership = Membership(8)
-    assert node.says().receiver_stamp == 0
+    assert node.receive().receiver_stamp == 0
 
 
 @pytest.mark.parametrize("fields", [{"receiver": ""}, {"receiver": "n3"}, {"log_id": 8}])

@@ -49,7 +49,7 @@ def test_queued_posts_outside_a_batch_are_refused_not_lost() -> None:
 def test_a_higher_epoch_of_the_target_ends_the_switchover() -> None:
     script = opened()
     assert script.switchover(7, "n2") == ["state handing-over", "n2 < timeout now in e1"]
-    assert script.is_called("n2#1", Prepare(CLUSTER, "n2", 2)) == [
+    assert script.receive_inbound("n2#1", Prepare(CLUSTER, "n2", 2)) == [
         "hang up n2#1: busy",
         "switchover #7 to n2",
         "state deposed",
@@ -62,7 +62,7 @@ def test_a_higher_epoch_of_the_target_ends_the_switchover() -> None:
 def test_a_higher_epoch_reported_by_a_worker_ends_the_switchover() -> None:
     script = opened()
     script.switchover(7, "n2")
-    lines = script.says("n3", Refused("epoch", "epoch 2 is promised to n2", 2, "n2"))
+    lines = script.receive("n3", Refused("epoch", "epoch 2 is promised to n2", 2, "n2"))
     assert "switchover #7 to n2" in lines
     assert lines[-1] == "become worker, 2 to n2"
 
@@ -80,20 +80,20 @@ def test_a_target_that_reconnects_gets_timeout_now_again() -> None:
     script.switchover(7, "n2")
     script.down("n2")
     script.up("n2")
-    assert script.says("n2", promise_up_to(script, "n2")) == ["n2 < truncate 1"]
-    assert script.says("n2", Truncated(1)) == ["n2 < timeout now in e1"]
+    assert script.receive("n2", promise_up_to(script, "n2")) == ["n2 < truncate 1"]
+    assert script.receive("n2", Truncated(1)) == ["n2 < timeout now in e1"]
     assert script.acks("n2", 1) == []
 
 
 def test_a_target_that_refuses_ends_the_switchover_at_once() -> None:
     script = opened()
     script.switchover(7, "n2")
-    assert script.says("n2", Refused("unfit", "n2 is not to be the master: no room", 1, "n1")) == [
+    assert script.receive("n2", Refused("unfit", "n2 is not to be the master: no room", 1, "n1")) == [
         "switchover #7 failed: rejected by n2: n2 is not to be the master: no room; n1 is still the master",
         "state open",
         "hang up n2: unfit",
     ]
-    assert script.says("n3", Refused("cluster", "of another", 1, "n1")) == ["hang up n3: cluster"]
+    assert script.receive("n3", Refused("cluster", "of another", 1, "n1")) == ["hang up n3: cluster"]
 
 
 def test_losing_the_target_before_it_catches_up_ends_the_switchover() -> None:
@@ -124,7 +124,7 @@ def test_a_failed_switchover_on_a_full_disk_leaves_the_master_read_only() -> Non
     script.switchover(7, "n2")
     assert script.disk() == []
     assert script.acks("n2", 2) == ["n2 < timeout now in e1"]
-    assert "state read-only" in script.says("n2", Refused("unfit", "it is stopping", 1, "n1"))
+    assert "state read-only" in script.receive("n2", Refused("unfit", "it is stopping", 1, "n1"))
     assert script.post("b") == ["answer #2: all STORAGE_FULL applied=no"]
     script.full = False
     assert "disk: store 1..2 e1 commit=1" in script.tick(1.0)
@@ -135,7 +135,7 @@ def test_a_failed_switchover_on_a_full_disk_leaves_the_master_read_only() -> Non
 def test_another_command_that_makes_the_target_the_master_is_reported() -> None:
     script = with_work()
     script.switchover(7, "n2")
-    lines = script.is_called("n2#1", Prepare(CLUSTER, "n2", 2))  # promoted, before it had all
+    lines = script.receive_inbound("n2#1", Prepare(CLUSTER, "n2", 2))  # promoted, before it had all
     why = "this master's epoch 1 is superseded: epoch 2 is promised to n2"
     assert f"switchover #7 failed: the switchover was interrupted: {why}" in lines
     assert "answer #1: all OUTCOME_UNKNOWN applied=unknown" in lines
@@ -162,7 +162,7 @@ def test_switchover_stop_and_status_choose_the_same_successor(priorities: dict[s
     script = opened(priorities=priorities, automatic_failover=True)
     script.post("a")
     script.disk()
-    script.says("n3", n3)
+    script.receive("n3", n3)
     assert script.machine.switchover_target == chosen
     assert script.machine.successor == ("" if n3.unfit else chosen)  # without n3, n2 has no majority
     script.switchover(7)
@@ -204,17 +204,17 @@ def test_an_opening_master_refuses_a_switchover() -> None:
 
 def test_a_master_answers_a_pre_vote() -> None:
     script = opened()
-    assert script.is_called("n2#1", PreVote(CLUSTER, "n2")) == [
+    assert script.receive_inbound("n2#1", PreVote(CLUSTER, "n2")) == [
         "n2#1 < pre-vote reply of n1: 1 to n1, e1 size=1, leads"
     ]
     script.switchover(7, "n2")
-    assert script.is_called("n2#1", PreVote(CLUSTER, "n2")) == ["n2#1 < pre-vote reply of n1: 1 to n1, e1 size=1"]
+    assert script.receive_inbound("n2#1", PreVote(CLUSTER, "n2")) == ["n2#1 < pre-vote reply of n1: 1 to n1, e1 size=1"]
 
 
 def test_a_master_refuses_another_master_of_the_same_or_a_lower_epoch() -> None:
     script = opened()
     for epoch in (0, 1):
-        lines = script.is_called("n2#1", Prepare(CLUSTER, "n2", epoch))
+        lines = script.receive_inbound("n2#1", Prepare(CLUSTER, "n2", epoch))
         assert lines == ["n2#1 < refused epoch, promised 1", "hang up n2#1: epoch"]
     assert script.machine.state is State.OPEN
 

@@ -26,7 +26,7 @@ from replicad.core.messages import (
 )
 from replicad.log.base import Base, RetentionRecord
 from tests.support.builders import CLUSTER, LogBuilder, keyring
-from tests.support.script import WorkerScript, adjusted, following, master_log, sends, stored
+from tests.support.script import WorkerScript, adjusted, following, master_log, send_batch, stored
 
 # --- prepare and promise ----------------------------------------------------------------------------------------
 
@@ -116,7 +116,7 @@ def test_a_refused_master_does_not_disturb_the_current_one() -> None:
     log = master_log()
     script = following(log)
     script.prepare("n3#1", 1, master="n3")
-    assert sends(script, log.add(1).batch) == ["disk: store 1..2 e1 commit=0"]
+    assert send_batch(script, log.add(1).batch) == ["disk: store 1..2 e1 commit=0"]
     assert script.disk() == ["n1#1 < ack 2 probe=0"]
 
 
@@ -126,11 +126,11 @@ def test_frames_before_a_prepare_or_before_the_promise_are_dropped() -> None:
     script.up("n1#1")
     first = AppendBatch(log.appends[0].batch, 0)
     for frame in (first, Heartbeat(0, 1), RootQuery(0), Truncate(0), Fetch(0, 1)):
-        assert script.says("n1#1", frame) == []
+        assert script.receive("n1#1", frame) == []
     script.prepare("n1#1", 1)
-    assert script.says("n1#1", first) == []
+    assert script.receive("n1#1", first) == []
     assert script.disk() == ["n1#1 < promise e0 size=0 commit=0", "state following"]
-    assert script.says("n1#1", first) == ["disk: store 0..1 e1 commit=0"]
+    assert script.receive("n1#1", first) == ["disk: store 0..1 e1 commit=0"]
 
 
 # --- streams ----------------------------------------------------------------------------------------------------
@@ -145,9 +145,9 @@ def test_a_new_stream_replaces_the_old_one_whose_frames_are_dropped() -> None:
         "state following",
     ]
     batch = log.add(1).batch
-    assert sends(script, batch, peer="n1#1") == []
+    assert send_batch(script, batch, peer="n1#1") == []
     assert script.down("n1#1") == []
-    assert sends(script, batch, peer="n1#2") == ["disk: store 1..2 e1 commit=0"]
+    assert send_batch(script, batch, peer="n1#2") == ["disk: store 1..2 e1 commit=0"]
     assert script.disk() == ["n1#2 < ack 2 probe=0"]
 
 
@@ -158,8 +158,8 @@ def test_a_higher_epoch_takes_over_and_frames_of_the_old_master_are_dropped() ->
         "hang up n1#1: replaced by a newer stream",
         "disk: promise 2 to n3",
     ]
-    assert sends(script, log.add(1).batch) == []
-    assert script.says("n1#1", Heartbeat(1, 5)) == []
+    assert send_batch(script, log.add(1).batch) == []
+    assert script.receive("n1#1", Heartbeat(1, 5)) == []
     assert script.disk() == ["n3#1 < promise e1 size=1 commit=0", "state following"]
 
 
@@ -177,7 +177,7 @@ def test_a_second_prepare_before_the_first_promise_is_on_disk_wins() -> None:
 def test_the_promise_waits_until_earlier_batches_are_on_disk() -> None:
     log = master_log()
     script = following(log)
-    sends(script, log.add(1).batch)
+    send_batch(script, log.add(1).batch)
     assert script.prepare("n1#2", 1) == ["hang up n1#1: replaced by a newer stream"]
     assert script.disk() == ["n1#2 < promise e1 size=2 commit=0", "state following"]
 
@@ -193,7 +193,7 @@ def test_the_stream_of_a_silent_master_is_closed() -> None:
     script = following(master_log())
     assert script.tick(9.9) == []
     assert script.machine.wake_at() == script.machine.last_heard + 10.0
-    script.says("n1#1", Heartbeat(0, 0))
+    script.receive("n1#1", Heartbeat(0, 0))
     assert script.tick(9.9) == []
     assert script.tick(0.2) == ["hang up n1#1: silent for 10.1 s", "state waiting"]
     assert script.tick(60.0) == []
@@ -205,8 +205,8 @@ def test_the_stream_of_a_silent_master_is_closed() -> None:
 def test_a_batch_is_acknowledged_only_when_it_is_on_disk() -> None:
     script = following()
     log = master_log(3)
-    assert sends(script, log.appends[0].batch) == ["disk: store 0..1 e1 commit=0"]
-    assert sends(script, log.appends[1].batch) == ["disk: store 1..4 e1 commit=0"]
+    assert send_batch(script, log.appends[0].batch) == ["disk: store 0..1 e1 commit=0"]
+    assert send_batch(script, log.appends[1].batch) == ["disk: store 1..4 e1 commit=0"]
     assert script.disk(1) == ["n1#1 < ack 1 probe=0"]
     assert script.disk(1) == ["n1#1 < ack 4 probe=0"]
 
@@ -215,7 +215,7 @@ def test_a_batch_is_stored_verbatim() -> None:
     script = following()
     log = master_log(3)
     for append in log.appends:
-        sends(script, append.batch)
+        send_batch(script, append.batch)
     script.disk()
     assert script.store.read(0, max_bytes=1 << 20) == [append.batch for append in log.appends]
     assert script.store.root_at(4) == log.tree.root()
@@ -229,14 +229,14 @@ def test_batches_of_earlier_masters_are_accepted_from_the_current_one() -> None:
     script.prepare("n1#1", 4)
     script.disk()
     for append in log.appends:
-        sends(script, append.batch)
+        send_batch(script, append.batch)
     assert script.disk()[-1] == "n1#1 < ack 4 probe=0"
 
 
 def test_a_write_that_finishes_after_a_disconnect_is_not_acknowledged() -> None:
     log = master_log()
     script = following(log)
-    sends(script, log.add(1).batch)
+    send_batch(script, log.add(1).batch)
     script.down("n1#1")
     assert script.disk() == []
     assert script.store.load().size == 2
@@ -258,31 +258,31 @@ def assert_unchanged(script: WorkerScript, log: LogBuilder) -> None:
     assert script.pending == script.pending.__class__()
     assert (script.machine.log.tip, script.machine.log.tree.root()) == (log.size, log.tree.root())
     assert script.store.load().size == log.size
-    assert script.notes[-1].event == "refused"
+    assert script.log_events[-1].event == "refused"
     script.prepare("n1#2", script.machine.epoch)
     script.settle()
-    assert sends(script, log.add(1).batch, peer="n1#2")[0].startswith("disk: store")
+    assert send_batch(script, log.add(1).batch, peer="n1#2")[0].startswith("disk: store")
 
 
 def test_a_signature_that_does_not_verify_is_refused() -> None:
     log = master_log()
     script = following(log)
     batch = log.fork().add(1).batch
-    assert sends(script, replace(batch, signature=bytes(64))) == refused(script, "signature")
+    assert send_batch(script, replace(batch, signature=bytes(64))) == refused(script, "signature")
     assert_unchanged(script, log)
 
 
 def test_a_batch_of_a_higher_epoch_than_the_session_is_refused() -> None:
     log = master_log()
     script = following(log)
-    assert sends(script, log.fork(epoch=2).add(1).batch) == refused(script, "epoch")
+    assert send_batch(script, log.fork(epoch=2).add(1).batch) == refused(script, "epoch")
     assert_unchanged(script, log)
 
 
 def test_a_batch_of_this_epoch_not_signed_by_its_master_is_refused() -> None:
     log = master_log()
     script = following(log)
-    assert sends(script, log.fork("n3", epoch=1).add(1).batch) == refused(script, "signer")
+    assert send_batch(script, log.fork("n3", epoch=1).add(1).batch) == refused(script, "signer")
     assert_unchanged(script, log)
 
 
@@ -293,7 +293,7 @@ def test_the_batch_of_a_base_needs_the_epoch_and_signer_of_any_other(signer: str
     other = log.fork(signer, epoch=epoch)
     other.add(2)
     base = Base(RetentionRecord(other.tree.size, epoch, 0, b""), other.tree.edge())
-    assert script.says("n1#1", InstallBase(base, other.add(1).batch)) == refused(script, reason)
+    assert script.receive("n1#1", InstallBase(base, other.add(1).batch)) == refused(script, reason)
     assert_unchanged(script, log)
 
 
@@ -301,15 +301,15 @@ def test_the_batches_after_one_that_was_not_stored_are_dropped() -> None:
     log = master_log(2)
     script = following(log)
     lost = log.fork()
-    sends(script, lost.add(1).batch)
-    sends(script, lost.add(1).batch)
+    send_batch(script, lost.add(1).batch)
+    send_batch(script, lost.add(1).batch)
     script.full = True
     assert script.disk() == refused(script, "full")
     script.full = False
     assert (script.machine.log.tip, script.machine.log.tree.root()) == (3, log.tree.root())
     assert script.store.load().size == 3
     script.prepare("n1#2", 1)
-    assert sends(script, log.add(1).batch, peer="n1#2") == ["disk: store 3..4 e1 commit=0"]
+    assert send_batch(script, log.add(1).batch, peer="n1#2") == ["disk: store 3..4 e1 commit=0"]
 
 
 def test_a_full_disk_ends_the_stream_and_the_next_resumes_at_the_stored_size() -> None:
@@ -318,12 +318,12 @@ def test_a_full_disk_ends_the_stream_and_the_next_resumes_at_the_stored_size() -
     script.full = True
     batches = [log.add(1).batch, log.add(1).batch]
     for batch in batches:
-        sends(script, batch)
+        send_batch(script, batch)
     assert script.disk() == refused(script, "full")
     script.full = False
     assert script.prepare("n1#2", 1) == ["n1#2 < promise e1 size=1 commit=0", "state following"]
     for batch in batches:
-        sends(script, batch, peer="n1#2")
+        send_batch(script, batch, peer="n1#2")
     assert script.disk()[-1] == "n1#2 < ack 3 probe=0"
 
 
@@ -331,7 +331,7 @@ def test_a_failed_write_from_an_old_stream_does_not_end_the_new_one() -> None:
     log = master_log()
     script = following(log)
     script.full = True
-    sends(script, log.add(1).batch)
+    send_batch(script, log.add(1).batch)
     script.prepare("n1#2", 1)
     assert script.disk() == ["n1#2 < promise e1 size=1 commit=0", "state following"]
 
@@ -342,22 +342,22 @@ def test_a_failed_write_from_an_old_stream_does_not_end_the_new_one() -> None:
 def test_a_root_is_answered_from_the_disk() -> None:
     log = master_log(2)
     script = following(log)
-    assert script.says("n1#1", RootQuery(1)) == ["disk: root at 1 for n1#1"]
+    assert script.receive("n1#1", RootQuery(1)) == ["disk: root at 1 for n1#1"]
     assert script.disk() == ["n1#1 < root of 1"]
     assert script.last_sent == RootAnswer(1, log.appends[0].batch.root)
 
 
 def test_a_root_beyond_the_log_is_refused() -> None:
     script = following(master_log(2))
-    assert script.says("n1#1", RootQuery(4)) == refused(script, "size")
+    assert script.receive("n1#1", RootQuery(4)) == refused(script, "size")
 
 
 def test_a_tail_is_supplied_in_whole_batches() -> None:
     log = master_log(2, 1)
     script = following(log)
-    assert script.says("n1#1", Fetch(1, 1)) == ["disk: read 1..4 for n1#1"]
+    assert script.receive("n1#1", Fetch(1, 1)) == ["disk: read 1..4 for n1#1"]
     assert script.disk() == ["n1#1 < supply 1..3 e1 of 4"]
-    script.says("n1#1", Fetch(1, 1 << 20))
+    script.receive("n1#1", Fetch(1, 1 << 20))
     assert script.disk() == ["n1#1 < supply 1..3 e1 3..4 e1 of 4"]
     assert script.last_sent == Supply(tuple(append.batch for append in log.appends[1:]), 4)
 
@@ -365,21 +365,21 @@ def test_a_tail_is_supplied_in_whole_batches() -> None:
 def test_a_read_is_capped_by_the_local_limit() -> None:
     log = master_log(1, 1, 1)
     script = WorkerScript(store=stored(log), adjust=adjusted(read_bytes=1)).following()
-    script.says("n1#1", Fetch(0, 1 << 30))
+    script.receive("n1#1", Fetch(0, 1 << 30))
     assert script.disk() == ["n1#1 < supply 0..1 e1 of 4"]
 
 
 def test_a_tail_beyond_the_log_is_empty() -> None:
     script = following(master_log(2))
-    script.says("n1#1", Fetch(3, 100))
+    script.receive("n1#1", Fetch(3, 100))
     assert script.disk() == ["n1#1 < supply nothing of 3"]
 
 
 def test_answers_for_a_closed_stream_are_not_sent() -> None:
     log = master_log(2)
     script = following(log)
-    script.says("n1#1", RootQuery(1))
-    script.says("n1#1", Fetch(0, 100))
+    script.receive("n1#1", RootQuery(1))
+    script.receive("n1#1", Fetch(0, 100))
     script.prepare("n1#2", 1)
     assert script.disk() == []
 
@@ -387,9 +387,9 @@ def test_answers_for_a_closed_stream_are_not_sent() -> None:
 def test_a_heartbeat_is_answered_with_the_stored_size_and_the_latest_probe() -> None:
     log = master_log()
     script = following(log)
-    sends(script, log.add(1).batch)
-    assert script.says("n1#1", Heartbeat(0, 4)) == ["n1#1 < ack 1 probe=4"]
-    assert script.says("n1#1", Heartbeat(0, 3)) == ["n1#1 < ack 1 probe=4"]
+    send_batch(script, log.add(1).batch)
+    assert script.receive("n1#1", Heartbeat(0, 4)) == ["n1#1 < ack 1 probe=4"]
+    assert script.receive("n1#1", Heartbeat(0, 3)) == ["n1#1 < ack 1 probe=4"]
     assert script.disk() == ["n1#1 < ack 2 probe=4"]
 
 
@@ -397,9 +397,9 @@ def test_a_probe_of_one_session_is_not_echoed_in_the_next() -> None:
     """An echoed probe shows that this worker still followed the master that sent it."""
     log = master_log()
     script = following(log)
-    script.says("n1#1", Heartbeat(0, 4))
+    script.receive("n1#1", Heartbeat(0, 4))
     script.prepare("n1#2", 1)
-    sends(script, log.add(1).batch, peer="n1#2")
+    send_batch(script, log.add(1).batch, peer="n1#2")
     assert script.disk() == ["n1#2 < ack 2 probe=0"]
 
 
@@ -408,7 +408,7 @@ def test_a_worker_reports_a_promise_to_itself_without_a_master_name() -> None:
     script = WorkerScript(store=stored(master_log(2), promised=(6, "n2")))
     script.start()
     script.up("n1#1")
-    assert script.says("n1#1", PreVote(CLUSTER, "n1")) == [
+    assert script.receive("n1#1", PreVote(CLUSTER, "n1")) == [
         "n1#1 < pre-vote reply of n2: 6 to nobody, e1 size=3, granted"
     ]
     assert script.prepare("n1#1", 6)[0] == "n1#1 < refused epoch, promised 6"

@@ -19,7 +19,7 @@ from replicad.security import tokens_file
 from replicad.security.pki import BACKDATED
 from replicad.security.roles import hash_of
 from replicad.security.signing_key import generate
-from tests.support.certificates import new_ca, node_of, now
+from tests.support.certificates import issue_node, new_ca, now
 
 CONFIG = """\
 cluster: example
@@ -76,7 +76,7 @@ def test_errors_of_all_files_are_reported_together_with_their_config_keys(config
 def test_the_errors_of_the_config_itself_come_first(config: Path) -> None:
     config.write_text(config.read_text().replace("role: master", "role: slave") + "colour: red\n")
     role, colour = faults_of(config)
-    assert role.startswith("3: role: is 'slave'")
+    assert role.startswith("3: role: invalid value: 'slave'")
     assert colour.startswith("18: colour: no such key")
 
 
@@ -86,8 +86,10 @@ def test_a_wrong_key_and_an_invalid_tokens_file_are_reported_with_config_keys(co
     tokens.write_text(tokens.read_text().replace("writer", "writr"))
     generate("node-1", config.parent / "node.key")
     key, *_, entry = faults_of(config)
-    assert key.startswith("key: the key file of node-1 has the public key node-1+")
-    assert entry.startswith(f"tokens_file: {tokens}:5: principals[0].roles: contains 'writr'; did you mean writer?")
+    assert key.startswith("key: the key file of node-1 has public key node-1+")
+    assert entry.startswith(
+        f"tokens_file: {tokens}:5: principals[0].roles: invalid entry: 'writr'; did you mean writer?"
+    )
 
 
 def test_an_error_of_a_key_from_systemd_names_its_file(config: Path, tmp_path: Path) -> None:
@@ -96,7 +98,7 @@ def test_an_error_of_a_key_from_systemd_names_its_file(config: Path, tmp_path: P
     credential.write_text("no key")
     config.write_text(config.read_text().replace("key: node.key\n", ""))
     [key, *_] = faults_of(config, {"CREDENTIALS_DIRECTORY": str(credential.parent)})
-    assert key.startswith(f"key: {credential}: group or others have permissions for it")
+    assert key.startswith(f"key: {credential}: is accessible by group or others")
 
 
 # --- a start that waits -----------------------------------------------------------------------------------------------
@@ -126,7 +128,7 @@ class Lines(Logger):
 def complete(tmp_path: Path) -> Path:
     """The config of a node whose certificate becomes valid in three minutes and expires after a day."""
     line = generate("node-1", tmp_path / "node.key")
-    shown = node_of(new_ca(tmp_path / "pki"), "node-1", days=1, at=now() + BACKDATED + timedelta(minutes=3))
+    shown = issue_node(new_ca(tmp_path / "pki"), "node-1", days=1, at=now() + BACKDATED + timedelta(minutes=3))
     for name, file in (("node-1.crt", shown.certificate), ("tls.key", shown.key), ("ca.crt", shown.ca)):
         assert file
         file.rename(tmp_path / name)
@@ -173,7 +175,10 @@ def test_replacing_the_certificate_does_not_abort_a_waiting_start(complete: Path
         complete, notifier=FakeSystemd(), journal=journal, clock=lambda: next(clock), pause=pause
     )
     assert setup.identity is not None
-    assert ["is not valid before" in journal.texts[0], "is not a private key" in journal.texts[1]] == [True, True]
+    assert ["is not valid before" in journal.texts[0], "is corrupt or not a PEM private key" in journal.texts[1]] == [
+        True,
+        True,
+    ]
 
 
 def test_a_start_does_not_wait_when_something_else_is_wrong_too(complete: Path) -> None:

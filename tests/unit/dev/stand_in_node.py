@@ -1,7 +1,7 @@
-"""A fake node for process handling tests. The file `mode` in its directory sets its behavior.
+"""A fake node for process management tests, controlled by a file named `mode` in its directory.
 
-Modes: `ready` (the default), `never-ready`, `asks-for-time` (an hour), `dies`, `stubborn` (ignores SIGTERM). It logs
-its arguments and the relevant environment variables.
+The modes are `ready` (the default), `never-ready`, `asks-for-time` (extends the startup timeout by an hour), `dies` and
+`stubborn` (ignores SIGTERM). The node prints the relevant environment variables at startup.
 """
 
 import os
@@ -26,5 +26,7 @@ if "dies" in modes:
     sys.exit("the disk is on fire")
 if "never-ready" not in modes:
     notifier.notify("READY=1")
-while signal.sigwait({signal.SIGTERM}) and "stubborn" in modes:
-    pass
+while True:
+    signal.sigwait({signal.SIGTERM})
+    if "stubborn" not in modes:
+        break

@@ -19,7 +19,8 @@ from replicad.process.events import EVENTS
 ROOT = Path(__file__).resolve().parents[3]
 PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("benchmarks/*.md")])
 README = (ROOT / "README.md").read_text()
-TROUBLESHOOTING = "docs/operate/troubleshooting.md"
+EXIT_CODES_PAGE = "docs/reference/exit-codes.md"
+WARNINGS_PAGE = "docs/reference/logged-warnings.md"
 
 
 def rows(page: str, first_column: str) -> list[list[str]]:
@@ -38,18 +39,18 @@ def rows(page: str, first_column: str) -> list[list[str]]:
 
 
 def test_the_table_of_exit_codes_is_complete() -> None:
-    assert [int(row[0]) for row in rows(TROUBLESHOOTING, "exit code")] == list(EXIT_CODES)
+    assert [int(row[0]) for row in rows(EXIT_CODES_PAGE, "Exit code")] == list(EXIT_CODES)
     assert set(ExitCode) <= EXIT_CODES.keys()
 
 
 def test_every_status_code_is_in_the_row_of_its_exit_code() -> None:
-    by_exit_code = {int(row[0]): row[1] for row in rows(TROUBLESHOOTING, "exit code")}
+    by_exit_code = {int(row[0]): row[1] for row in rows(EXIT_CODES_PAGE, "Exit code")}
     for error in SERVICE_ERRORS.values():
         assert str(error.code) in by_exit_code[error.exit_code] or error.code == 500, error.name
 
 
 def test_the_log_events_to_act_on_exist() -> None:
-    named = [event for row in rows(TROUBLESHOOTING, "event") for event in re.findall(r"`([\w-]+)`", row[0])]
+    named = [event for row in rows(WARNINGS_PAGE, "Event") for event in re.findall(r"`([\w-]+)`", row[0])]
     assert len(named) > 10
     assert [event for event in named if event not in EVENTS] == []
 
@@ -93,7 +94,7 @@ def parse_command(arguments: list[str]) -> None:
 
 
 def test_the_table_of_codes_matches_the_errors() -> None:
-    table = rows("docs/understand/semantics.md", "code")
+    table = rows("docs/understand/semantics.md", "Code")
     documented = {(row[0], row[1].split()[0], row[2], row[3]) for row in table if row[2] != "OK"}
     assert documented == {
         (str(error.code), error.name, error.grpc_status, error.applied.value) for error in SERVICE_ERRORS.values()
@@ -101,10 +102,10 @@ def test_the_table_of_codes_matches_the_errors() -> None:
 
 
 def test_the_leaf_length_matches_the_formats_page() -> None:
-    sizes = [row[0] for row in rows("docs/understand/formats.md", "bytes")]
+    sizes = [row[0] for row in rows("docs/understand/formats.md", "Bytes")]
     fixed = sizes[: sizes.index("1-193")]
     assert sum(int(size) for size in fixed) == LEAF_HEAD.size
-    assert f"The head has {LEAF_HEAD.size} bytes" in (ROOT / "docs/understand/formats.md").read_text()
+    assert f"The fixed-size fields total {LEAF_HEAD.size} bytes" in (ROOT / "docs/understand/formats.md").read_text()
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
@@ -191,4 +192,4 @@ def test_the_readme_has_the_tested_commands_for_containers_and_molecule() -> Non
 def test_all_packages_have_the_same_description(file: str) -> None:
     descriptions = re.findall(r"^[Dd]escription\b.*", (ROOT / file).read_text(), re.MULTILINE)
     assert descriptions
-    assert all("signed audit log, replicated from a master to its workers" in line for line in descriptions)
+    assert all("tamper-evident audit log" in line for line in descriptions)

@@ -13,7 +13,7 @@ ROOT = Path(__file__).resolve().parents[3]
 PAGE = (ROOT / "docs/understand/guarantees.md").read_text()
 NAMED = sorted(set(re.findall(r"`([\w/]+\.py::\w+)`", PAGE)))
 _TABLES = PAGE.partition("\n## ")[2]
-ROWS = [line for line in _TABLES.splitlines() if line.startswith("| ") and not line.startswith("| promise")]
+ROWS = [line for line in _TABLES.splitlines() if line.startswith("| ") and not line.startswith("| Guarantee |")]
 INVARIANTS = re.findall(r"^\| (\d+) \|", PAGE, re.MULTILINE)
 
 

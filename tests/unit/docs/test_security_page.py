@@ -12,7 +12,7 @@ from tests.support.citations import functions_in
 ROOT = Path(__file__).resolve().parents[3]
 PAGE = (ROOT / "docs/understand/threat-model.md").read_text()
 NAMED = sorted(set(re.findall(r"`([\w/]+\.py::\w+)`", PAGE)))
-ROWS = [line for line in PAGE.splitlines() if line.startswith("| ") and not line.startswith("| attempt")]
+ROWS = [line for line in PAGE.splitlines() if line.startswith("| ") and not line.startswith("| Attack |")]
 
 
 @pytest.mark.parametrize("name", NAMED)
@@ -39,5 +39,5 @@ def test_every_row_has_a_test_or_says_that_it_is_not_defended(row: str) -> None:
 def test_the_events_to_watch_exist() -> None:
     from replicad.process.events import EVENTS  # noqa: PLC0415 - the other tests need no catalogue
 
-    [line] = re.findall(r"Watch the log's events (.+?)\.", (ROOT / "SECURITY.md").read_text(), re.DOTALL)
+    [line] = re.findall(r"Monitor the log events (.+?)\.", (ROOT / "SECURITY.md").read_text(), re.DOTALL)
     assert [name for name in re.findall(r"`([\w-]+)`", line) if name not in EVENTS] == []

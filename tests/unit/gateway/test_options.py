@@ -43,7 +43,7 @@ def test_an_option_takes_precedence_over_its_variable() -> None:
         ("--tls-cert a", "specify both"),
         ("--trusted-proxy proxy", "such as 10.0.0.5"),
         ("--max-payload 1GiB", "between 1B and 64MiB"),
-        ("--max-payload large", "write 512KiB"),
+        ("--max-payload large", "use a value such as 512KiB"),
     ],
 )
 def test_invalid_options_are_refused(arguments: str, remedy: str, capsys: pytest.CaptureFixture[str]) -> None:

@@ -11,7 +11,7 @@ import pytest
 from grpc import aio
 
 from replicad.net.calls import next_message
-from tests.support.ending_call import EndingCall, broken
+from tests.support.ending_call import EndingCall, socket_closed_error
 
 
 @pytest.mark.parametrize("status", [grpc.StatusCode.OK, grpc.StatusCode.UNAVAILABLE])
@@ -37,7 +37,7 @@ async def test_cancellation_propagates_while_a_call_ends(status: grpc.StatusCode
         await server.stop(None)
 
 
-@pytest.mark.parametrize("end", [None, broken])
+@pytest.mark.parametrize("end", [None, socket_closed_error])
 async def test_a_read_timeout_is_raised_as_a_timeout(end: Callable[[], Exception] | None) -> None:
     with pytest.raises(TimeoutError):
         async with asyncio.timeout(0.01):
@@ -47,7 +47,7 @@ async def test_a_read_timeout_is_raised_as_a_timeout(end: Callable[[], Exception
 async def test_the_end_of_a_call_is_reported_to_an_uncancelled_reader() -> None:
     class Broken:
         async def read(self) -> bytes:
-            raise broken()
+            raise socket_closed_error()
 
     with pytest.raises(aio.AioRpcError):
         await next_message(Broken())

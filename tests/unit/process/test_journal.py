@@ -214,8 +214,8 @@ def logged_events() -> dict[str, set[str]]:
     return found
 
 
-def test_every_warning_and_error_is_in_the_table_of_the_troubleshooting_page() -> None:
-    page = (PACKAGE.parent / "docs/operate/troubleshooting.md").read_text().partition("## Log events")[2]
+def test_every_warning_and_error_is_documented() -> None:
+    page = (PACKAGE.parent / "docs/reference/logged-warnings.md").read_text()
     explained = {event for cell in re.findall(r"(?m)^\| (.+?) \|", page) for event in re.findall(r"`([\w-]+)`", cell)}
     problems = {event for event, levels in logged_events().items() if levels - {"debug", "info"}}
     assert {"fork", "campaign_started", "unauthorized"} <= problems

@@ -247,9 +247,9 @@ def test_lark_is_not_loaded_before_the_length_is_checked() -> None:
 
 
 def test_the_documentation_has_the_grammar_and_true_refusals() -> None:
-    page = (ROOT / "docs/use/search.md").read_text()
+    page = (ROOT / "docs/reference/search.md").read_text()
     assert f"```text{GRAMMAR}```" in page
-    section = page.partition("\n### Refused queries\n")[2].partition("\n#")[0]
+    section = page.partition("\n### Rejected queries\n")[2].partition("\n#")[0]
     table = re.findall(r"^\| (`.+?) \|(.+)\|$", section, re.MULTILINE)
     assert len(table) > 10
     for refused, accepted in table:

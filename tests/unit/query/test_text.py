@@ -171,7 +171,7 @@ def test_a_query_has_the_syntax_of_other_tools(query: str, found: list[bytes], n
 
 
 def test_the_tables_of_the_documentation_are_true() -> None:
-    page = (Path(__file__).parents[3] / "docs/use/search.md").read_text()
+    page = (Path(__file__).parents[3] / "docs/reference/search.md").read_text()
     section = page.partition("\n## Words\n")[2].partition("\n## ")[0]
     rows = re.findall(r"^\| `(.+?)` \|(.+)\|(.+)\|$", section, re.MULTILINE)
     assert len(rows) > 10

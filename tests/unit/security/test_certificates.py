@@ -19,7 +19,7 @@ from cryptography.x509.oid import NameOID
 from replicad.errors import ConfigError
 from replicad.security import certificates
 from replicad.security.certificates import Files
-from tests.support.certificates import Shown, client_of, files_of, new_ca, node_of, now
+from tests.support.certificates import TlsIdentity, identity_of, issue_client, issue_node, new_ca, now
 from tests.support.commandline import CommandLine
 from tests.support.directories import share_with_group
 from tests.unit.ansible.collection import plugin
@@ -28,37 +28,37 @@ NOW = datetime.now(UTC)
 
 
 @pytest.fixture
-def shown(tmp_path: Path) -> Shown:
-    return node_of(new_ca(tmp_path / "pki"), "node-1")
+def shown(tmp_path: Path) -> TlsIdentity:
+    return issue_node(new_ca(tmp_path / "pki"), "node-1")
 
 
-def files(shown: Shown) -> Files:
+def files(shown: TlsIdentity) -> Files:
     return Files(str(shown.certificate), str(shown.key), str(shown.ca))
 
 
-def faults(shown: Shown, name: str = "node-1", **more: object) -> list[str]:
+def faults(shown: TlsIdentity, name: str = "node-1", **more: object) -> list[str]:
     with pytest.raises(ConfigError) as caught:
         certificates.load(files(shown), name=name, now_s=time.time(), **more)  # type: ignore[arg-type]
     assert all("PRIVATE" not in fault for fault in caught.value.faults)
     return caught.value.faults
 
 
-def paths(shown: Shown) -> tuple[Path, Path, Path]:
+def paths(shown: TlsIdentity) -> tuple[Path, Path, Path]:
     assert shown.certificate
     assert shown.key
     return shown.certificate, shown.key, shown.ca
 
 
-def test_an_empty_key_file_is_an_error_for_nodes_and_clients(shown: Shown) -> None:
+def test_an_empty_key_file_is_an_error_for_nodes_and_clients(shown: TlsIdentity) -> None:
     """A renewal may have emptied the file before it writes the new key. gRPC ends the process for an empty key."""
     assert shown.key is not None
     shown.key.write_bytes(b"")
-    assert any(f"{shown.key}: is not a private key" in fault for fault in faults(shown))
-    with pytest.raises(ConfigError, match="is not a private key"):
+    assert any(f"{shown.key}: is corrupt or not a PEM private key" in fault for fault in faults(shown))
+    with pytest.raises(ConfigError, match="is corrupt or not a PEM private key"):
         certificates.load_client(str(shown.ca), str(shown.certificate), str(shown.key), now_s=time.time())
 
 
-def test_matching_files_are_loaded_with_their_expiry(shown: Shown) -> None:
+def test_matching_files_are_loaded_with_their_expiry(shown: TlsIdentity) -> None:
     identity = certificates.load(files(shown), name="node-1", now_s=time.time())
     assert abs(identity.expires_s - (time.time() + 30 * 86_400)) < 5
     assert "PRIVATE" not in repr(identity)
@@ -66,21 +66,21 @@ def test_matching_files_are_loaded_with_their_expiry(shown: Shown) -> None:
 
 def test_the_expiry_is_the_earliest_in_the_chain(tmp_path: Path) -> None:
     ca = new_ca(tmp_path / "pki", days=10)
-    shown = node_of(ca, "node-1", days=300)
+    shown = issue_node(ca, "node-1", days=300)
     identity = certificates.load(files(shown), name="node-1", now_s=time.time())
     assert identity.expires_s <= time.time() + 10 * 86_400
 
 
-def test_all_errors_are_reported_at_once_with_their_config_keys(shown: Shown, tmp_path: Path) -> None:
+def test_all_errors_are_reported_at_once_with_their_config_keys(shown: TlsIdentity, tmp_path: Path) -> None:
     certificate, key, ca = paths(shown)
     certificate.write_text("nothing of the kind")
     key.unlink()
     ca.write_bytes(ca.read_bytes()[:200])
     told = faults(shown)
     assert [fault.split(": ")[0] for fault in told] == ["tls.certificate", "tls.key", "tls.ca"]
-    assert "contains no certificate in PEM" in told[0]
+    assert "contains no PEM certificate" in told[0]
     assert "no such key file; create one: replicad-cli pki issue node node-1" in told[1]
-    assert "damaged or incomplete" in told[2]
+    assert "corrupt or incomplete" in told[2]
 
 
 @pytest.mark.parametrize(
@@ -98,7 +98,7 @@ def test_all_errors_are_reported_at_once_with_their_config_keys(shown: Shown, tm
         pytest.param(2, "0603551d13", "0603551d11", id="the CA's has an extension of other content"),
     ],
 )
-def test_an_unparsable_certificate_is_a_normal_error(shown: Shown, which: int, there: str, instead: str) -> None:
+def test_an_unparsable_certificate_is_a_normal_error(shown: TlsIdentity, which: int, there: str, instead: str) -> None:
     """Otherwise such a file would crash every node that reads it."""
     path = paths(shown)[which]
     der = x509.load_pem_x509_certificate(path.read_bytes()).public_bytes(Encoding.DER)
@@ -108,7 +108,7 @@ def test_an_unparsable_certificate_is_a_normal_error(shown: Shown, which: int, t
 
 
 @pytest.mark.parametrize("which", [0, 1, 2])
-def test_a_directory_in_place_of_a_file_is_reported(shown: Shown, which: int) -> None:
+def test_a_directory_in_place_of_a_file_is_reported(shown: TlsIdentity, which: int) -> None:
     path = paths(shown)[which]
     path.unlink()
     path.mkdir(mode=0o700)
@@ -158,7 +158,7 @@ def certificate(
 
 
 @pytest.mark.parametrize("mode", [0o640, 0o604, 0o666])
-def test_a_key_readable_by_others_is_refused_unless_it_is_a_credential(shown: Shown, mode: int) -> None:
+def test_a_key_readable_by_others_is_refused_unless_it_is_a_credential(shown: TlsIdentity, mode: int) -> None:
     key = paths(shown)[1]
     share_with_group(key, mode)
     (fault,) = faults(shown)
@@ -168,50 +168,50 @@ def test_a_key_readable_by_others_is_refused_unless_it_is_a_credential(shown: Sh
         certificates.load(files(shown), name="node-1", now_s=time.time(), env=env)
 
 
-def test_mismatched_encrypted_and_invalid_keys_have_distinct_errors(shown: Shown) -> None:
+def test_mismatched_encrypted_and_invalid_keys_have_distinct_errors(shown: TlsIdentity) -> None:
     key = paths(shown)[1]
     private = ec.generate_private_key(ec.SECP256R1())
     key.write_bytes(private.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
-    assert "does not belong to the certificate" in faults(shown)[0]
+    assert "does not match the certificate" in faults(shown)[0]
     key.write_bytes(private.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, BestAvailableEncryption(b"x")))
     assert "is encrypted" in faults(shown)[0]
     key.write_text("no key")
-    assert "is not a private key in PEM" in faults(shown)[0]
+    assert "is corrupt or not a PEM private key" in faults(shown)[0]
 
 
-def test_a_certificate_identifies_a_node_only_by_dns_name(shown: Shown) -> None:
+def test_a_certificate_identifies_a_node_only_by_dns_name(shown: TlsIdentity) -> None:
     (fault,) = faults(shown, "node-2")
-    assert "is not for node-2: its DNS names are localhost, node-1" in fault
+    assert "is not valid for node-2 (DNS names: localhost, node-1)" in fault
     (fault,) = faults(shown, "127.0.0.1")  # that is an IP address among the names
-    assert "is not for 127.0.0.1" in fault
+    assert "is not valid for 127.0.0.1" in fault
 
 
-def test_a_certificate_without_alternative_names_identifies_no_node(shown: Shown) -> None:
+def test_a_certificate_without_alternative_names_identifies_no_node(shown: TlsIdentity) -> None:
     key = ec.generate_private_key(ec.SECP256R1())
     bare = certificate(ca_name("node-1"), key, ca_name("node-1"), key.public_key(), ca=False)
     paths(shown)[0].write_bytes(bare.public_bytes(Encoding.PEM))
-    assert any("is not for node-1: its DNS names are none" in fault for fault in faults(shown))
+    assert any("is not valid for node-1 (DNS names: none)" in fault for fault in faults(shown))
     assert certificates.names_in(bare.public_bytes(Encoding.PEM)) == frozenset()
     assert certificates.alternative_names(bare) == []
 
 
 def test_a_certificate_is_refused_outside_its_validity_period(tmp_path: Path) -> None:
     ca = new_ca(tmp_path / "pki", at=now() - timedelta(days=50))
-    (fault,) = faults(node_of(ca, "node-1", days=1, at=now() - timedelta(days=2)))
+    (fault,) = faults(issue_node(ca, "node-1", days=1, at=now() - timedelta(days=2)))
     assert "'CN=node-1' expired on " in fault
-    (fault,) = faults(node_of(ca, "node-1", days=1, at=now() + timedelta(days=2)))
+    (fault,) = faults(issue_node(ca, "node-1", days=1, at=now() + timedelta(days=2)))
     assert "is not valid before" in fault
 
 
 def test_an_expired_ca_is_reported(tmp_path: Path) -> None:
     ca = new_ca(tmp_path / "pki", days=5, at=now() - timedelta(days=10))
-    told = faults(node_of(ca, "node-1", days=300, at=now() - timedelta(days=9)))
+    told = faults(issue_node(ca, "node-1", days=300, at=now() - timedelta(days=9)))
     assert any("'CN=test CA" in fault and "expired on" in fault for fault in told)
 
 
 def test_a_bundle_of_two_cas_accepts_both_issuers_and_a_single_ca_does_not(tmp_path: Path) -> None:
     first, second = new_ca(tmp_path / "a"), new_ca(tmp_path / "b")
-    mine, other = node_of(first, "node-1"), node_of(second, "node-2")
+    mine, other = issue_node(first, "node-1"), issue_node(second, "node-2")
     pem = paths(other)[0].read_bytes()
     alone = certificates.load(files(mine), name="node-1", now_s=time.time())
     assert alone.valid_until_s(pem, now_s=time.time()) == 0
@@ -226,12 +226,12 @@ def test_a_bundle_of_two_cas_accepts_both_issuers_and_a_single_ca_does_not(tmp_p
 
 def test_another_ca_of_the_same_name_is_not_the_issuer(tmp_path: Path) -> None:
     """Anyone could create a CA with the same name."""
-    shown = node_of(new_ca(tmp_path / "a"), "node-1")
+    shown = issue_node(new_ca(tmp_path / "a"), "node-1")
     leaf = certificates.parse_certificates(paths(shown)[0].read_bytes())[0]
     key = ec.generate_private_key(ec.SECP256R1())
     shown.ca.write_bytes(ca_certificate(leaf.issuer, leaf.issuer, key.public_key(), key).public_bytes(Encoding.PEM))
     (fault,) = faults(shown)
-    assert "no CA in the bundle verifies it" in fault
+    assert "is not signed by any CA in the bundle" in fault
 
 
 def test_a_leaf_is_not_accepted_as_a_ca(tmp_path: Path) -> None:
@@ -279,7 +279,7 @@ def test_key_types_that_fail_grpc_handshakes_are_rejected(tmp_path: Path) -> Non
 
 def test_names_are_selected_by_type_and_optionally_only_for_servers(tmp_path: Path) -> None:
     ca = new_ca(tmp_path / "pki")
-    node, client = (paths(each)[0].read_bytes() for each in (node_of(ca, "node-1"), client_of(ca, "billing")))
+    node, client = (paths(each)[0].read_bytes() for each in (issue_node(ca, "node-1"), issue_client(ca, "billing")))
     assert certificates.names_in(node) == {"node-1", "localhost"}
     assert certificates.names_in(node, of_server=True) == {"node-1", "localhost"}
     assert certificates.names_in(client) == {"billing"}
@@ -289,14 +289,14 @@ def test_names_are_selected_by_type_and_optionally_only_for_servers(tmp_path: Pa
 
 def test_client_files_are_checked_too(tmp_path: Path) -> None:
     ca = new_ca(tmp_path / "pki")
-    certificate, key, bundle = paths(client_of(ca, "billing"))
+    certificate, key, bundle = paths(issue_client(ca, "billing"))
     loaded = certificates.load_client(str(bundle), str(certificate), str(key), now_s=time.time())
     assert loaded == (bundle.read_bytes(), certificate.read_bytes(), key.read_bytes())
     assert certificates.load_client(str(bundle), "", "", now_s=time.time()) == (bundle.read_bytes(), b"", b"")
     with pytest.raises(ConfigError, match=r"expired on"):
         certificates.load_client(str(bundle), str(certificate), str(key), now_s=time.time() + 31 * 86_400)
-    other = paths(client_of(ca, "other"))[1]
-    with pytest.raises(ConfigError, match=r"^key: .* does not belong to the certificate"):
+    other = paths(issue_client(ca, "other"))[1]
+    with pytest.raises(ConfigError, match=r"^key: .* does not match the certificate"):
         certificates.load_client(str(bundle), str(certificate), str(other), now_s=time.time())
     with pytest.raises(ConfigError, match=r"^ca: .*no such file"):
         certificates.load_client(str(tmp_path / "none"), "", "", now_s=time.time())
@@ -330,5 +330,5 @@ def test_a_flawed_public_ca_causes_no_warning_output(tmp_path: Path) -> None:
     assert cli.fails(7, "post", "x", "--timeout", "100ms", "--address", "127.0.0.1:1")["name"] == "UNAVAILABLE"
 
 
-def test_files_of_finds_the_issued_files(shown: Shown) -> None:
-    assert shown == files_of(new_ca(shown.ca.parent), "node-1")
+def test_files_of_finds_the_issued_files(shown: TlsIdentity) -> None:
+    assert shown == identity_of(new_ca(shown.ca.parent), "node-1")

@@ -64,7 +64,7 @@ def test_an_invalid_key_file_is_refused_with_a_remedy(tmp_path: Path) -> None:
     assert "contains no key" in refusal(key_file(tmp_path, "# nothing\n\n"))
     assert "more than 16384 bytes" in refusal(key_file(tmp_path, "#" * 20_000))
     many = "\n".join(fernet_keys.generate() for _ in range(65))
-    assert "65 Fernet keys, more than 64" in refusal(key_file(tmp_path, many))
+    assert "too many Fernet keys (65, maximum 64)" in refusal(key_file(tmp_path, many))
     os.mkfifo(tmp_path / "fifo")
     assert "not a regular file" in refusal(tmp_path / "fifo")
 

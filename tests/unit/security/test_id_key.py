@@ -15,7 +15,7 @@ def test_the_fingerprint_never_changes() -> None:
 
 @pytest.mark.parametrize(
     ("content", "mode", "complaint"),
-    [("", 0o600, "is not an id key"), ("ab" * 31, 0o600, "is not an id key"), ("ab" * 32, 0o644, "chmod 600")],
+    [("", 0o600, "is not an ID key"), ("ab" * 31, 0o600, "is not an ID key"), ("ab" * 32, 0o644, "chmod 600")],
 )
 def test_a_weak_or_exposed_key_is_refused(tmp_path: Path, content: str, mode: int, complaint: str) -> None:
     path = tmp_path / "id.key"

@@ -85,7 +85,7 @@ def test_another_key_at_the_archive_path_is_not_overwritten(files: KeyFiles) -> 
     files.prepare()
     other = files.path.with_name(f"node.key.old-{files.current().key_id}")
     generate("node-1", other)
-    with pytest.raises(KeyFileError, match="contains another key than its name says"):
+    with pytest.raises(KeyFileError, match="contains a key that does not match its name"):
         files.activate()
     assert files.following() is not None
 

@@ -15,8 +15,8 @@ from replicad.errors import Forbidden
 from replicad.security.roles import (
     ALL_ROLES,
     ANONYMOUS,
+    INVALID_CREDENTIAL,
     NODES,
-    REFUSAL,
     LoginRejected,
     Principals,
     authorize,
@@ -53,24 +53,24 @@ def test_an_expiry_at_the_end_of_the_calendar_can_be_shown(never: str) -> None:
 
 
 FAULTS = {
-    "no role": (entry(roles=[]), "principals[0].roles: is a list; write a list"),
-    "a role in plain text": (entry(roles="writer"), "principals[0].roles: is 'writer'; write a list"),
+    "no role": (entry(roles=[]), "principals[0].roles: invalid value: an empty list; use a list"),
+    "a role in plain text": (entry(roles="writer"), "principals[0].roles: invalid value: 'writer'; use a list"),
     "a role misspelt": (entry(roles=["writr"]), "did you mean writer?"),
     "a token": (
         entry(hash=f"{TOKEN_PREFIX}secret"),
         "principals[0].hash: is a token (not shown), but must be its hash",
     ),
     "a token as a key": (entry(token="secret"), "principals[0].token: a token (not shown) must not be in this file"),
-    "half a hash": (entry(hash="sha256:12"), "is not sha256: and 64 hex digits"),
+    "half a hash": (entry(hash="sha256:12"), "must be sha256: followed by 64 lowercase hex digits"),
     "neither": (entry(hash=None), "principals[0]: has neither a hash nor a certificate"),
-    "both": (entry(certificate="shop.example"), "principals[0]: has a hash and a certificate"),
+    "both": (entry(certificate="shop.example"), "principals[0]: has both a hash and a certificate"),
     "a certificate as node": (entry(hash=None, certificate="x", roles=["node"]), "remove the role"),
     "a node's certificate": (entry(hash=None, certificate="node-1"), "is the name of a node in the config"),
-    "a node's name": (entry(name="node-1"), "principals[0].name: is node-1, the name of a node in the config"),
-    "the shared token's name": (entry(name="token"), "which is reserved"),
-    "anonymous": (entry(name="anonymous"), "which is reserved"),
-    "a time": (entry(expires="soon"), "principals[0].expires: is 'soon', not a time"),
-    "a rate": (entry(rate=0), "principals[0].rate: is 0; write a whole number from 1"),
+    "a node's name": (entry(name="node-1"), "principals[0].name: node-1 is the name of a node in the config"),
+    "the shared token's name": (entry(name="token"), "is reserved"),
+    "anonymous": (entry(name="anonymous"), "is reserved"),
+    "a time": (entry(expires="soon"), "principals[0].expires: must be a time, not 'soon'"),
+    "a rate": (entry(rate=0), "principals[0].rate: 0 is out of range; use a whole number from 1"),
     "another key": (entry(role=["writer"]), "principals[0].role: no such key; did you mean roles?"),
 }
 
@@ -134,13 +134,17 @@ def test_a_node_certificate_takes_precedence_over_other_credentials() -> None:
 def test_expired_and_missing_credentials_get_the_same_refusal() -> None:
     with pytest.raises(LoginRejected) as caught:
         authorize(SHOP, (Role.WRITER,), now_s=1000.0, secure=False)
-    assert (caught.value.message, caught.value.reason, caught.value.principal) == (REFUSAL, "expired", "shop")
+    assert (caught.value.message, caught.value.reason, caught.value.principal) == (
+        INVALID_CREDENTIAL,
+        "expired",
+        "shop",
+    )
     authorize(SHOP, (Role.WRITER,), now_s=999.9, secure=False)
     assert LoginRejected("missing").message == caught.value.message
 
 
 def test_a_missing_role_is_named_and_over_tls_no_token_makes_a_node() -> None:
-    with pytest.raises(Forbidden, match="shop lacks the role reader"):
+    with pytest.raises(Forbidden, match="shop does not have the reader role"):
         authorize(SHOP, (Role.READER,), now_s=0.0, secure=False)
     node = Principal("nodes", frozenset({Role.NODE}), hash=HASHES[0])
     authorize(node, NODES, now_s=0.0, secure=False)
@@ -166,7 +170,7 @@ def test_a_monitor_may_only_read_status_checkpoints_and_positions() -> None:
 def test_an_admin_may_read_status_but_no_records() -> None:
     changes = {"Promote", "Switchover", "AddConsumer", "ResetConsumer", "RemoveConsumer", "CommitConsumer"}
     assert methods_of(Role.ADMIN) == methods_of(Role.MONITOR) | changes
-    with pytest.raises(Forbidden, match="shop lacks the role reader or admin, which"):
+    with pytest.raises(Forbidden, match="shop does not have the reader or admin role, which"):
         authorize(SHOP, (Role.READER, Role.ADMIN), now_s=0.0, secure=False)
 
 

@@ -152,7 +152,7 @@ def test_existing_files_are_never_overwritten(what: str, tmp_path: Path) -> None
         path.symlink_to(tmp_path / "elsewhere")
     else:
         path.mkdir()
-    assert "exists and is not overwritten; use another path" in refusal(lambda: generate("node-1", path))
+    assert "already exists and was not overwritten; use another path" in refusal(lambda: generate("node-1", path))
     assert os.listdir(tmp_path) == ["node.key"]  # noqa: PTH208
     assert what != "file" or path.read_text() == "precious"
 
@@ -169,7 +169,7 @@ def test_an_unwritable_path_is_reported(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("name", ["", "Node", "a+b", "../x", "a" * 65])
 def test_a_key_is_generated_only_for_a_valid_node_name(name: str, tmp_path: Path) -> None:
-    assert "is not a node name; use 1 to 64" in refusal(lambda: generate(name, tmp_path / "node.key"))
+    assert "is not a valid node name; use 1 to 64" in refusal(lambda: generate(name, tmp_path / "node.key"))
     assert not list(tmp_path.iterdir())
 
 
@@ -198,7 +198,7 @@ def test_a_key_accessible_to_others_is_refused(mode: int, tmp_path: Path) -> Non
     generate("node-1", path)
     share_with_group(path, mode)
     text = refusal(lambda: load_signer(path, "node-1", env={}))
-    assert f"(mode {mode:04o}); chmod 600 {path}, and create a new key if others could read this one" in text
+    assert f"(mode {mode:04o}); chmod 600 {path}, and create a new key if it may have been exposed" in text
 
 
 @pytest.mark.parametrize("mode", [0o600, 0o400, 0o700])
@@ -217,7 +217,7 @@ def test_a_systemd_credential_may_be_group_readable_but_no_more(tmp_path: Path) 
     assert load_signer(path, "node-1", env=env).verifier.line == line
     for mode in (0o444, 0o460):
         path.chmod(mode)
-        assert "group or others have permissions" in refusal(lambda: load_signer(path, "node-1", env=env))
+        assert "is accessible by group or others" in refusal(lambda: load_signer(path, "node-1", env=env))
 
 
 def test_a_file_beside_the_credentials_directory_is_not_a_credential(tmp_path: Path) -> None:
@@ -228,17 +228,17 @@ def test_a_file_beside_the_credentials_directory_is_not_a_credential(tmp_path: P
     (tmp_path / "credentials" / "link").symlink_to(path)
     env = {"CREDENTIALS_DIRECTORY": str(tmp_path / "credentials")}
     for way in (path, tmp_path / "credentials" / ".." / "node.key", tmp_path / "credentials" / "link"):
-        assert "group or others have permissions" in refusal(lambda way=way: load_signer(way, "node-1", env=env))  # type: ignore[misc]
+        assert "is accessible by group or others" in refusal(lambda way=way: load_signer(way, "node-1", env=env))  # type: ignore[misc]
 
 
 def test_anything_but_an_unencrypted_ed25519_key_is_refused_with_a_remedy(tmp_path: Path) -> None:
     good = pem_of(ed25519.Ed25519PrivateKey.from_private_bytes(NOTE_SEED))
     for content, words in {
-        b"": "is not a private key in PEM",
-        b"hello": "is not a private key in PEM",
-        NOTE_VKEY.encode(): "is not a private key in PEM",
-        good[: len(good) // 2]: "is not a private key in PEM (PKCS8), or is damaged",
-        os.urandom(100_000): "bytes; is it the right file?",
+        b"": "is corrupt or not a PEM private key",
+        b"hello": "is corrupt or not a PEM private key",
+        NOTE_VKEY.encode(): "is corrupt or not a PEM private key",
+        good[: len(good) // 2]: "is corrupt or not a PEM private key (PKCS8)",
+        os.urandom(100_000): "bytes; check the path, or",
         pem_of(ec.generate_private_key(ec.SECP256R1())): "is not an Ed25519 key",
         pem_of(ed25519.Ed25519PrivateKey.generate(), b"passphrase"): "is encrypted",
     }.items():
@@ -268,7 +268,7 @@ def test_a_key_that_differs_from_the_config_is_reported_with_both_lines(tmp_path
     text = refusal(lambda: check_matches(signer, [other]))
     assert line in text
     assert other in text
-    assert "into the config of every node, or restore the right key file" in text
+    assert "to every node's config, or restore the correct key file" in text
 
 
 def test_a_signer_does_not_leak_its_key(tmp_path: Path) -> None:

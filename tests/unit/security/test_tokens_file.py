@@ -112,7 +112,7 @@ def test_a_file_of_another_user_is_refused(tmp_path: Path) -> None:
     path = tmp_path / "tokens.yaml"
     tokens_file.add(path, principal("a"))
     os.chown(path, 12345, -1)
-    with pytest.raises(ConfigError, match="belongs to user 12345"):
+    with pytest.raises(ConfigError, match="is owned by user 12345"):
         tokens_file.load(path)
 
 

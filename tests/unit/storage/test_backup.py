@@ -25,7 +25,7 @@ from replicad.storage.sqlite.offline import OfflineLog
 from replicad.storage.sqlite.reader import LogReader
 from replicad.storage.verify import VerificationReport, verify_directory
 from tests.support.builders import CLUSTER, LogBuilder, keyring
-from tests.support.stored_blocks import damage_block, edit_record
+from tests.support.stored_blocks import corrupt_block, edit_record
 
 COMMITTED = 40
 
@@ -333,7 +333,7 @@ def test_an_invalid_backup_restores_nothing(node: Node, outside: Path, tmp_path:
         case "cut":
             file.write_bytes(whole[: len(whole) // 2])
         case "flipped":
-            damage_block(file, 100)
+            corrupt_block(file, 100)
         case "edited":
             edit_record(file, 100, payloads=b"forged")
         case "directory":

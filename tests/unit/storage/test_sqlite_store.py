@@ -28,7 +28,7 @@ from replicad.storage.sqlite.blocks import decode_row
 from replicad.storage.store import READ_THREADS
 from replicad.storage.verify import verify_directory
 from tests.support.directories import share_with_group
-from tests.support.storage_log import CLUSTER, NODE, LogMaker, other_program_reading
+from tests.support.storage_log import CLUSTER, NODE, LogMaker, external_reader
 
 pytestmark = pytest.mark.usefixtures("full_wal")
 
@@ -370,7 +370,7 @@ def test_a_reader_that_delays_checkpoints_does_no_harm(data_dir: Path) -> None:
 def test_a_wal_held_by_another_program_shrinks_on_release_without_writes(store: SqliteStore, data_dir: Path) -> None:
     log = LogMaker()
     store.append([log.append()], commit_size=0)
-    with other_program_reading(data_dir) as pid:
+    with external_reader(data_dir) as pid:
         while wal_bytes(data_dir) < 2 * database.WAL_KEEP_BYTES:
             store.append([log.append(100, payload_bytes=10_000)], commit_size=0)
         assert f"cannot shrink while process {pid} is reading the database" in store.shrink_wal()

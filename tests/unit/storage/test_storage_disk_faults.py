@@ -24,7 +24,7 @@ from replicad.storage.errors import from_os, from_sqlite
 from replicad.storage.quarantine import DIRECTORY_NAME, write_quarantine
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.verify import verify_directory
-from tests.support.storage_log import CLUSTER, NODE, KeyPair, LogMaker, other_program_reading
+from tests.support.storage_log import CLUSTER, NODE, KeyPair, LogMaker, external_reader
 
 pytestmark = pytest.mark.usefixtures("full_wal")
 
@@ -154,7 +154,7 @@ def test_appends_leave_space_to_checkpoint_a_wal_held_by_another_program(tmp_pat
                     log.rewind(kept)
                     raise
 
-            with other_program_reading(data_dir):
+            with external_reader(data_dir):
                 with pytest.raises(DiskFullError, match="the write-ahead log needs"):
                     repeated(one_more, 160)
                 assert store.shrink_wal()

@@ -17,7 +17,7 @@ from replicad.config.tuning import Tuning
 from replicad.core.effects import State
 from replicad.process.logger import get_logger
 from replicad.transport.peers.dialer import Dialer, StreamResult
-from tests.support.ending_call import EndingCall, broken
+from tests.support.ending_call import EndingCall, socket_closed_error
 from tests.support.scripted_server import soon
 
 
@@ -60,7 +60,7 @@ def dialer_to_n2(runtime: Any) -> Dialer:
     return Dialer(node, runtime, live, tls=None, logger=get_logger("replicad"))
 
 
-@pytest.mark.parametrize("end", [None, broken])
+@pytest.mark.parametrize("end", [None, socket_closed_error])
 async def test_a_dialer_stopped_while_its_stream_ends_does_not_redial(
     monkeypatch: pytest.MonkeyPatch, end: Callable[[], Exception] | None
 ) -> None:

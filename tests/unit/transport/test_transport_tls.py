@@ -22,7 +22,7 @@ from replicad.security.pki import Authority
 from replicad.transport.access import peer_pem
 from replicad.transport.addresses import address_for_caller, address_of, by_mutual_port
 from replicad.transport.tls import EXPIRED_EVERY_S, NOTICE_EVERY_S, WARN_EVERY_S, NodeTls, expiry_notice, load
-from tests.support.certificates import Shown, client_of, new_ca, node_of, now
+from tests.support.certificates import TlsIdentity, issue_client, issue_node, new_ca, now
 from tests.support.waiting import eventually
 from tests.unit.config.test_model import with_tls
 
@@ -49,7 +49,7 @@ class RecordingLog:
 class Call:
     """The parts of a call's context that are used."""
 
-    def __init__(self, shown: Shown | None) -> None:
+    def __init__(self, shown: TlsIdentity | None) -> None:
         self._pem = shown.certificate.read_bytes() if shown and shown.certificate else b""
 
     def auth_context(self) -> dict[str, list[bytes]]:
@@ -61,7 +61,7 @@ class Stage:
 
     def __init__(self, directory: Path) -> None:
         self.ca = new_ca(directory / "pki")
-        self.shown = node_of(self.ca, "node-1", days=40)
+        self.shown = issue_node(self.ca, "node-1", days=40)
         self.now_s = time.time()
         self.log = RecordingLog()
         self.removed = 0
@@ -144,7 +144,7 @@ async def test_unchanged_files_are_not_logged(stage: Stage) -> None:
 async def test_a_complete_renewal_is_loaded_once(stage: Stage) -> None:
     with stage.running():
         before = stage.tls.identity
-        node_of(stage.ca, "node-1", days=60)
+        issue_node(stage.ca, "node-1", days=60)
         await stage.told("info certificate_reloaded")
         assert stage.tls.identity.expires_s > before.expires_s
     assert stage.log.count("info certificate_reloaded") == 1
@@ -208,7 +208,7 @@ async def test_a_reload_takes_other_paths_and_a_config_without_tls_changes_nothi
     stage: Stage, tmp_path: Path
 ) -> None:
     other = tmp_path / "other.crt"
-    renewed = node_of(stage.ca, "node-1", days=60)
+    renewed = issue_node(stage.ca, "node-1", days=60)
     assert renewed.certificate
     shutil.move(renewed.certificate, other)
     await stage.reload(stage.config(certificate=str(other)))
@@ -217,7 +217,7 @@ async def test_a_reload_takes_other_paths_and_a_config_without_tls_changes_nothi
 
 async def test_a_call_whose_ca_was_removed_is_refused(stage: Stage, tmp_path: Path) -> None:
     strange = new_ca(tmp_path / "strange")
-    mine, theirs = client_of(stage.ca, "mine"), client_of(strange, "theirs")
+    mine, theirs = issue_client(stage.ca, "mine"), issue_client(strange, "theirs")
     bundle = stage.shown.ca.read_bytes()
     stage.shown.ca.write_bytes(bundle + theirs.ca.read_bytes())
     await stage.reload(stage.config())
@@ -234,7 +234,7 @@ async def test_a_call_whose_ca_was_removed_is_refused(stage: Stage, tmp_path: Pa
 
 
 def test_a_call_is_refused_if_its_certificate_expired_after_connecting(stage: Stage) -> None:
-    shown = client_of(stage.ca, "mine", days=1)
+    shown = issue_client(stage.ca, "mine", days=1)
     stage.tls.admit(Call(shown))
     stage.now_s += 2 * DAY_S
     with pytest.raises(Unauthorized, match="has expired"):
@@ -245,7 +245,7 @@ def test_a_caller_gets_the_address_for_the_kind_of_port_that_it_called(stage: St
     config = stage.config()
     with contextlib.ExitStack() as stack:
         stack.callback(by_mutual_port.set, False)
-        stage.tls.admit(Call(client_of(stage.ca, "mine")))
+        stage.tls.admit(Call(issue_client(stage.ca, "mine")))
         assert address_of(config, "node-2") == "log-2.example.org:6002"
         stage.tls.admit(Call(None))
         assert address_of(config, "node-2") == address_for_caller(config.nodes[1]) == "127.0.0.1:50053"
@@ -258,7 +258,7 @@ async def test_a_renewed_ca_in_the_same_directory_is_loaded(stage: Stage) -> Non
     ca.add_ca(days=100, now=now(), force=False)
     await stage.reload(stage.config())
     assert "2 CAs in the bundle" in stage.log.events[-1][1]
-    node_of(ca, "node-1")
+    issue_node(ca, "node-1")
     await stage.reload(stage.config())
     ca.drop_old_cas(force=False)
     await stage.reload(stage.config())

@@ -61,12 +61,12 @@ def test_all_empty_headers_decode_as_no_headers() -> None:
         (frame(["a", "b"], None, [LABELS]), "1 headers"),
         (frame(["a", ""]), "message 1: ID must be 1 to 128 characters long, not 0"),
         (frame(["a", "b" * 129]), "message 1: ID must be 1 to 128 characters long, not 129"),
-        (frame(["a", "b", "é"]), "message 2: id 'é' is not printable ASCII"),
-        (frame(["b", "a\n"]), "message 1: id 'a\\n'"),
-        (frame(["a", "replicad:epoch:3"]), "message 1: id 'replicad:epoch:3'"),
+        (frame(["a", "b", "é"]), "message 2: ID 'é' is not printable ASCII"),
+        (frame(["b", "a\n"]), "message 1: ID 'a\\n'"),
+        (frame(["a", "replicad:epoch:3"]), "message 1: ID 'replicad:epoch:3'"),
         (frame(["a", "b"], None, [b"", LABELS[:-1]]), "message 1: headers are malformed"),
         (frame(["a", "b"], None, [LABELS + LABELS, b""]), "message 0: header keys are duplicated or not sorted"),
-        (frame(["a"], None, [encode_headers({"replicad:x": "1"})]), "'replicad:x' begins with 'replicad:'"),
+        (frame(["a"], None, [encode_headers({"replicad:x": "1"})]), "'replicad:x' starts with 'replicad:'"),
         (frame(["a"], None, [encode_headers({"replicad:encrypted": "yes"})]), "has an invalid value"),
     ],
 )
@@ -86,7 +86,7 @@ def test_the_encryption_header_and_a_reserved_prefix_elsewhere_are_accepted() ->
 
 def test_a_reserved_header_in_a_single_post_is_refused_with_a_remedy() -> None:
     request = PostRequest(id="a", headers={"replicad:mine": "1"}).SerializeToString()
-    with pytest.raises(BadRequest, match=r"'replicad:mine' begins with 'replicad:', .*; rename it"):
+    with pytest.raises(BadRequest, match=r"'replicad:mine' starts with 'replicad:', .*; rename it"):
         decode_post(request, payload_bytes=10, frame_bytes=1 << 20)
 
 

@@ -20,7 +20,7 @@ all:
           hosts:
             log-2:
               ansible_host: 198.18.20.12
-              # The newest release in make's RELEASES: CI builds only the image of Debian 12.
+              # Use the newest release in the RELEASES make variable, because CI builds only the Debian 12 image.
               lab_release: "{{ lookup('ansible.builtin.env', 'RELEASES') | default('trixie', true) | split | last }}"
             log-3: {ansible_host: 198.18.20.13, lab_release: bookworm, replicad_priority: 0}
     replicad_gateways:

@@ -1,5 +1,5 @@
 ---
-# Wait until the log has the host's 300 entries with the text `words`. The result `listed` has the host's records.
+# Wait until the log contains the host's 300 entries with the message `words`. Registers its records as `listed`.
 - name: Wait for the entries {{ words }}
   replicad.cluster.cli:
     arguments: [list, --author, "journal-{{ inventory_hostname }}"]

@@ -1,5 +1,5 @@
 ---
-# Write 300 equal entries with the text `words` to the host's journal.
+# Write 300 identical entries with the message `words` to the host's journal.
 - name: Write entries {{ words }}
   ansible.builtin.command:
     argv: [systemd-cat, --identifier=judge]

@@ -1,6 +1,7 @@
 ---
-# Run `playbook` with the cluster of fleets/`fleet`.yml, and check its output for each text in `expected_texts`. Optional:
-# `worker`, `more` (arguments), `unchanged` (the run must change nothing), playbook_fails, playbook_killed_at.
+# Run `playbook` against fleets/`fleet`.yml and check that its output contains each string in `expected_texts`. Optional
+# variables: `worker`, `more` (extra arguments), `unchanged` (the run must not change anything), `playbook_fails` and
+# `playbook_killed_at`.
 - name: Run the playbook
   ansible.builtin.include_tasks: ../../shared/tasks/playbook.yml
   vars:

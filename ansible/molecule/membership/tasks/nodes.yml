@@ -1,5 +1,5 @@
 ---
-# Check which nodes the master lists and whether each has a vote: `nodes`, {NAME: true or false}.
+# Check the master's node list against `nodes`, which maps each node name to whether it is a voter.
 - name: Read the status from the master
   replicad.cluster.cli:
     arguments: [status]
@@ -11,7 +11,7 @@
   delegate_to: log-1
   run_once: true
 
-- name: Check the nodes and votes
+- name: Check the nodes and their voter status
   ansible.builtin.assert:
     that: nodes_found == nodes
     fail_msg: "{{ nodes_found | to_json }}"

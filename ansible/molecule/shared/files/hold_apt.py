@@ -1,21 +1,21 @@
-"""Hold the lock of apt's directory of downloads, as unattended-upgrades does, until an apt-get install has met it."""
+"""Hold apt's download lock, as unattended-upgrades does, until `apt-get install` has run into it."""
 
 import fcntl
 import time
 from pathlib import Path
 
 LOCK = Path("/var/cache/apt/archives/lock")
-TRIES = 2  # who comes once more waits for it
+TRIES = 2  # a second attempt shows that the caller retries
 
 
 def installing() -> set[str]:
-    """The processes that are an apt-get install."""
+    """Return the PIDs of running `apt-get install` processes."""
     found = set()
     for path in Path("/proc").glob("[0-9]*/cmdline"):
         try:
             if path.read_bytes().split(b"\0")[:2] == [b"apt-get", b"install"]:
                 found.add(path.parent.name)
-        except OSError:  # it has ended meanwhile
+        except OSError:  # the process has already exited
             continue
     return found
 

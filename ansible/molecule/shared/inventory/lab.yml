@@ -1,5 +1,5 @@
 ---
-# Settings of the hosts in all scenarios. A scenario's own inventory sets lab_number and, for each host, lab_release and
+# Host settings shared by all scenarios. Each scenario's inventory sets lab_number and, for each host, lab_release and
 # an ansible_host within 198.18.<lab_number>.0/24.
 all:
   vars:
@@ -16,7 +16,7 @@ all:
     replicad_deb_dir: "{{ lab_project }}/build/deb"
     # The source tree of the previous release, from upgrade/create.yml.
     lab_previous: "{{ lab_dir }}/previous"
-    # The inventories with the groups of the scenario's fleets/<fleet>.yml.
+    # Inventory sources that take their groups from the scenario's fleets/<fleet>.yml.
     fleet_file: "{{ lookup('ansible.builtin.env', 'MOLECULE_SCENARIO_DIRECTORY') }}/fleets/{{ fleet }}.yml"
     fleet_inventories: "{{ ansible_inventory_sources | reject('search', '/fleets/') + [fleet_file] }}"
     # For shared/tasks/repository.yml.

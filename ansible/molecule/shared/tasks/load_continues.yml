@@ -1,5 +1,5 @@
 ---
-# Wait until the client of load_start.yml has more posts acknowledged.
+# Wait until the client started by load_start.yml receives more acknowledgments.
 - name: Count the acknowledged posts
   ansible.builtin.command: wc -l {{ load_dir }}/acknowledged
   changed_when: false

@@ -1,5 +1,5 @@
 ---
-# Start a client on this machine that posts until load_stop.yml. Its settings are the variables load_* in
+# Start a local client that posts until load_stop.yml stops it. It is configured by the load_* variables in
 # shared/inventory/lab.yml.
 - name: Remove the results of an earlier client
   ansible.builtin.file:

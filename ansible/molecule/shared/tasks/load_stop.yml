@@ -1,6 +1,6 @@
 ---
-# Stop the client of load_start.yml. Check that no post failed and that every acknowledged post is in every node's log
-# once.
+# Stop the client started by load_start.yml. Check that no post failed and that every acknowledged post appears exactly
+# once in every node's log.
 - name: Tell the client to stop
   ansible.builtin.file:
     path: "{{ load_dir }}/enough"
@@ -26,7 +26,7 @@
   delegate_to: localhost
   run_once: true
 
-- name: Check that every acknowledged post is in every log once
+- name: Check that every acknowledged post is in every log exactly once
   ansible.builtin.command:
     argv: "{{ load_program + ['check'] + load_arguments }}"
     chdir: "{{ lab_project }}"

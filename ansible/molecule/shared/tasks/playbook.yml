@@ -1,10 +1,16 @@
 ---
-# Run a playbook of the collection, `playbook`, in a process of its own, so that failures can be checked. Optional:
-# `playbook_arguments`; `playbook_directory`;
-# `playbook_inventories` (default: the scenario's); `playbook_fails`; `playbook_killed_at`, the name
-# of a task at which the run is killed, at its `playbook_killed_time`-th occurrence (default: 1). The result is in
-# `played`; `played.changes` has the number of changes for each host. The output must contain each of `expected_texts`,
-# and with `unchanged`, the run must change nothing. `playbook_collections` selects another release of the collection.
+# Run the collection's `playbook` in a separate process, so that failures can be checked. The result is stored in
+# `played`, and `played.changes` lists the number of changes on each host. Optional variables:
+#
+#   playbook_arguments     extra command-line arguments
+#   playbook_directory     the working directory
+#   playbook_inventories   inventory sources (default: the scenario's)
+#   playbook_collections   the path to another release of the collection
+#   playbook_fails         whether the run is expected to fail
+#   playbook_killed_at     the name of the task at which to kill the run
+#   playbook_killed_time   which occurrence of that task triggers the kill (default: 1)
+#   expected_texts         strings that the output must contain
+#   unchanged              whether the run must leave the hosts unchanged
 - name: Run {{ playbook }}
   ansible.builtin.command:
     argv: >-
@@ -14,7 +20,7 @@
          + (playbook_inventories | default(ansible_inventory_sources) | map('regex_replace', '^', '--inventory='))
          + playbook_arguments | default([]) + [playbook if playbook is abs else 'replicad.cluster.' ~ playbook] }}
     chdir: "{{ playbook_directory | default(omit) }}"
-  environment: # no colour codes in the text that is checked
+  environment: # keep color codes out of the checked output
     ANSIBLE_FORCE_COLOR: "false"
     ANSIBLE_NOCOLOR: "true"
     ANSIBLE_COLLECTIONS_PATH: "{{ playbook_collections | default(lab_project ~ '/.config') }}"

@@ -1,6 +1,6 @@
 ---
-# Cut the power of lab_host.
-- name: Cut the power of {{ lab_host }}
+# Cut power to lab_host.
+- name: Cut power to {{ lab_host }}
   ansible.builtin.command:
     argv: "{{ lab_ctl + ['power-off', lab_dir, lab_host] }}"
     chdir: "{{ lab_project }}"

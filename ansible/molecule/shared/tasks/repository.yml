@@ -1,6 +1,6 @@
 ---
-# Serve the .deb files in `repository_debs` to the hosts as an apt repository. Run it again to replace them. The hosts find
-# it with replicad_apt_uri: lab_repository_uri and replicad_apt_key: lab_repository_dir/replicad.asc.
+# Serve the .deb files in `repository_debs` as an apt repository. Run these tasks again to replace the files. To use the
+# repository, set replicad_apt_uri to lab_repository_uri and replicad_apt_key to lab_repository_dir/replicad.asc.
 - name: Install GnuPG
   ansible.builtin.command:
     argv: [scripts/apt_install.sh, gpg, gpg-agent]
@@ -59,11 +59,11 @@
   delegate_to: localhost
   run_once: true
 
-- name: Wait until the web server answers
+- name: Wait until the web server responds
   ansible.builtin.uri:
     url: "{{ lab_repository_uri }}replicad.asc"
-  register: repository_answer
-  until: repository_answer is succeeded
+  register: repository_response
+  until: repository_response is succeeded
   retries: 20
   delay: 1
   delegate_to: localhost

@@ -1,6 +1,6 @@
 ---
-# Check that this host has, and its node runs, the release in versions_expected. "faulty": the new release is installed
-# and the old one ran last.
+# Check that the release in versions_expected is both installed and running on this host. The value "faulty" means that
+# the new release is installed but the old one ran last.
 - name: Read the installed versions
   ansible.builtin.command:
     argv: [dpkg-query, --show, '--showformat=${Version}\n', replicad, replicad-cli]

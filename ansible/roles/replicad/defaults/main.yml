@@ -1,5 +1,5 @@
 ---
-# Descriptions: meta/argument_specs.yml
+# These variables are documented in meta/argument_specs.yml.
 
 # Cluster and node.
 replicad_cluster: replicad
@@ -40,7 +40,7 @@ replicad_tls_renew_days: 30
 # Clients.
 replicad_tokens: []
 
-# Configuration of the daemon.
+# Daemon configuration.
 replicad_data_dir: /var/lib/replicad
 replicad_write_concern: {}
 replicad_min_nodes: ""
@@ -68,7 +68,7 @@ replicad_downgrade: false
 replicad_roll_anyway: false
 replicad_majority_timeout: 60
 
-# Overrides of the preflight check.
+# Preflight check overrides.
 replicad_any_system: false
 replicad_new_fleet: false
 replicad_new_hosts: false
@@ -91,5 +91,5 @@ replicad_restore_unproved: false
 # Decommissioning.
 replicad_decommission_purge: ""
 
-# Saves two of three SSH calls of each task. The playbooks do not depend on an ansible.cfg for this.
+# Pipelining cuts the SSH operations per task from three to one. It is set here so that no ansible.cfg is required.
 ansible_pipelining: true # noqa: var-naming[no-role-prefix]

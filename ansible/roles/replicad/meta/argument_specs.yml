@@ -3,41 +3,41 @@ argument_specs:
   main:
     short_description: Install and run one replicad node
     description:
-      - Everything that master and workers share. The roles replicad_worker and replicad_master add what they don't.
-      - Each step is a task file of its own, for include_role with tasks_from; README.md has the list.
+      - Contains the tasks that the replicad_master and replicad_worker roles share.
+      - Each step is a separate file in tasks/, which you can run using include_role with tasks_from.
     options:
       replicad_cluster:
         description: >-
-          Name of the cluster, the same on all nodes. It is part of every signature and cannot be changed later.
+          Cluster name, which must be the same on all nodes. It is part of every signature and cannot be changed later.
         type: str
         default: replicad
       replicad_node:
         description: >-
-          Name of the node, 1 to 64 characters from a-z 0-9 . _ -, the first a letter or digit. Default is the host's
-          name in the inventory. It cannot be changed later.
+          Node name, consisting of 1 to 64 characters from a-z 0-9 . _ - and starting with a letter or digit. Defaults to
+          the inventory host name and cannot be changed later.
         type: str
       replicad_role:
         description: >-
-          The node with the role master begins the log of a new cluster. Default is master for the host in the group
-          master, else worker.
+          In a new cluster, the node with the master role initializes the log. Defaults to master for the host in the
+          replicad_master group, and to worker for all others.
         type: str
         choices: [master, worker]
       replicad_voter:
         description: >-
-          Whether the node counts for majorities. A node without a vote replicates the log and serves reads. Before
-          you change this, see "Changing the nodes" in docs/understand/semantics.md.
+          Whether the node counts toward a majority. A non-voter still replicates the log and serves reads. Before
+          changing this, see "Changing the nodes" in docs/understand/semantics.md.
         type: bool
         default: true
       replicad_priority:
         description: >-
-          From 0 to 100. An election prefers the node with the highest priority. A node with 0 votes, but is never
-          elected. Set it for each host in the inventory.
+          Election priority, from 0 to 100. Elections prefer the node with the highest priority. A node with priority 0
+          can vote but is never elected. Set this per host in the inventory.
         type: int
         default: 1
       replicad_failover:
         description: >-
-          With automatic, three or more voters elect a new master when the master fails. With manual, an operator
-          promotes one, and the playbooks keep the master on the host in the replicad_master group.
+          How a failed master is replaced. With automatic, a cluster of three or more voters elects a new master. With
+          manual, an operator promotes a node, and the playbooks keep the master on the host in the replicad_master group.
         type: str
         choices: [automatic, manual]
         default: automatic
@@ -54,13 +54,13 @@ argument_specs:
             type: str
             required: true
           keys:
-            description: Its public keys, newest first.
+            description: The node's public keys, newest first.
             type: list
             elements: dict
             required: true
             options:
               public_key:
-                description: The public line of the key.
+                description: The public key, as printed by `replicad-cli keys show`.
                 type: str
                 required: true
               until:
@@ -69,25 +69,25 @@ argument_specs:
                 required: true
       replicad_fleet_dir:
         description: >-
-          Directory on the controller with ca.crt, ca.key, operator.token and the nodes' public keys. ca.key and
-          operator.token are secret. Back it up. Default is the directory fleet beside the inventory.
+          Directory on the controller that stores ca.crt, ca.key, operator.token and the nodes' public keys. Back it up, and
+          keep ca.key and operator.token secret. Defaults to fleet/ next to the inventory.
         type: path
       replicad_operator_token_file:
         description: >-
-          File on the controller with the operator's token. It is created if it does not exist, and may be encrypted
+          Path to the operator token on the controller. The file is created if it does not exist, and may be encrypted
           with ansible-vault.
         type: path
       replicad_address:
         description: >-
-          Host name or address at which clients and the other nodes reach this one. Default is ansible_host, else the
-          host's name in the inventory.
+          Host name or address that clients and other nodes use to reach this node. Defaults to ansible_host or, if that is
+          not set, the inventory host name.
         type: str
       replicad_port:
-        description: Port for clients with a token.
+        description: Port for clients that authenticate with a token.
         type: int
         default: 50052
       replicad_mutual_port:
-        description: Port for the other nodes, and for clients with a certificate.
+        description: Mutual TLS port for other nodes and for clients that authenticate with a certificate.
         type: int
         default: 50152
       replicad_listen_address:
@@ -96,18 +96,18 @@ argument_specs:
         default: 0.0.0.0
       replicad_deb_dir:
         description: >-
-          Directory on the controller with the .deb files of one version, as `make deb` builds them. Each host gets the
-          files for its architecture, and downloads nothing.
+          Directory on the controller that contains the .deb files for a single version, as built by `make deb`. The files
+          for each host's architecture are copied to it, so hosts do not download anything.
         type: str
         default: ""
       replicad_apt_uri:
         description: >-
-          URI of an apt repository with the packages. If this and replicad_deb_dir are empty, the host's own package
-          sources are used.
+          URI of an apt repository that provides the packages. If both this and replicad_deb_dir are empty, the host's
+          existing apt sources are used.
         type: str
         default: ""
       replicad_apt_suite:
-        description: Suite of the apt repository. Default is the name of the host's Debian release.
+        description: Suite of the apt repository. Defaults to stable.
         type: str
       replicad_apt_components:
         description: >-
@@ -117,30 +117,30 @@ argument_specs:
         default: [main]
       replicad_apt_key:
         description: >-
-          File on the controller with the repository's public key in ASCII armour. Not needed if the host trusts the
-          key already.
+          Path on the controller to the repository's ASCII-armored public key. Not needed if the host already trusts the
+          key.
         type: str
         default: ""
       replicad_package_version:
-        description: Version to install from apt, including the revision, for example 0.6.0-1. Default is the newest version.
+        description: Version to install from apt, including the revision, for example 0.6.0-1. Defaults to the newest version.
         type: str
         default: ""
       replicad_package_state:
         description: >-
-          present installs missing packages only. latest also upgrades; replicad.cluster.upgrade sets it, one node at a
-          time.
+          With present, only missing packages are installed. With latest, installed packages are also upgraded.
+          replicad.cluster.upgrade applies latest to one node at a time.
         type: str
         choices: [present, latest]
         default: present
       replicad_tls_certificate:
         description: >-
-          File on the controller with this node's certificate in PEM, followed by intermediates, if your own PKI
-          issues it. Requires replicad_tls_key.
+          If you use your own PKI, the path on the controller to this node's PEM certificate, followed by any
+          intermediates. Requires replicad_tls_key.
         type: str
         default: ""
       replicad_tls_key:
         description: >-
-          File on the controller with the private key of that certificate in PEM. It may be encrypted with
+          Path on the controller to the PEM private key for replicad_tls_certificate. It may be encrypted with
           ansible-vault.
         type: str
         default: ""
@@ -152,18 +152,18 @@ argument_specs:
         elements: str
         default: []
       replicad_tls_days:
-        description: Days for which the cluster's CA issues a certificate.
+        description: Validity period, in days, of certificates issued by the cluster CA.
         type: int
         default: 365
       replicad_tls_renew_days:
         description: >-
-          Renew a certificate of the cluster's CA when it expires within this number of days. Must be less than
+          Certificates issued by the cluster CA are renewed if they expire within this many days. Must be less than
           replicad_tls_days.
         type: int
         default: 30
       replicad_tokens:
         description: >-
-          Clients and their roles, in addition to the principal operator. Nodes receive only hashes of the tokens.
+          Clients and their roles, in addition to the built-in operator principal. Nodes receive only token hashes.
           Keep tokens in a file encrypted with ansible-vault.
         type: list
         elements: dict
@@ -172,18 +172,18 @@ argument_specs:
         options:
           name:
             description: >-
-              Name of the client, which becomes the author of its messages. Several entries may share a name while you
-              replace a token.
+              Client name, which is recorded as the author of its messages. Several entries can share a name, which lets you
+              rotate a token.
             type: str
             required: true
           roles:
-            description: Roles of the client.
+            description: Roles granted to the client.
             type: list
             elements: str
             choices: [reader, writer, admin, monitor]
             required: true
           token:
-            description: The token. Set one of token, hash and certificate.
+            description: The token in plain text. Set exactly one of token, hash and certificate.
             type: str
           hash:
             description: Hash of the token, as printed by `replicad-cli tokens create`.
@@ -192,7 +192,7 @@ argument_specs:
             description: DNS name in the client's certificate.
             type: str
           expires:
-            description: Time in UTC at which the entry expires, for example 2027-01-31T12:00:00Z. Default is never.
+            description: Expiration time in UTC, for example 2027-01-31T12:00:00Z. By default, the entry never expires.
             type: str
           rate:
             description: Maximum number of messages per second.
@@ -202,8 +202,8 @@ argument_specs:
             type: raw
           streams:
             description: >-
-              The streams to which a reader or writer is limited; 1 to 32 names, or NAME.* for all below a name. Default
-              is all records.
+              Limits a reader or writer to these streams. Specify 1 to 32 names; NAME.* matches all streams under NAME. By
+              default, the client can access all records.
             type: list
             elements: str
       replicad_data_dir:
@@ -212,37 +212,37 @@ argument_specs:
         type: path
         default: /var/lib/replicad
       replicad_write_concern:
-        description: Section write_concern of the configuration file; see replicad.yaml(5).
+        description: The write_concern section of the configuration file; see replicad.yaml(5).
         type: dict
         default: {}
       replicad_min_nodes:
-        description: Minimum number of reachable nodes for the master to accept posts; 1, majority or all.
+        description: Number of nodes that must be reachable for the master to accept posts (1, majority or all).
         type: str
         default: ""
       replicad_limits:
-        description: Section limits of the configuration file; see replicad.yaml(5).
+        description: The limits section of the configuration file; see replicad.yaml(5).
         type: dict
         default: {}
       replicad_timeouts:
-        description: Section timeouts of the configuration file; see replicad.yaml(5).
+        description: The timeouts section of the configuration file; see replicad.yaml(5).
         type: dict
         default: {}
       replicad_tls_options:
-        description: Additional keys for the section tls of the configuration file; see replicad.yaml(5).
+        description: Additional keys for the tls section of the configuration file; see replicad.yaml(5).
         type: dict
         default: {}
       replicad_log:
-        description: Section log of the configuration file; see replicad.yaml(5).
+        description: The log section of the configuration file; see replicad.yaml(5).
         type: dict
         default: {}
       replicad_retention:
         description: >-
-          The section retention of replicad.yaml(5), such as {keep: 400d, wait_for: [archive]}. Without it, no record is
-          dropped.
+          The retention section of replicad.yaml(5), for example {keep: 400d, wait_for: [archive]}. By default, records are
+          never deleted.
         type: dict
         default: {}
       replicad_search:
-        description: "The section search of replicad.yaml(5), such as {event_time: [created_at]}."
+        description: "The search section of replicad.yaml(5), for example {event_time: [created_at]}."
         type: dict
         default: {}
       replicad_reflection:
@@ -250,24 +250,24 @@ argument_specs:
         type: bool
         default: false
       replicad_audit_events:
-        description: Events that the nodes record in the log; see the section audit in replicad.yaml(5).
+        description: Events that the nodes record in the log; see the audit section in replicad.yaml(5).
         type: list
         elements: str
         choices: [master, nodes, keys, tokens, logins, reads]
         default: []
       replicad_metrics_listen_address:
         description: >-
-          Address on which the node serves /metrics and the probes; empty for none. On an address other than
-          loopback, the node uses TLS, and /metrics needs the role monitor.
+          Address on which the node serves /metrics and the health probes, or empty to disable them. On a non-loopback
+          address, the node uses TLS and /metrics requires the monitor role.
         type: str
         default: 127.0.0.1
       replicad_metrics_port:
-        description: Port for the metrics.
+        description: Port on which the node serves metrics.
         type: int
         default: 9469
       replicad_firewall:
         description: >-
-          Whether to limit access to the node's ports with nftables. The rules are in a table of their own, loaded by
+          Whether to restrict access to the node's ports with nftables. The rules are kept in a separate table, loaded by
           replicad-firewall.service. Other rules are not changed.
         type: bool
         default: false
@@ -281,33 +281,33 @@ argument_specs:
         default: []
       replicad_client_networks:
         description: >-
-          With replicad_firewall, networks of the clients that may connect to replicad_port. An empty list allows all.
+          With replicad_firewall, the client networks that may connect to replicad_port. An empty list allows all clients.
         type: list
         elements: str
         default: []
       replicad_metrics_networks:
         description: >-
           With replicad_firewall, the only addresses and networks that may connect to replicad_metrics_port, such as
-          those of Prometheus and of load balancers. Required if the metrics listen on the network.
+          your Prometheus servers and load balancers. Required if metrics are served on a non-loopback address.
         type: list
         elements: str
         default: []
       replicad_ready_timeout:
-        description: Seconds to wait for a node to become ready after a start, and for the cluster to have a master.
+        description: Seconds to wait for a node to become ready after starting, and for the cluster to have a master.
         type: int
         default: 120
       replicad_sync_timeout:
-        description: Seconds to wait for a worker to catch up before the next node is changed.
+        description: Seconds to wait for a worker to catch up before moving on to the next node.
         type: int
         default: 600
       replicad_downgrade:
         description: >-
-          Whether replicad.cluster.upgrade may install an older version. It may be unable to read data that the newer
-          version wrote.
+          Whether replicad.cluster.upgrade may install an older version, which might be unable to read data written by the
+          newer one.
         type: bool
         default: false
       replicad_roll_anyway:
-        description: Whether to restart a node even if that leaves no majority. Posts then wait for the restart.
+        description: Whether to restart a node even if the cluster loses its majority. Posts are then blocked until it is back.
         type: bool
         default: false
       replicad_new_id_key:
@@ -327,7 +327,7 @@ argument_specs:
         type: bool
         default: false
       replicad_new_hosts:
-        description: Confirm that the fleet directory's cluster has moved, although none of its node addresses remains.
+        description: Confirm that this is the same cluster, even though all of its node addresses have changed.
         type: bool
         default: false
       replicad_new_log:
@@ -355,7 +355,7 @@ argument_specs:
         type: int
         default: 10
       replicad_backup_dir:
-        description: Directory on the controller for backups. Default is the directory backups beside the inventory.
+        description: Directory on the controller in which to store backups. Defaults to backups/ next to the inventory.
         type: path
       replicad_backup_space:
         description: >-
@@ -369,8 +369,8 @@ argument_specs:
         default: 0
       replicad_restore_unproved:
         description: >-
-          Let replicad.cluster.restore also restore records that no checkpoint proves.
-          The restored nodes cosign them.
+          Allow replicad.cluster.restore to restore records that cannot be verified against a checkpoint. The restored
+          nodes will cosign these records.
         type: bool
         default: false
       replicad_decommission_purge:

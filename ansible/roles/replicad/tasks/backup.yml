@@ -1,5 +1,5 @@
 ---
-# Copy this host's log to a file on the controller. The file gets its final name after its checksum was compared.
+# Copy this host's log to the controller. The file is renamed to its final name only after its checksum is verified.
 - name: Report the backup in check mode
   ansible.builtin.debug:
     msg: would copy the log of {{ replicad_node }} to {{ replicad_backup_path }}
@@ -8,7 +8,7 @@
 - name: Copy the log
   when: not ansible_check_mode
   block:
-    - name: Remove leftovers of interrupted runs
+    - name: Remove leftovers from interrupted runs
       ansible.builtin.include_tasks: remove_temp_copies.yml
 
     - name: Create a temporary directory
@@ -24,7 +24,7 @@
         arguments: [backup, --out, "{{ replicad_backup_temp_dir.path }}"]
       register: replicad_backup_result
 
-    - name: Read the id of the login user
+    - name: Read the login user's UID
       ansible.builtin.command: id --user
       become: false
       vars: &login
@@ -32,8 +32,8 @@
       changed_when: false
       register: replicad_backup_login
 
-    # Ansible fetches a file in chunks only as the login user; with become it loads the whole file into memory.
-    - name: Give the copy to the login user
+    # With become, Ansible loads the whole file into memory. As the login user, it transfers the file in chunks.
+    - name: Make the login user the owner of the copy
       ansible.builtin.file:
         path: "{{ replicad_backup_temp_dir.path }}"
         state: directory
@@ -83,7 +83,7 @@
           {{ replicad_backup_part }} differs from the copy on {{ inventory_hostname }}. Run
           replicad.cluster.backup again
 
-    - name: Create the directory for checkpoints on the controller
+    - name: Create the checkpoint directory on the controller
       ansible.builtin.file:
         path: "{{ replicad_checkpoint_dir }}"
         state: directory
@@ -92,7 +92,7 @@
       become: false
       vars: *controller
 
-    - name: Keep the checkpoint and the policy apart from the backup
+    - name: Save the checkpoint and policy separately from the backup
       ansible.builtin.copy:
         content: "{{ replicad_backup_info[replicad_kind] }}"
         dest: "{{ replicad_checkpoint_dir }}/{{ replicad_backup_file | basename }}.{{ replicad_kind }}"
@@ -104,7 +104,7 @@
       become: false
       vars: *controller
 
-    - name: Give the file its final name
+    - name: Move the file into place
       ansible.builtin.command:
         argv: [sh, -ec, 'chmod 600 "$1"; sync "$1"; mv "$1" "$2"', sh, "{{ replicad_backup_part }}", "{{ replicad_backup_destination }}"]
       delegate_to: localhost
@@ -135,7 +135,7 @@
 - name: Show the backup
   ansible.builtin.debug:
     msg: >-
-      {{ replicad_backup_destination }}: {{ replicad_backup_info.size }} records of {{ replicad_node }},
+      {{ replicad_backup_destination }}: {{ replicad_backup_info.size }} records from {{ replicad_node }},
       {{ replicad_backup_info.bytes }} bytes, root {{ replicad_backup_info.root }}. Back up {{ replicad_fleet_dir }}
       too; replicad.cluster.restore needs it{{ '' if replicad_backup_info.checkpoint | default('', true) else
       '. The backup has NO CHECKPOINT, so a restore needs -e replicad_restore_unproved=true' }}

@@ -4,10 +4,10 @@
     that: "'replicad_reachable' in group_names"
     quiet: true
     fail_msg: >-
-      SSH reaches none of the hosts {{ groups['replicad'] | join(', ') }}. Check that they run and that the inventory
-      has their addresses
+      None of the hosts ({{ groups['replicad'] | join(', ') }}) is reachable over SSH. Check that they are running and that
+      their addresses in the inventory are correct
 
-- name: Read the status of the cluster
+- name: Read the cluster status
   ansible.builtin.import_tasks: status.yml
 
 - name: Select a reachable node

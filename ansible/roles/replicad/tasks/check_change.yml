@@ -1,5 +1,5 @@
 ---
-# Additional checks before the host `worker` is added or removed: replicad_change is add or remove.
+# Additional checks before the host in `worker` is added or removed. replicad_change must be `add` or `remove`.
 - name: Check that the hosts are reachable
   ansible.builtin.assert:
     that: replicad_problems == []
@@ -11,7 +11,7 @@
       {{ groups | replicad.cluster.worker_problems(worker | default(''), change=replicad_change,
            reachable=groups['replicad_reachable'] | default([]), failover=replicad_failover) }}
 
-- name: Read the status of the cluster
+- name: Read the cluster status
   replicad.cluster.cluster_info:
     addresses: "{{ replicad_addresses }}"
     token: "{{ replicad_operator_token }}"
@@ -22,7 +22,7 @@
   register: replicad_status
   when: replicad_running_nodes != []
 
-- name: Check that the cluster can take the change
+- name: Check that the cluster is ready for the change
   ansible.builtin.assert:
     that: replicad_problems == []
     quiet: true
@@ -33,8 +33,8 @@
       {{ replicad_peers | replicad.cluster.membership_problems(replicad_change_node, change=replicad_change,
            configured=replicad_running_nodes, info=replicad_status, anyway=replicad_roll_anyway | bool) }}
 
-# With two voters, posts wait whenever one of them restarts.
-- name: Allow restarts without a majority if there are two other voters
+# With only two voters, restarting either one unavoidably blocks posts.
+- name: Allow restarts without a majority if there are at most two other voters
   ansible.builtin.set_fact:
     replicad_roll_anyway: true
   run_once: true

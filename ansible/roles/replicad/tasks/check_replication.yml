@@ -1,9 +1,9 @@
 ---
-# Hosts excluded with --limit may be down, so only those of the play must have the message.
-- name: Check that the cluster replicates, and explain a failure
+# Hosts excluded with --limit may be down, so only the hosts in the play are required to have the message.
+- name: Check replication and diagnose any failure
   run_once: true
   block:
-    - name: Post a message and list it on every node
+    - name: Post a message and read it back from every node
       replicad.cluster.check_replication:
         text: "{{ replicad_test_message | default(replicad_deployed) }}"
         addresses: "{{ replicad_addresses }}"

@@ -1,5 +1,6 @@
 ---
-# Check the first restart before any change. Requires replicad_restart_needed on each host of the play.
+# Before changing anything, check that the first restart is safe. Requires replicad_restart_needed on every host in the
+# play.
 - name: Check that the first node can be restarted
   replicad.cluster.node:
     name: "{{ replicad_node }}"

@@ -1,15 +1,15 @@
 ---
-# Requires tokens.yml on the nodes, in this play or an earlier one.
-- name: Check that no node was missed
+# tokens.yml must have run on the nodes, either in this play or in an earlier one.
+- name: Check that all nodes were updated
   ansible.builtin.assert:
     that: replicad_missed == []
-    success_msg: "{{ 'No node was changed in check mode' if ansible_check_mode else 'All nodes have the tokens' }}"
+    success_msg: "{{ 'No node was changed in check mode' if ansible_check_mode else 'Tokens are up to date on all nodes' }}"
     fail_msg: |
-      These nodes were missed. They still accept revoked tokens, and refuse new ones:
+      The following nodes were not updated. They still accept revoked tokens and reject new ones:
       {% for line in replicad_missed %}
       {{ line }}
       {% endfor %}
-      Any other node has the tokens. Run this playbook again before you rely on the change.
+      All other nodes are up to date. Run this playbook again before you rely on the change.
   run_once: true
   vars:
     replicad_results: "{{ groups['replicad'] | map('extract', hostvars) | map(attribute='replicad_tokens_result', default={}) }}"

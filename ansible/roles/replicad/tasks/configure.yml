@@ -1,11 +1,12 @@
 ---
-# Write the node's files and its firewall. Requires preflight.yml. Only main.yml writes the CA and the tokens, too.
+# Write the node's configuration and firewall rules. Requires preflight.yml. If prepare.yml has run on the host, the CA
+# bundle and tokens are written as well.
 - name: Check that all public keys are known
   ansible.builtin.assert:
     that: ansible_check_mode or replicad_peers_unknown == []
     quiet: true
     fail_msg: >-
-      {{ replicad_fleet_dir }}/nodes has no public key of {{ replicad_peers_unknown | join(', ') }}, and every
+      {{ replicad_fleet_dir }}/nodes is missing the public key of {{ replicad_peers_unknown | join(', ') }}, and every
       configuration needs it. Run replicad.cluster.deploy without --limit first
 
 - name: Write the configuration

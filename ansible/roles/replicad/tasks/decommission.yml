@@ -1,6 +1,6 @@
 ---
-# Remove the node from this host; with replicad_decommission_purge also its log, keys and configuration.
-- name: Check the confirmation of the purge
+# Remove the node from this host. With replicad_decommission_purge, also delete its log, keys and configuration.
+- name: Check the purge confirmation
   ansible.builtin.assert:
     that: replicad_decommission_purge in ['', replicad_cluster]
     quiet: true
@@ -56,7 +56,7 @@
 - name: Show what is left on the host
   ansible.builtin.debug:
     msg: >-
-      {{ replicad_node }} is removed. Its host still has the log in {{ replicad_data_dir }}, the keys and tokens in
-      /etc/replicad, and {{ replicad_config_file }}. replicad.cluster.deploy uses them again. To delete
+      {{ replicad_node }} has been removed. Its host still has the log in {{ replicad_data_dir }}, the keys and tokens in
+      /etc/replicad, and {{ replicad_config_file }}, which replicad.cluster.deploy will reuse. To delete
       them, run replicad.cluster.decommission with -e replicad_decommission_purge={{ replicad_cluster }}
   when: replicad_decommission_purge | length == 0

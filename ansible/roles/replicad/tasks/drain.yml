@@ -1,5 +1,5 @@
 ---
-# Prepare a restart that the next tasks cause.
+# Prepare the node for a restart by a later task.
 - name: Wait until the node can be restarted, and switch over if it is the master
   replicad.cluster.node:
     name: "{{ replicad_node }}"

@@ -1,14 +1,14 @@
 ---
-- name: Stop the firewall's unit
+- name: Stop the firewall unit
   ansible.builtin.systemd_service:
     name: replicad-firewall.service
     enabled: false
     state: stopped
   register: replicad_firewall_stopped
-  # A playbook may configure a node twice.
+  # The unit may already be gone, because a playbook can configure a node twice.
   failed_when: replicad_firewall_stopped is failed and 'Could not find' not in replicad_firewall_stopped.msg
 
-- name: Remove the firewall's files
+- name: Remove the firewall files
   ansible.builtin.file:
     path: "{{ replicad_firewall_file }}"
     state: absent

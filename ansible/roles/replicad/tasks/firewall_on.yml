@@ -4,7 +4,7 @@
   vars:
     replicad_system_packages: [nftables]
 
-# nftables would resolve names when it loads the rules, at boot before the network is up.
+# Otherwise nftables would resolve the names when it loads the rules, which happens at boot before the network is up.
 - name: Resolve the nodes' addresses
   replicad.cluster.addresses:
     nodes: "{{ replicad_peers | map(attribute='mutual_address') }}"

@@ -2,7 +2,7 @@
 - name: Check that the packages can be installed
   ansible.builtin.import_tasks: check_packages.yml
 
-# Debian 11 does not have it.
+# This directory does not exist on Debian 11.
 - name: Create apt's key directory
   ansible.builtin.file:
     path: /etc/apt/keyrings

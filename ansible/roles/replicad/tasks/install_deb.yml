@@ -2,7 +2,7 @@
 - name: Check that the packages can be installed
   ansible.builtin.import_tasks: check_packages.yml
 
-- name: Report that the installed version stays
+- name: Report that the installed version is kept
   ansible.builtin.debug:
     msg: >-
       replicad {{ replicad_plan.installed }} stays installed although replicad_deb_dir contains
@@ -32,7 +32,7 @@
         loop_var: replicad_deb_file
         label: "{{ replicad_deb_file | basename }}"
 
-    - name: Install all files in one step
+    - name: Install all files in one transaction
       replicad.cluster.packages:
         names: "{{ replicad_plan.files | map('basename') | map('regex_replace', '^', '/var/cache/replicad-deb/') }}"
         state: latest

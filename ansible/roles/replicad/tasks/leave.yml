@@ -1,7 +1,7 @@
 ---
-# Remove the host `worker` from the configuration of this node. The master's list of voters is the one in force. So this
-# node gets the shorter list first, and is the master while the others restart: with the old list, a lost worker and a
-# restarting one could be too many.
+# Remove the host in `worker` from this node's configuration. The master's voter list is authoritative, so this node is
+# updated first and acts as master while the others restart. Under the old list, one lost worker plus one restarting
+# node could cost the cluster its majority.
 - name: Remove the worker
   vars:
     replicad_leads: true
@@ -15,7 +15,7 @@
         ready_timeout: "{{ replicad_ready_timeout }}"
         sync_timeout: "{{ replicad_sync_timeout }}"
 
-    - name: Record that the worker has no vote
+    - name: Record the worker as a non-voter
       replicad.cluster.fleet_node:
         directory: "{{ replicad_fleet_dir }}"
         node: "{{ replicad_change_node }}"
@@ -43,7 +43,7 @@
         timeout: "{{ replicad_ready_timeout }}"
       register: replicad_leave_status
 
-    - name: Record that the worker's keys end at this size
+    - name: Record this size as the end offset of the worker's keys
       replicad.cluster.fleet_node:
         directory: "{{ replicad_fleet_dir }}"
         node: "{{ replicad_change_node }}"

@@ -18,7 +18,7 @@
     - replicad_playbook | default('deploy') in ['deploy', 'upgrade', 'restore', 'add_worker']
     - "'error' not in replicad_host"
 
-# They may hold the only copy of the log, or the only evidence of a revocation.
+# Excluded nodes may hold the only copy of the log, or the only evidence of a revocation.
 - name: Inspect the nodes outside this run
   replicad.cluster.survey:
     data_dir: "{{ hostvars[replicad_other].replicad_data_dir | default(replicad_data_dir) }}"

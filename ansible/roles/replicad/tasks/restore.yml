@@ -5,7 +5,7 @@
 - name: Write the node's files
   ansible.builtin.import_tasks: configure.yml
 
-- name: Remove leftovers of interrupted runs
+- name: Remove leftovers from interrupted runs
   ansible.builtin.include_tasks: remove_temp_copies.yml
 
 - name: Restore the log
@@ -29,7 +29,7 @@
         dest: "{{ replicad_restore_temp_dir.path }}/backup"
         mode: "0600"
 
-    - name: Copy the checkpoint and the policy that were kept for this backup
+    - name: Copy the checkpoint and policy that were saved for this backup
       ansible.builtin.copy:
         src: "{{ replicad_restore_kept }}.{{ replicad_kind }}"
         dest: "{{ replicad_restore_temp_dir.path }}/{{ replicad_kind }}"
@@ -38,9 +38,8 @@
       loop_control:
         loop_var: replicad_kind
 
-    # The log appears in one step after it is complete. This file tells the next run that the log comes from this
-    # backup.
-    - name: Record which backup is restored
+    # The restored log is moved into place atomically. This marker lets a rerun recognize which backup it came from.
+    - name: Record which backup is being restored
       ansible.builtin.copy:
         content: "{{ replicad_restore_checksum }} {{ replicad_restore_log_id }}\n"
         dest: "{{ replicad_restore_marker }}"
@@ -83,7 +82,7 @@
       register: replicad_restore_verified
       when: replicad_restore_result is skipped
 
-    - name: Record the last offset of the old key
+    - name: Record the end offset of the old key
       replicad.cluster.fleet_node:
         directory: "{{ replicad_fleet_dir }}"
         node: "{{ replicad_node }}"

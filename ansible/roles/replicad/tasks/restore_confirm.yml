@@ -4,8 +4,8 @@
     that: backup is defined and replicad_restore_path is file
     quiet: true
     fail_msg: >-
-      Nothing was changed: {{ 'there is no file ' ~ replicad_restore_path if backup is defined else 'no backup was given' }}. Give a
-      backup file on the controller with -e backup={{ replicad_backup_dir }}/FILE
+      Nothing was changed: {{ 'there is no file ' ~ replicad_restore_path if backup is defined else 'no backup was specified' }}.
+      Pass a backup file on the controller with -e backup={{ replicad_backup_dir }}/FILE
 
 - name: Check the confirmation
   ansible.builtin.assert:

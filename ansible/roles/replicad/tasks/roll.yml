@@ -1,5 +1,5 @@
 ---
-# Give a node of a running cluster the current configuration. Use `serial: 1`.
+# Apply the current configuration to one node of a running cluster. Use with `serial: 1`.
 - name: Write the configuration
   ansible.builtin.import_tasks: configure.yml
 

@@ -1,5 +1,5 @@
 ---
-# Run the step replicad_rotate_step of `replicad-cli keys rotate`, and record the node's public keys.
+# Run the `replicad-cli keys rotate` step named in replicad_rotate_step, and record the node's public keys.
 - name: Run replicad-cli keys rotate {{ replicad_rotate_step }}
   replicad.cluster.cli:
     arguments: [keys, rotate, "{{ replicad_rotate_step }}", --key, "{{ replicad_key_file }}", --timeout, 10s]

@@ -1,6 +1,6 @@
 ---
-# The addresses from which this node calls the others may differ from the inventory's. They are stored in the fleet
-# directory because the other nodes' firewalls need them even while this host is down.
+# A node's source addresses may differ from its inventory address. They are stored in the fleet directory because the
+# other nodes' firewalls need them even while this host is down.
 - name: Find the source addresses
   replicad.cluster.addresses:
     nodes: "{{ replicad_peers | rejectattr('name', 'eq', replicad_node) | map(attribute='mutual_address') }}"

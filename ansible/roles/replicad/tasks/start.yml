@@ -1,5 +1,5 @@
 ---
-- name: Start the node and explain a failure
+- name: Start the node and diagnose any failure
   block:
     - name: Start, reload or restart the node, and wait until it is in sync
       replicad.cluster.node:

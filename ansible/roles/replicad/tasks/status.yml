@@ -1,5 +1,5 @@
 ---
-- name: Read the status of the cluster
+- name: Read the cluster status
   replicad.cluster.cluster_info:
     addresses: "{{ replicad_addresses }}"
     token: "{{ replicad_operator_token }}"

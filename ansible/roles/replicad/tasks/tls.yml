@@ -12,6 +12,6 @@
   changed_when: ansible_check_mode and replicad_tls_present.problem != ''
   when: replicad_tls_certificate | length == 0
 
-- name: Install a new certificate, or your own
+- name: Issue a new certificate or install the provided one
   ansible.builtin.include_tasks: "{{ 'tls_provided' if replicad_tls_certificate else 'tls_issue' }}.yml"
   when: not replicad_lacks_packages and (replicad_tls_certificate | length > 0 or replicad_tls_present.problem != '')

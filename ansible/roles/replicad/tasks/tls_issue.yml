@@ -1,6 +1,6 @@
 ---
-# Create a key and a certificate beside the current ones, and replace both together, so that a restarting node always
-# finds a matching pair.
+# Create the new key and certificate next to the current ones and swap both in together, so that a restarting node
+# always finds a matching pair.
 - name: Create the new TLS key and a certificate request
   replicad.cluster.certificate_request:
     key: "{{ replicad_tls_key_file }}.new"
@@ -18,8 +18,9 @@
         csr_content: "{{ replicad_tls_request.csr }}"
         provider: ownca
         ownca_path: "{{ replicad_fleet_dir }}/ca.crt"
-        ownca_privatekey_content: "{{ lookup('ansible.builtin.file', replicad_fleet_dir ~ '/ca.key') }}" # decrypts a vault
-        ownca_not_before: -1h # other machines' clocks may be slow
+        # The lookup decrypts Ansible Vault files.
+        ownca_privatekey_content: "{{ lookup('ansible.builtin.file', replicad_fleet_dir ~ '/ca.key') }}"
+        ownca_not_before: -1h # allow for clock skew
         ownca_not_after: "+{{ replicad_tls_days }}d"
       register: replicad_tls_signed
       delegate_to: localhost

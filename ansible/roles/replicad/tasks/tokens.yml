@@ -5,4 +5,4 @@
     revoked: "{{ replicad_preflight.revoked }}"
     reload: true
   register: replicad_tokens_result
-  when: "'error' not in replicad_host" # the preflight check could not confirm that such a host is ours
+  when: "'error' not in replicad_host" # otherwise, preflight could not confirm that the host belongs to this cluster

@@ -1,6 +1,6 @@
 ---
-# Upgrade the packages of one node. The package restarts a running node itself. Requires replicad_upgrade_before.
-- name: Install the wanted version
+# Upgrade one node's packages. The package scripts restart a running node. Requires replicad_upgrade_before.
+- name: Install the target version
   ansible.builtin.import_tasks: install.yml
 
 - name: Check that the node runs the installed version

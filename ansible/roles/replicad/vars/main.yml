@@ -39,15 +39,16 @@ replicad_checked:
   sources: "{{ ansible_inventory_sources }}"
   ignored: "{{ lookup('ansible.builtin.config', 'INVENTORY_IGNORE_PATTERNS') }}"
 
-# From replicad_host, the result of tasks/inspect.yml.
+# Derived from replicad_host, which tasks/inspect.yml registers.
 replicad_plan: >-
   {{ replicad_host | replicad.cluster.package_plan(
        group_names + replicad_implied_groups | default([]), deb_dir=replicad_deb_dir, version=replicad_package_version,
        state=replicad_package_state, any_system=replicad_any_system | bool) }}
-# Whether check mode runs on a host without packages. Steps that need the packages are skipped there.
+# True in check mode if the packages are not installed yet. Steps that need them are then skipped.
 replicad_lacks_packages: "{{ ansible_check_mode and replicad_plan.missing != [] }}"
 
-# For add_worker.yml and remove_worker.yml: the node that they change, another host, and the nodes in its configuration.
+# Used by add_worker.yml and remove_worker.yml: the node being added or removed, the host that coordinates the change,
+# and the nodes in that host's configuration.
 replicad_change_node: "{{ hostvars[worker].replicad_node | default(worker) }}"
 replicad_leading_host: "{{ groups | replicad.cluster.leading_host(hostvars, worker) }}"
 replicad_running_nodes: "{{ hostvars[replicad_leading_host].replicad_host.config | replicad.cluster.node_names }}"
@@ -57,7 +58,7 @@ replicad_deploy_majority: "{{ 'ignored' if replicad_roll_anyway | bool else 'pre
 replicad_metrics_listen: "{{ replicad_metrics_listen_address | replicad.cluster.bracketed }}:{{ replicad_metrics_port }}"
 replicad_metrics_on_network: "{{ replicad_metrics_listen_address | replicad.cluster.on_network }}"
 
-# Check mode creates neither the CA nor the token of a new cluster.
+# Check mode does not create the CA or the operator token for a new cluster.
 replicad_ca: >-
   {{ '' if ansible_check_mode and (replicad_fleet_dir ~ '/ca.crt') is not exists
      else lookup('ansible.builtin.file', replicad_fleet_dir ~ '/ca.crt', rstrip=false) }}
@@ -68,7 +69,7 @@ replicad_archiver_secret: "{{ replicad_fleet_dir }}/archiver.secret"
 replicad_has_archiver_token: "{{ groups['replicad_archivers'] | default([]) != [] and replicad_archiver_secret is exists }}"
 replicad_archiver_token: "rpcd_{{ lookup('ansible.builtin.file', replicad_archiver_secret) | trim }}"
 
-# The gateways' id key; empty if the cluster has none.
+# The gateways' ID key, which is empty if the cluster does not have one.
 replicad_id_key_file: "{{ replicad_fleet_dir }}/id.key"
 replicad_id_key: "{{ lookup('ansible.builtin.file', replicad_id_key_file) | trim if replicad_id_key_file is exists else '' }}"
 
@@ -104,7 +105,7 @@ replicad_config_options:
 # The node's record in the fleet directory.
 replicad_node_info: "{{ replicad_fleet_dir | replicad.cluster.fleet_node(replicad_node) }}"
 
-# A path on the command line is relative to the current directory. Modules would look for it beside the playbook.
+# Resolve command-line paths against the current directory. Modules would resolve them relative to the playbook.
 replicad_backup_path: "{{ replicad_backup_dir | expanduser | realpath }}"
 replicad_restore_path: "{{ backup | expanduser | realpath }}"
 
@@ -114,11 +115,11 @@ replicad_backup_file: "{{ replicad_backup_info.file }}"
 replicad_backup_destination: "{{ replicad_backup_path }}/{{ replicad_backup_file | basename }}"
 # One name per node, so that the next run overwrites an incomplete file.
 replicad_backup_part: "{{ replicad_backup_path }}/{{ replicad_cluster }}-{{ replicad_node }}.part"
-# The checkpoint and the policy of each backup are kept apart from it, under its name with these suffixes.
+# Each backup's checkpoint and policy are stored separately from it, under the backup's file name plus these suffixes.
 replicad_checkpoint_dir: "{{ replicad_fleet_dir }}/checkpoints"
 replicad_checkpoint_kinds: [checkpoint, policy]
 
-# Records on the host which backup is being restored: its checksum and the new log id.
+# Marker file on the host for a restore in progress. It contains the backup's checksum and the new log ID.
 replicad_restore_marker: /etc/replicad/restore.sha256
 replicad_restore_kept: "{{ replicad_checkpoint_dir }}/{{ backup | basename }}"
 replicad_restore_evidence: >-
@@ -130,7 +131,7 @@ replicad_fleet_nodes: >-
   {{ lookup('ansible.builtin.fileglob', replicad_fleet_dir ~ '/nodes/*.yml', wantlist=true)
      | map('basename') | map('regex_replace', '[.]yml$', '') }}
 
-# Names in the certificate: the node's name for other nodes, the rest for clients.
+# Names in the certificate. Peers verify the node name, and clients use the others.
 replicad_tls_hosts: "{{ ([replicad_node, replicad_address, 'localhost'] + replicad_tls_names) | unique }}"
 replicad_tls_common_name: "{{ replicad_node }}"
 replicad_tls_usages: [serverAuth, clientAuth]

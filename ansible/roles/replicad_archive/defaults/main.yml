@@ -1,5 +1,5 @@
 ---
-# Descriptions: meta/argument_specs.yml
+# These variables are documented in meta/argument_specs.yml.
 replicad_archive_target: /var/lib/replicad-archive
 replicad_archive_consumer: archive
 replicad_archive_every: 1h
@@ -8,5 +8,5 @@ replicad_archive_verify_on: weekly
 replicad_archive_verify_from: 0
 replicad_archive_environment: {}
 
-# Saves two of three SSH calls of each task. The playbooks do not depend on an ansible.cfg for this.
+# Pipelining cuts the SSH operations per task from three to one. It is set here so that no ansible.cfg is required.
 ansible_pipelining: true # noqa: var-naming[no-role-prefix]

@@ -5,30 +5,30 @@ argument_specs:
     description: Installs the replicad-archive package from the same source as the nodes.
     options:
       replicad_archive_target:
-        description: An absolute directory, or s3://BUCKET/PREFIX.
+        description: Where to store the archive, either an absolute directory path or s3://BUCKET/PREFIX.
         type: str
         default: /var/lib/replicad-archive
       replicad_archive_consumer:
-        description: Name of the consumer. Hosts with the same consumer must have the same bucket or shared directory.
+        description: Consumer name. Hosts that share a consumer must use the same bucket or shared directory.
         type: str
         default: archive
       replicad_archive_every:
-        description: A file is written when a record has waited so long.
+        description: How long a record can wait before the archiver writes a file.
         type: str
         default: 1h
       replicad_archive_lock:
-        description: How long S3 Object Lock protects each file, such as 7y. Nobody can undo it. Empty for no lock.
+        description: How long S3 Object Lock protects each file, for example 7y. A lock cannot be undone. Empty disables locking.
         type: str
         default: ""
       replicad_archive_verify_on:
-        description: When replicad-archive-verify.timer reads and verifies the whole archive, as in systemd.time(7).
+        description: Schedule on which replicad-archive-verify.timer verifies the whole archive, in systemd.time(7) format.
         type: str
         default: weekly
       replicad_archive_verify_from:
-        description: For the timer, the records below this offset may be deleted or in cold storage.
+        description: Offset at which scheduled verification starts. Earlier records may be deleted or moved to cold storage.
         type: int
         default: 0
       replicad_archive_environment:
-        description: Variables for S3, such as AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_ENDPOINT_URL.
+        description: Environment variables for S3, such as AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_ENDPOINT_URL.
         type: dict
         default: {}

@@ -1,6 +1,6 @@
 ---
-# Remove the archiver from this host. The archive stays, and so do the policies that verify it.
-- name: Remove the archiver of release 0.5
+# Remove the archiver from this host, but keep the archive and the policies needed to verify it.
+- name: Remove the 0.5 archiver
   ansible.builtin.include_tasks: remove_pip_archiver.yml
   when: replicad_host.has_pip_archiver
 

@@ -4,7 +4,7 @@
     that:
       - replicad_archive_is_bucket or (replicad_archive_target is match('/[^\s]+$') and not replicad_archive_lock)
     quiet: true
-    fail_msg: replicad_archive_target must be s3://BUCKET/PREFIX, or an absolute directory without replicad_archive_lock
+    fail_msg: replicad_archive_target must be s3://BUCKET/PREFIX or an absolute path, and replicad_archive_lock requires S3
 
 - name: Run the preflight check
   ansible.builtin.include_role:
@@ -12,7 +12,7 @@
     tasks_from: preflight
   when: replicad_has_passed_preflight is not defined
 
-- name: Read the state of the host, and load the variables of the role replicad
+- name: Inspect the host and load the replicad role's variables
   ansible.builtin.include_role:
     name: replicad.cluster.replicad
     tasks_from: inspect

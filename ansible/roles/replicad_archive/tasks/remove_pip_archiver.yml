@@ -1,6 +1,6 @@
 ---
 # Release 0.5 wrote these units to /etc, where they would override the packaged ones.
-- name: Look for the units of release 0.5
+- name: Look for units from release 0.5
   ansible.builtin.find:
     paths: /etc/systemd/system
     patterns: [replicad-archive.service, replicad-archive-verify.timer, replicad-archive-verify.service]
@@ -15,7 +15,7 @@
   loop_control:
     loop_var: replicad_archive_file
 
-# The virtual environment goes last, because it tells the next run that this one was interrupted.
+# Remove the virtual environment last, so that the next run can detect an interrupted removal.
 - name: Remove the old units, scripts and virtual environment
   ansible.builtin.file:
     path: "{{ replicad_archive_file }}"
@@ -27,7 +27,7 @@
     - /usr/local/bin/replicad-archive
     - "{{ replicad_archive_dir }}/verify.sh"
     - "{{ replicad_archive_dir }}/requirements.txt"
-    # Only what venv has created: an operator may have put the archive itself in this directory.
+    # Remove only what venv created, because an operator may have put the archive itself in this directory.
     - /opt/replicad-archive/bin
     - /opt/replicad-archive/include
     - /opt/replicad-archive/lib64

@@ -1,11 +1,11 @@
 ---
-- name: Create the directory of the settings
+- name: Create the configuration directory
   ansible.builtin.file:
     path: "{{ replicad_archive_dir }}"
     state: directory
     mode: "0755"
 
-- name: Create the directory of the archive
+- name: Create the archive directory
   ansible.builtin.file:
     path: "{{ replicad_archive_target }}"
     state: directory
@@ -14,7 +14,7 @@
     mode: "0750"
   when: not replicad_archive_is_bucket
 
-- name: Copy the CA's certificate
+- name: Copy the CA certificate
   ansible.builtin.copy:
     src: "{{ replicad_fleet_dir }}/ca.crt"
     dest: "{{ replicad_archive_dir }}/"
@@ -57,7 +57,7 @@
       after replicad.cluster.upgrade
   when: not replicad_archive_is_packaged
 
-# Exit code 6: it exists, and has moved.
+# Exit code 6 means that the consumer already exists and its position has moved.
 - name: Add the consumer
   replicad.cluster.cli:
     arguments: [consumers, add, "{{ replicad_archive_consumer }}", --from, start, --owner, archiver]
@@ -68,11 +68,11 @@
   changed_when: replicad_archive_settings is changed
   when: replicad_archive_is_packaged
 
-- name: Remove the archiver of release 0.5
+- name: Remove the 0.5 archiver
   ansible.builtin.include_tasks: remove_pip_archiver.yml
   when: replicad_archive_is_packaged and replicad_host.has_pip_archiver
 
-# The service is ready when the cluster and the target have accepted it.
+# The service signals readiness once it has gained access to both the cluster and the target.
 - name: Start or restart the archiver
   ansible.builtin.systemd_service:
     name: replicad-archive.service

@@ -3,7 +3,7 @@
 replicad_archive_dir: /etc/replicad-archive
 replicad_archive_is_node: "{{ 'replicad' in group_names }}"
 replicad_archive_is_bucket: "{{ replicad_archive_target is match('s3://') }}"
-# Until the upgrade, an archiver of release 0.5 keeps its units, and only receives new addresses and credentials.
+# Until it is upgraded, a 0.5 archiver keeps its units and receives only new addresses and credentials.
 replicad_archive_is_packaged: "{{ 'replicad-archive' in replicad_host.versions }}"
 replicad_archive_writable: |
   [Service]

@@ -1,5 +1,5 @@
 ---
-# Descriptions: meta/argument_specs.yml
+# These variables are documented in meta/argument_specs.yml.
 replicad_gateway_listen_address: 0.0.0.0
 replicad_gateway_port: 8443
 replicad_gateway_tls_certificate: ""
@@ -8,5 +8,5 @@ replicad_gateway_tls_names: []
 replicad_gateway_plain_http: false
 replicad_gateway_trusted_proxies: []
 
-# Saves two of three SSH calls of each task. The playbooks do not depend on an ansible.cfg for this.
+# Pipelining cuts the SSH operations per task from three to one. It is set here so that no ansible.cfg is required.
 ansible_pipelining: true # noqa: var-naming[no-role-prefix]

@@ -3,8 +3,8 @@ argument_specs:
   main:
     short_description: Install and configure the HTTP gateway
     description: >-
-      Also takes these variables of the role replicad: those for packages, replicad_address, replicad_fleet_dir, and
-      the payload in replicad_limits.
+      Also uses the replicad role's package variables, as well as replicad_address, replicad_fleet_dir and
+      replicad_limits.payload.
     options:
       replicad_gateway_listen_address:
         description: Address on which the gateway listens.
@@ -16,12 +16,12 @@ argument_specs:
         default: 8443
       replicad_gateway_tls_certificate:
         description: >-
-          File on the controller with your own certificate and its chain in PEM. Without it, the cluster's CA issues
-          a certificate.
+          Path on the controller to your own PEM certificate and its chain. By default, the cluster CA issues a
+          certificate.
         type: str
         default: ""
       replicad_gateway_tls_key:
-        description: File on the controller with the key of replicad_gateway_tls_certificate.
+        description: Path on the controller to the private key for replicad_gateway_tls_certificate.
         type: str
         default: ""
       replicad_gateway_tls_names:
@@ -30,11 +30,11 @@ argument_specs:
         elements: str
         default: []
       replicad_gateway_plain_http:
-        description: Listen without TLS. Use this only behind a proxy, because the callers send their tokens.
+        description: Listen without TLS. Use this only behind a proxy, because requests contain tokens.
         type: bool
         default: false
       replicad_gateway_trusted_proxies:
-        description: Networks of the proxies whose header X-Forwarded-For the gateway believes.
+        description: Proxy networks from which the gateway trusts the X-Forwarded-For header.
         type: list
         elements: str
         default: []

@@ -1,5 +1,5 @@
 ---
-# Remove the gateway from this host; with replicad_decommission_purge also its key and settings.
+# Remove the gateway from this host. With replicad_decommission_purge, also delete its key and settings.
 - name: Remove the gateway
   vars:
     replicad_gateway_purges: "{{ replicad_decommission_purge | default('') == replicad_cluster | default('replicad') }}"
@@ -9,7 +9,7 @@
         names: [replicad-gateway]
         state: "{{ 'purged' if replicad_gateway_purges else 'absent' }}"
 
-    - name: Remove the package source, and with a purge the key
+    - name: Remove the package source and, when purging, the key
       ansible.builtin.file:
         path: "{{ replicad_gateway_file }}"
         state: absent

@@ -17,7 +17,7 @@
     tasks_from: preflight
   when: replicad_has_passed_preflight is not defined
 
-- name: Read the state of the host, and load the variables of the role replicad
+- name: Inspect the host and load the replicad role's variables
   ansible.builtin.include_role:
     name: replicad.cluster.replicad
     tasks_from: inspect

@@ -1,5 +1,5 @@
 ---
-- name: Install the CA's certificate
+- name: Install the CA certificate
   ansible.builtin.copy:
     src: "{{ replicad_fleet_dir }}/ca.crt"
     dest: "{{ replicad_gateway_dir }}/ca.crt"
@@ -7,7 +7,7 @@
     group: root
     mode: "0644"
 
-- name: Install the id key
+- name: Install the ID key
   ansible.builtin.copy:
     src: "{{ replicad_id_key_file }}"
     dest: "{{ replicad_gateway_dir }}/id.key"
@@ -17,10 +17,10 @@
   diff: false
   when: replicad_id_key != ''
 
-- name: Warn of a cluster without an id key
+- name: Warn if the cluster has no ID key
   ansible.builtin.debug:
     msg: >-
-      WARNING: this cluster has no id key, so the id of an event from a source lets anybody test guesses of its content.
+      WARNING: this cluster has no ID key, so anyone who sees the ID of an event from a source can test guesses about its content.
       See "The ID key" in docs/operate/gateway.md
   when: replicad_id_key == ''
 
@@ -44,14 +44,14 @@
     replicad_gateway_settings is changed or replicad_gateway_unit.status.ActiveState != 'active'
     or replicad_gateway_unit.status.UnitFileState != 'enabled'
 
-- name: Wait until the gateway reaches a node
+- name: Wait until the gateway can reach a node
   ansible.builtin.uri:
     url: >-
       {{ 'http' if replicad_gateway_plain_http | bool else 'https' }}://{{ replicad_gateway_host }}:{{
       replicad_gateway_port }}/readyz
-    validate_certs: false # your own certificate need not have this address, and the call has no secret
+    validate_certs: false # a custom certificate may not cover this address, and the request contains no secrets
     use_proxy: false
-    status_code: [200, 503] # it is not ready either while the cluster cannot commit
+    status_code: [200, 503] # the gateway also returns 503 while the cluster cannot commit
     return_content: true
   vars:
     replicad_gateway_host: >-

@@ -6,11 +6,11 @@
   vars:
     replicad_tls_key_file: "{{ replicad_gateway_dir }}/tls.key"
     replicad_tls_certificate_file: "{{ replicad_gateway_dir }}/tls.crt"
-    replicad_tls_certificate: "" # that of a node on this host
+    replicad_tls_certificate: "" # ignore any custom certificate for a node on the same host
     replicad_tls_owner: replicad-gateway
     replicad_tls_common_name: replicad-gateway
     replicad_tls_hosts: "{{ [replicad_address] + replicad_gateway_tls_names }}"
-    replicad_tls_usages: [serverAuth] # nodes do not accept it from a caller
+    replicad_tls_usages: [serverAuth] # so that nodes do not accept it as a client certificate
   when: not replicad_gateway_has_own_certificate
 
 - name: Install your own certificate
@@ -33,7 +33,7 @@
         group: root
         mode: "0644"
 
-    # A reload would keep the old certificate and succeed.
+    # On a mismatch, a reload would report success but keep the old certificate.
     - name: Check that the key matches the certificate
       ansible.builtin.command:
         argv: [python3, -Ic, "import ssl; ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain('tls.crt', 'tls.key')"]

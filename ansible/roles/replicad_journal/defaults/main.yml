@@ -1,8 +1,8 @@
 ---
-# Descriptions: meta/argument_specs.yml
+# These variables are documented in meta/argument_specs.yml.
 replicad_journal_url: >-
   {{ ('https://' ~ (replicad_journal_gateways | random(seed=inventory_hostname))) if replicad_journal_gateways else '' }}
 replicad_journal_ca: "{{ replicad_journal_fleet_dir }}/ca.crt"
 
-# Saves two of three SSH calls of each task. The playbooks do not depend on an ansible.cfg for this.
+# Pipelining cuts the SSH operations per task from three to one. It is set here so that no ansible.cfg is required.
 ansible_pipelining: true # noqa: var-naming[no-role-prefix]

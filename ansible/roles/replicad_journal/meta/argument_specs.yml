@@ -2,20 +2,21 @@
 argument_specs:
   main:
     short_description: Send the host's journal to a gateway with systemd-journal-upload
-    description: The host needs no package of replicad. Its token must be in the fleet directory, and on the nodes.
+    description: No replicad packages are needed on the host. Its token must be in the fleet directory and installed on the nodes.
     options:
       replicad_journal_url:
         description: >-
-          URL of a gateway or of a load balancer, as https://HOST:PORT. Default is one of the gateways that have a certificate
-          of the cluster's CA; each host always gets the same.
+          URL of a gateway or load balancer, as https://HOST:PORT. Defaults to one of the gateways whose certificate was
+          issued by the cluster CA. A given host is always assigned the same gateway.
         type: str
       replicad_journal_stream:
         description: >-
-          The stream of the host's entries, to which its token is limited. Set it in the inventory, for all hosts of the
-          group replicad_journals or for none. By default the entries have no stream, and the token may write to all streams.
+          Stream in which to store the host's entries. The host's token is limited to this stream. Set it in the inventory
+          for either all or none of the replicad_journals hosts. By default, entries do not belong to a stream, and the token
+          can write to all streams.
         type: str
       replicad_journal_ca:
         description: >-
-          File on the controller with the CA that issued the certificate of that URL; empty for the public CAs that the host
-          trusts. Default is the cluster's CA.
+          Path on the controller to the CA certificate used to verify replicad_journal_url. Defaults to the cluster CA. If
+          empty, the public CAs that the host trusts are used.
         type: str

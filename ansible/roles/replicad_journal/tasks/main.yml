@@ -15,7 +15,7 @@
   loop_control:
     loop_var: replicad_journal_path
 
-- name: Install the CA's certificate
+- name: Install the CA certificate
   ansible.builtin.copy:
     src: "{{ replicad_journal_ca }}"
     dest: "{{ replicad_journal_ca_file }}"
@@ -23,7 +23,7 @@
   when: replicad_journal_ca | length > 0
   register: replicad_journal_trust
 
-# The service logs no errors, so this is the place to find them.
+# The service's error logging is disabled, so detect connection and authentication problems here.
 - name: Check that the gateway accepts the host's token
   ansible.builtin.uri:
     url: "{{ replicad_journal_url | trim('/') }}/upload"
@@ -35,8 +35,8 @@
     use_proxy: false
   when: not ansible_check_mode
 
-# First this file: without it, the service would log the token.
-- name: Write the settings of the service
+# Install this file first, because the service would log the token without it.
+- name: Write the service drop-in
   ansible.builtin.copy:
     src: replicad.conf
     dest: "{{ replicad_journal_unit_dir }}/replicad.conf"

@@ -1,12 +1,12 @@
 ---
 # Internal variables. Do not set them.
-# Such a host is usually not in the group replicad, and does not have the cluster's variables.
+# Journal hosts are usually outside the replicad group, so read the cluster's variables from a node.
 replicad_journal_cluster: "{{ hostvars[groups['replicad'] | first] }}"
 replicad_journal_fleet_dir: >-
   {{ replicad_journal_cluster.replicad_fleet_dir | default(replicad_journal_cluster.inventory_dir ~ '/fleet') }}
 replicad_journal_gateways: "{{ groups | replicad.cluster.gateways(hostvars) }}"
 replicad_journal_token_file: "{{ inventory_hostname | replicad.cluster.journal_token_file(replicad_journal_fleet_dir) }}"
-# Check mode does not create the token of a new host.
+# Check mode does not create a token for a new host.
 replicad_journal_token: >-
   {{ 'TOKEN' if ansible_check_mode and replicad_journal_token_file is not exists
      else lookup('ansible.builtin.file', replicad_journal_token_file) | trim }}

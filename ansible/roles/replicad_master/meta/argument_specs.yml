@@ -2,5 +2,5 @@
 argument_specs:
   main:
     short_description: Install and configure a master
-    description: Takes the variables of the role replicad.
+    description: Accepts the same variables as the replicad role.
     options: {}

@@ -1,5 +1,5 @@
 ---
-# Create replicad_pki_ca_path with the suffixes .key and .crt. They must not exist.
+# Create <replicad_pki_ca_path>.key and <replicad_pki_ca_path>.crt, which must not exist yet.
 - name: Report the CA in check mode
   ansible.builtin.debug:
     msg: would create the CA {{ replicad_pki_ca_name }} in {{ replicad_pki_dir }}
@@ -9,7 +9,7 @@
 - name: Create a CA
   when: not ansible_check_mode
   block:
-    - name: Create its key
+    - name: Create the CA key
       community.crypto.openssl_privatekey:
         path: "{{ replicad_pki_ca_path }}.key"
         type: ECC
@@ -17,7 +17,7 @@
         format: pkcs8
         mode: "0600"
 
-    - name: Create its certificate request
+    - name: Create the CA certificate request
       community.crypto.openssl_csr_pipe:
         privatekey_path: "{{ replicad_pki_ca_path }}.key"
         common_name: "{{ replicad_pki_ca_name }}"
@@ -29,12 +29,12 @@
       register: replicad_pki_ca_csr
       changed_when: false
 
-    - name: Create its certificate
+    - name: Create the CA certificate
       community.crypto.x509_certificate:
         path: "{{ replicad_pki_ca_path }}.crt"
         csr_content: "{{ replicad_pki_ca_csr.csr }}"
         privatekey_path: "{{ replicad_pki_ca_path }}.key"
         provider: selfsigned
-        selfsigned_not_before: -1h # other machines' clocks may be slow
+        selfsigned_not_before: -1h # allow for clock skew
         selfsigned_not_after: "+{{ replicad_pki_ca_days }}d"
         mode: "0644"

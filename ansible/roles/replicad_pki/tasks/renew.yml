@@ -1,8 +1,8 @@
 ---
-# Replace the CA in three stages, so that no node or client sees a certificate that it does not trust: trust (both CAs
-# are trusted), issue (the new CA issues certificates), drop (only the new CA is trusted). Clients get the new ca.crt
-# between the stages. Until the last stage, the directory also has ca-old.crt, ca-next.key and ca-next.crt. A stage may
-# be repeated.
+# Rotate the CA in three stages, so that no node or client ever sees an untrusted certificate: trust (both CAs are
+# trusted), issue (the new CA issues certificates) and drop (only the new CA is trusted). The operator distributes the
+# new ca.crt to clients between stages. Until the last stage, the directory also contains ca-old.crt, ca-next.key and
+# ca-next.crt. A stage can be repeated.
 - name: Run the stage
   delegate_to: localhost
   become: false

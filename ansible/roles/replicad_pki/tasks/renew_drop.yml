@@ -19,7 +19,7 @@
     quiet: true
     fail_msg: >-
       Nothing was changed: the old CA issued the certificate of {{ replicad_pki_nodes_with_old_ca | join(', ') }}. Repeat the
-      stage issue first
+      issue stage first
   vars:
     replicad_pki_nodes_with_old_ca: >-
       {{ replicad_pki_issued.results | rejectattr('authority_key_identifier', 'eq', replicad_pki_new.subject_key_identifier)

@@ -1,5 +1,5 @@
 ---
-- name: Remove the files of the CA change
+- name: Remove the temporary CA rotation files
   ansible.builtin.file:
     path: "{{ replicad_pki_dir }}/{{ replicad_pki_file }}"
     state: absent
@@ -22,6 +22,6 @@
         All nodes trust both CAs. Copy {{ replicad_pki_dir }}/ca.crt, which contains both, to all clients. If you use
         Ansible Vault, encrypt the new ca-next.key. Then run replicad.cluster.rotate_certs -e replicad_pki_ca_stage=issue
       issue: >-
-        The new CA has issued all nodes' certificates. Issue new certificates for clients that use one. Then run
+        All nodes now use certificates from the new CA. Reissue any client certificates. Then run
         replicad.cluster.rotate_certs -e replicad_pki_ca_stage=drop
-      drop: The old CA is removed. Copy {{ replicad_pki_dir }}/ca.crt to the clients
+      drop: The old CA has been removed. Copy {{ replicad_pki_dir }}/ca.crt to the clients

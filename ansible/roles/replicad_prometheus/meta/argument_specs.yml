@@ -1,15 +1,15 @@
 ---
 argument_specs:
   main:
-    short_description: Write the targets and alerting rules for an existing Prometheus
-    description: Prints the lines for prometheus.yml, and never changes that file.
+    short_description: Write scrape targets and alerting rules for an existing Prometheus server
+    description: Prints a snippet to add to prometheus.yml, but never modifies that file.
     options:
       replicad_prometheus_dir:
-        description: Directory for the files. Several clusters can share it.
+        description: Directory for the generated files. Several clusters can share it.
         type: path
         default: /etc/prometheus/replicad
       replicad_prometheus_group:
-        description: Group of the user that Prometheus runs as. It may read the token.
+        description: Group that Prometheus runs as, which is granted read access to the token.
         type: str
         default: prometheus
       replicad_prometheus_service:
@@ -18,7 +18,7 @@ argument_specs:
         default: prometheus.service
       replicad_prometheus_token:
         description: >-
-          The token with which Prometheus reads the metrics. Default is the last token in replicad_tokens whose only
+          Token that Prometheus uses to scrape the metrics. Defaults to the last token in replicad_tokens whose only
           role is monitor.
         type: str
         no_log: true

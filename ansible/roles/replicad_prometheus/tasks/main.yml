@@ -14,8 +14,8 @@
     that: replicad_prometheus_token | length > 0
     quiet: true
     fail_msg: >-
-      Prometheus has no token. Add an entry with a token and only the role monitor to replicad_tokens, and run
-      replicad.cluster.deploy. If the entry has a hash, set replicad_prometheus_token
+      Prometheus has no token. Add an entry with a token and only the monitor role to replicad_tokens, then run
+      replicad.cluster.deploy. If the entry contains only a hash, set replicad_prometheus_token
 
 - name: Create the directory
   ansible.builtin.file:
@@ -23,7 +23,7 @@
     state: directory
     mode: "0755"
 
-# Prometheus notices changes of the next three files without a reload.
+# Prometheus picks up changes to the next three files without a reload.
 - name: Write the token
   ansible.builtin.copy:
     content: "{{ replicad_prometheus_token }}\n"
@@ -32,7 +32,7 @@
     mode: "0640"
   no_log: true
 
-- name: Install the CA's certificate
+- name: Install the CA certificate
   ansible.builtin.copy:
     src: "{{ replicad_prometheus_fleet_dir }}/ca.crt"
     dest: "{{ replicad_prometheus_prefix }}.ca.crt"
@@ -53,7 +53,7 @@
     mode: "0644"
   notify: Reload Prometheus
 
-- name: Show the lines for prometheus.yml
+- name: Show the prometheus.yml snippet
   ansible.builtin.debug:
     msg: "{{ lookup('ansible.builtin.template', 'scrape.yml.j2') }}"
   register: replicad_prometheus_lines

@@ -1,4 +1,4 @@
-"""One planted bug for each rule of :mod:`tests.integration.retention.lifecycle.life`, to show that the rule can fail."""
+"""One deliberate bug for each rule in life.py, to show that the harness detects violations."""
 
 from __future__ import annotations
 
@@ -7,23 +7,21 @@ from typing import Any
 from replicad.errors import ExitCode
 from replicad.services.retention.expiry import Consent
 
-#: By rule: what is replaced, and by what.
+#: For each rule, the attributes to patch and their replacements.
 BUGS: dict[str, dict[str, Any]] = {
-    # Retention follows the position.
+    # Retention uses the archiver's position instead of its deletion approval.
     "A": {"replicad.services.retention.expiry._allowed_by": lambda state, *_: Consent(state.position)},
-    # True rows count in any folder, and any number of times.
+    # Verification accepts genuine rows even if they are duplicated or in the wrong directory.
     "B": {
         "replicad.archive.verify._unproved": lambda *_: [],
         "replicad.archive.verify._repeated_records": lambda _: [],
     },
-    # No drop is early.
+    # Early deletion is never detected.
     "C": {"replicad.admin.observations.MARGIN_S": 10**9},
-    # A new key looks like a rewrite.
+    # A key rotation is reported as a rewritten log.
     "D": {"replicad.errors.OutdatedPolicyError.exit_code": ExitCode.VERIFY_FAILED},
-    # A restore needs a former config.
+    # A restore works only with the config that was in use when the records were written.
     "E": {
-        "replicad.archive.keys.BatchKeys.verify_or_re_sign": lambda keys, batch, **_: keys._configured.check(
-            batch, b""
-        )
+        "replicad.archive.keys.BatchKeys.verify_or_re_sign": lambda keys, batch, **_: keys._configured.check(batch, b"")
     },
 }

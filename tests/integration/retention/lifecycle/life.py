@@ -1,12 +1,15 @@
-"""The life of a log: random steps of operators and attackers, and the rules that hold after each.
+"""A model-based test of a log's lifecycle, driven by random operator and attacker actions.
 
-A. Each acknowledged record is in the log or in the archive, unless an operator gave it up, it was not archived when all
-   nodes were lost, or its file was destroyed after its release.
-B. If ``verify`` exits with 0, DuckDB returns what the model has. It does so for an untouched archive, and for one that
-   the archiver could mend. ``restore`` never chooses a history that lacks archived records of the cluster.
-C. The auditor's check fails after each rewrite, restore and early drop.
-D. It calls no routine work a rewrite.
-E. An untouched archive and the policies are enough for a restore, and for the receipt of any archived record.
+These rules are checked after each step:
+
+A. Every acknowledged record is in the log or the archive, unless an operator abandoned it, all nodes were lost before
+   it was archived, or its archive file was destroyed after deletion was approved.
+B. If ``verify`` succeeds, DuckDB query results match the model. ``verify`` must succeed if the archive is unmodified or
+   the archiver was able to repair it. ``restore`` never chooses a history that omits the cluster's archived records.
+C. The auditor's check fails after every rewrite, restore and early deletion.
+D. The auditor's check never reports a routine operation as a rewrite.
+E. An unmodified archive and the policies are sufficient to restore the log and to issue a receipt for any archived
+   record.
 """
 
 from __future__ import annotations
@@ -35,12 +38,12 @@ from replicad.errors import ExitCode
 from replicad.security import signing_key
 from tests.integration.retention.lifecycle.nodes import Cluster, Machine, archive, cli
 from tests.support.archives import copy_to_origin, rewrite
-from tests.support.commandline import Ran
+from tests.support.commandline import CommandResult
 from tests.support.results import all_posted
 
 HOUR_S = 3600
 MADE_UP = "replicad/dev/7fffffffffffffff-ffffffffffffffff"
-STEPS = {  # with their weights
+STEPS = {  # step names and their relative weights
     "post": 4,
     "archive": 6,
     "two_archivers": 2,
@@ -61,11 +64,11 @@ STEPS = {  # with their weights
 
 
 class Violation(Exception):
-    """Its text begins with the letter of the rule."""
+    """A rule was violated. The message starts with the rule's letter."""
 
 
 class Killed(BaseException):
-    """Ends an archiver without any of its error handling."""
+    """Aborts an archiver, bypassing its error handling."""
 
 
 def require(condition: object, rule: str, text: object) -> None:
@@ -75,13 +78,13 @@ def require(condition: object, rule: str, text: object) -> None:
 
 @dataclass
 class History:
-    """The model of one log."""
+    """The expected state of one history of the log."""
 
     directory: str
-    records: list[tuple[int, str]]  # acknowledged: offset and id, which is also the payload
+    records: list[tuple[int, str]]  # offset and ID of each acknowledged record; the payload equals the ID
     policies: list[Path] = field(default_factory=list)
     checkpoints: list[Checkpoint] = field(default_factory=list)
-    archived_size: int = 0  # this and the next: of the last record that an archiver has written to its directory
+    archived_size: int = 0  # log size and timestamp as of the last record archived to this history's directory
     archived_us: int = 0
 
 
@@ -92,11 +95,11 @@ class Backup(NamedTuple):
 
 
 class Auditor:
-    """Runs the check, and knows what it must find."""
+    """Runs ``replicad-cli checkpoint`` as an auditor would, and compares the result with the expected one."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
-        self._runs = list[tuple[float, int]]()  # time and size
+        self._runs = list[tuple[float, int]]()  # time and log size of each run
 
     def begin(self, policy: Path) -> None:
         shutil.rmtree(self._directory, ignore_errors=True)
@@ -117,16 +120,16 @@ class Auditor:
         require(ran.code == 0, "D", f"false alarm: {ran}")
         self._runs.append((time.time(), ran.objects[0]["size"]))
 
-    def _run(self) -> Ran:
+    def _run(self) -> CommandResult:
         return cli(
             "checkpoint", "--policy", self._directory / "policy", "--state", self._directory / "state", "--keep=1d"
         )
 
 
 class Life:
-    """One cluster with its archive and its auditor. Each key of STEPS is a method."""
+    """A cluster with its archive and auditor. Each key in STEPS names a method of this class."""
 
-    _history: History  # of the running cluster
+    _history: History  # the running cluster's history
 
     def __init__(self, machine: Machine, directory: Path, seed: int) -> None:
         self.rng = Random(seed)
@@ -138,16 +141,16 @@ class Life:
         self._auditor = Auditor(directory / "auditor")
         self._histories: dict[str, History] = {}
         self._backups = list[Backup]()
-        self._excused = set[str]()  # ids that may be lost
+        self._excused = set[str]()  # IDs that rule A allows to be lost
         self._is_touched = False
         self._is_rewritten = False
         self._largest_size = 0
         self._names = 0
-        self._verified: object = None  # the state of the files at the last verification
-        self._archived = set[str]()  # the ids in them
+        self._verified: object = None  # state of the archive files at the last verification
+        self._archived = set[str]()  # IDs found in those files
 
     def run(self, steps: list[str]) -> None:
-        """Take these steps. Raises Violation."""
+        """Run the steps, checking the rules after each one. Raises Violation."""
         self._cluster.start()
         try:
             self._begin_history([])
@@ -179,7 +182,7 @@ class Life:
         require(ran.code == 0, "A", f"the archiver has failed: {ran}")
         self._note_archived()
         if len(self._histories) == 1 and not self._excused:
-            self._is_touched = False  # all could be mended
+            self._is_touched = False  # the archiver was able to repair everything
 
     def two_archivers(self) -> None:
         self.post()
@@ -224,7 +227,7 @@ class Life:
         assert ran.code == 0, ran
         self._backups.append(Backup(file, self._history, ran.objects[0]["size"]))
 
-    # --- slips and attacks --------------------------------------------------------------------------------------------
+    # --- mistakes and attacks -----------------------------------------------------------------------------------------
 
     def move_consumer(self) -> None:
         self.post()
@@ -260,13 +263,13 @@ class Life:
         file.unlink()
         if how == "empty":
             file.touch()
-        elif how == "rot":  # only a release or `verify` finds this
+        elif how == "rot":  # detected only by `verify` or by the check before a deletion approval
             file.write_bytes(bytes(before.st_size))
             os.utime(file, ns=(before.st_atime_ns, before.st_mtime_ns))
             self._excused.add("rotten")
 
     def add_file(self) -> None:
-        """Add true rows under another name. The operator removes them after some archiving and a restore."""
+        """Copy an archive file to another name, run the archiver and a restore, and then remove the copy."""
         if not (files := self._files()):
             return
         file = self.rng.choice(files)
@@ -283,7 +286,7 @@ class Life:
         shutil.rmtree(self._root / directory_of(MADE_UP), ignore_errors=True)
 
     def drill(self) -> None:
-        """Restore a second cluster, whose archiver has the same TARGET."""
+        """Rehearse a restore on a second cluster whose archiver writes to the same TARGET."""
         production = self._history
         backup = self._backups[-1] if self._backups and self.rng.random() < 0.5 else self._backup_from_archive()
         if backup:
@@ -305,14 +308,14 @@ class Life:
             self._is_rewritten = True
 
     def drop_early(self) -> None:
-        """Move the clocks of all nodes. The true time catches up after the auditor's next run."""
+        """Force early deletion by advancing all node clocks. Real time catches up after the next auditor run."""
         for hours in (2, 26):
             self._machine.nodes_ahead_s += hours * HOUR_S
             self._cluster.run_retention()
         self.archive()
 
     def rewrite_log(self) -> None:
-        """Give the log other last records, under the same origin."""
+        """Replace the last records of the log without changing its origin."""
         with self._stopped():
             self._cluster.copy_data("data", "former")
         self._cluster.client.post("evidence")
@@ -358,12 +361,12 @@ class Life:
         require(wanted <= rows.keys() <= committed and rows.total() == len(rows), "B", f"proved: {rows}, not {wanted}")
 
     def _newest(self) -> tuple[History, Checkpoint | None]:
-        """Return the newest history that the archive has reached, with its last checkpoint there."""
+        """Return the most recent history in the archive and the last of its checkpoints that the archive covers."""
         newest = max(self._histories.values(), key=lambda history: history.archived_us)
         reached = [checkpoint for checkpoint in newest.checkpoints if checkpoint.size <= newest.archived_size]
         return newest, reached[-1] if reached else None
 
-    def _verify(self) -> Ran:
+    def _verify(self) -> CommandResult:
         options = self._policy_options()
         if checkpoint := self._newest()[1]:
             (self._directory / "kept").write_text(checkpoint.note)
@@ -371,7 +374,7 @@ class Life:
         return archive("verify", self._root, *options)
 
     def _backup_from_archive(self) -> Backup | None:
-        """Run ``restore``. If it asks for a choice, take the cluster's own history, or else the newest."""
+        """Run ``restore``. If a history must be chosen, prefer the cluster's own and fall back to the newest."""
         if not self._policy_options():
             return None
         file = self._directory / self._new_name("backup")
@@ -454,7 +457,7 @@ class Life:
 
     @contextmanager
     def _interrupted_by(self, action: Callable[[], None]) -> Iterator[None]:
-        """Run ``action`` once, before a random call of the archiver to its directory."""
+        """Run ``action`` once, just before a randomly chosen operation on the archive directory."""
         name = self.rng.choice(["list", "open", "create", "protect"])
         method = getattr(Directory, name)
         calls_left = self.rng.randint(1, 5 if name == "list" else 2)
@@ -472,7 +475,7 @@ class Life:
 
 
 def _rows_of(file: Path) -> list[dict[str, Any]]:
-    """Return offset, id and time (in µs) of the rows; none if the file is damaged."""
+    """Return each row's offset, ID and time (in µs), or an empty list if the file is corrupt."""
     try:
         table = pq.ParquetFile(file).read(["log_offset", "id", "time"], use_threads=False)
     except pa.ArrowException:

@@ -35,7 +35,7 @@ from replicad.dev import DevNode, create
 from replicad.process.hangup import EarlySighup
 from replicad.process.logger import set_up_logging
 from replicad.services.retention.retainer import Retainer
-from tests.support.commandline import Ran
+from tests.support.commandline import CommandResult
 from tests.support.nodes import TOKEN
 from tests.support.ports import free_ports
 from tests.support.waiting import PATIENCE_S, eventually_true
@@ -148,20 +148,20 @@ class Cluster:
                 self._machine.submit(retainer.step()).result(PATIENCE_S)
 
 
-def cli(*arguments: object) -> Ran:
+def cli(*arguments: object) -> CommandResult:
     """Run replicad-cli with JSON output."""
     return _run(cli_main.main, arguments)
 
 
-def archive(*arguments: object) -> Ran:
+def archive(*arguments: object) -> CommandResult:
     """Run replicad-archive with JSON output."""
     return _run(archive_command.main, arguments)
 
 
-def _run(main: Callable[[list[str]], int], arguments: tuple[object, ...]) -> Ran:
+def _run(main: Callable[[list[str]], int], arguments: tuple[object, ...]) -> CommandResult:
     out, err = (io.TextIOWrapper(io.BytesIO(), write_through=True) for _ in range(2))
     with redirect_stdout(out), redirect_stderr(err):
         code = main([*map(str, arguments), "--output=json"])
-    ran = Ran(code, out.buffer.getvalue().decode(), err.buffer.getvalue().decode())
+    ran = CommandResult(code, out.buffer.getvalue().decode(), err.buffer.getvalue().decode())
     assert code != 1, ran  # an internal error
     return ran

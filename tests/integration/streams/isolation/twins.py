@@ -38,7 +38,7 @@ from tests.integration.streams.isolation.world import (
     World,
 )
 from tests.support.nodes import TOKEN
-from tests.support.waiting import LOOK_AGAIN_S, PATIENCE_S
+from tests.support.waiting import PATIENCE_S, POLL_INTERVAL_S
 
 T = TypeVar("T")
 
@@ -151,7 +151,7 @@ class Twins:
         first, second = ask()
         deadline = time.monotonic() + PATIENCE_S
         while first != second and question.route in _HEALTH and time.monotonic() < deadline:
-            time.sleep(LOOK_AGAIN_S)
+            time.sleep(POLL_INTERVAL_S)
             first, second = ask()
         if first != second:
             lines = [json.dumps(answer, indent=1, sort_keys=True).splitlines() for answer in (first, second)]

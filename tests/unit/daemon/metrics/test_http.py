@@ -22,7 +22,7 @@ from replicad.net.listening import listening_socket
 from replicad.process.logger import get_logger
 from replicad.security import certificates
 from replicad.services.health import HealthService
-from tests.support.certificates import new_ca, node_of
+from tests.support.certificates import issue_node, new_ca
 from tests.support.ports import free_ports
 from tests.support.scraping import get
 from tests.support.waiting import PATIENCE_S, eventually_true
@@ -54,7 +54,7 @@ def serve() -> Iterator[Serve]:
 
 @pytest.fixture
 def tls(tmp_path: Path) -> ssl.SSLContext:
-    shown = node_of(new_ca(tmp_path), "node-1")
+    shown = issue_node(new_ca(tmp_path), "node-1")
     files = certificates.Files(str(shown.certificate), str(shown.key), str(shown.ca))
     return server_context(certificates.load(files, name="node-1", now_s=time.time()))
 
@@ -131,7 +131,7 @@ def test_a_slow_caller_is_cut_off(serve: Serve, tls: ssl.SSLContext, begin: byte
 async def test_the_probes_fail_while_the_event_loop_hangs() -> None:
     config = Metrics(f"127.0.0.1:{free_ports(1)[0]}")
     node: Any = SimpleNamespace(
-        tuning=Tuning(loop_answer_s=0.01), tls=None, logger=get_logger("test"), runtime=None, is_stopping=True
+        tuning=Tuning(loop_response_s=0.01), tls=None, logger=get_logger("test"), runtime=None, is_stopping=True
     )
     served = port.MetricsPort(config, node, [], gate=cast(Any, None), health=HealthService(node))
     for path in ("/livez", "/readyz"):  # get() blocks the loop

@@ -132,7 +132,7 @@ def test_only_questions_on_the_time_of_events_are_refused_while_the_nodes_differ
             Filter(query="a OR NOT @event_time:2020-01-01"),
             Filter(query="@undated:true"),
         ):
-            with pytest.raises(Unavailable, match="n3 differ"):
+            with pytest.raises(Unavailable, match="n3 disagree"):
                 log.search(match)
         with pytest.raises(Unavailable, match="n3 differ"):
             log.count(Filter(), by=["@undated"])

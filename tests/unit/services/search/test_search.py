@@ -270,7 +270,7 @@ def test_a_malformed_block_is_damage(log: SearchedLog, old: bytes, new: bytes) -
     with patch.object(log.store, "blocks", return_value=[replace(block, content=block.content.replace(old, new))]):
         with pytest.raises(Unavailable):
             log.search(Filter(), range(64))
-        assert [fault.offset for fault in log.damage] == [0]
+        assert [fault.offset for fault in log.corruption_errors] == [0]
         files_of(log)[0].unlink()
         log.index.begin_check()
         with pytest.raises(CorruptionError):

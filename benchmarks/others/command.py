@@ -1,6 +1,7 @@
-"""``python -m benchmarks.others [NAME...] [--workload W]... [--readme]``: compare replicad with other systems.
+"""``python -m benchmarks others``: compare replicad with other systems.
 
-The systems alternate in each round, because results change over time. Systems that are not installed are skipped.
+Run the same workloads on replicad and on each other system that is installed. The systems alternate within each round,
+because results drift over time.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from statistics import median
 from replicad import __version__
 from replicad.net import grpc_tuning
 
-grpc_tuning.tune(os.environ)  # etcd's client gets the same gRPC settings as ours
+grpc_tuning.tune(os.environ)  # use the same gRPC settings for the etcd client as for ours
 
 from benchmarks import search, wrk  # noqa: E402
 from benchmarks.others import chart, summary  # noqa: E402
@@ -51,8 +52,8 @@ def measure(
 
 
 def table(results: Results) -> str:
-    """Return a row for each workload, system and client: medians over the rounds, and the rate to the first row's."""
-    rows: list[tuple[str, ...]] = [("WORKLOAD", "SYSTEM", "CLIENT", "MSG/S", "P50 MS", "P99 MS", "TO THE FIRST")]
+    """Format the medians by workload, system and client, with each rate relative to the workload's first row."""
+    rows: list[tuple[str, ...]] = [("WORKLOAD", "SYSTEM", "CLIENT", "MSG/S", "P50 MS", "P99 MS", "RELATIVE")]
     first: dict[str, float] = {}
     for key in sorted(results, key=lambda key: WORKLOADS.index(key[0])):
         found = results[key]
@@ -68,7 +69,7 @@ def _median_text(values: Sequence[float | None]) -> str:
 
 
 def _compare(systems: Sequence[System], options: argparse.Namespace) -> None:
-    """Measure, and print all results and then their summary. Raises BenchmarkError or OperatorError."""
+    """Run the comparison and print the full results and a summary. Raises BenchmarkError or OperatorError."""
     names = [system.name for system in systems]
     workloads = options.workload or WORKLOADS
     size = Size(options.seconds, options.events)
@@ -83,51 +84,49 @@ def _compare(systems: Sequence[System], options: argparse.Namespace) -> None:
     print(markdown)
     if options.readme:
         text = f"{markdown}\n\n![{chart.TITLE}]({CHART.name})\n\n{_conditions_text(options)}"
-        README.write_text(summary.with_written_part(README.read_text(), text))
+        README.write_text(summary.with_generated_section(README.read_text(), text))
         CHART.write_text(chart.svg(rows))
 
 
 def _conditions_text(options: argparse.Namespace) -> str:
     return (
-        f"All figures are from one run of replicad {__version__}, on {os.cpu_count()} processors that the nodes share "
-        f"with the client. Rates are medians of\n{options.rounds} rounds: of {options.seconds:g} s with messages of "
-        f"100 bytes, or of {options.events:,} events in W9. W10 searches {options.records:,} events on one node."
+        f"These results are from one run of replicad {__version__}, with the nodes and the client sharing "
+        f"{os.cpu_count()} CPUs. Rates are medians of\n{options.rounds} rounds. Each round posts 100-byte messages for "
+        f"{options.seconds:g} s, or {options.events:,} events in W9. W10 searches {options.records:,} events\n"
+        "on one node."
     )
 
 
-def main(argv: Sequence[str] | None = None) -> int:
+def main(argv: list[str]) -> int:
     """Return the exit code: 0, or 1 if a system could not be measured."""
     names = {system.name.split()[0].lower(): system for system in OTHERS}
-    parser = argparse.ArgumentParser(prog="python -m benchmarks.others", description=__doc__.split("\n\n")[1])
-    parser.add_argument("names", nargs="*", metavar="NAME", help=f"of {', '.join(names)}; default: all")
-    parser.add_argument("--rounds", type=int, default=3, help="default: 3")
-    parser.add_argument("--seconds", type=float, default=5.0, help="of each workload; default: 5")
-    parser.add_argument("--events", type=int, default=200_000, help="of W9; default: 200000")
-    parser.add_argument("--records", type=int, default=1_000_000, help="of W10; default: 1000000")
-    parser.add_argument("--readme", action="store_true", help="write the table and the chart of benchmarks/README.md")
-    parser.add_argument("--workload", action="append", choices=WORKLOADS, help="may be repeated; default: all")
-    parser.add_argument("--dir", type=Path, default=Path("/var/tmp"), help="on the disk to measure; default: /var/tmp")  # noqa: S108
+    parser = argparse.ArgumentParser(prog="python -m benchmarks others", description=__doc__.split("\n\n")[1])
+    add = parser.add_argument
+    add("names", nargs="*", metavar="NAME", help=f"systems to compare: {', '.join(names)} (default: all)")
+    add("--rounds", type=int, default=3, help="number of rounds (default: %(default)s)")
+    add("--seconds", type=float, default=5.0, help="duration of each timed workload (default: %(default)s)")
+    add("--events", type=int, default=200_000, help="events to post in W9 (default: %(default)s)")
+    add("--records", type=int, default=1_000_000, help="records to search in W10 (default: %(default)s)")
+    add("--readme", action="store_true", help="update the table and chart in benchmarks/README.md")
+    add("--workload", action="append", choices=WORKLOADS, help="run only this workload; can be repeated")
+    add("--dir", type=Path, default=Path("/var/tmp"), help="data directory (default: %(default)s)")  # noqa: S108
     options = parser.parse_args(argv)
     if unknown := [name for name in options.names if name not in names]:
         parser.error(f"{unknown[0]!r} is not one of {', '.join(names)}")
     if not wrk.is_installed():
-        print("W8 is skipped; run: apt install wrk", file=sys.stderr)
+        print("skipping W8; run: apt install wrk", file=sys.stderr)
     systems: list[System] = [Replicad()]
     for system in (names[name] for name in options.names or names):
         if missing := system.missing():
-            print(f"{system.name} is skipped; run: apt install {missing}", file=sys.stderr)
+            print(f"skipping {system.name}; run: apt install {missing}", file=sys.stderr)
         else:
             systems.append(system)
     is_complete = len(systems) > len(OTHERS) and wrk.is_installed() and not options.workload
     if options.readme and not is_complete:
-        parser.error("--readme needs all systems and all workloads, so that no loss is left out")
+        parser.error("--readme requires all systems and workloads, so that unfavorable results are not omitted")
     try:
         _compare(systems, options)
     except (BenchmarkError, OperatorError) as exc:
-        print(f"benchmarks.others: {exc}", file=sys.stderr)
+        print(f"others: {exc}", file=sys.stderr)
         return 1
     return 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())
