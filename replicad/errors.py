@@ -192,7 +192,7 @@ class VerificationError(ReplicadError):
 
 
 class BadSignatureError(VerificationError):
-    """A checkpoint carries an invalid signature from a trusted key, which key rotation cannot explain."""
+    """A checkpoint carries an invalid signature from a trusted key. This cannot be the result of a key rotation."""
 
 
 class OutdatedPolicyError(VerificationError):
@@ -258,7 +258,7 @@ class IdIndexCorruptionError(CorruptionError):
 
 
 class PromiseLostError(CorruptionError):
-    """The node's stored promises and acknowledgments are lost, so a new vote could contradict an earlier one."""
+    """The node has lost the record of its promises and acknowledgments, so it can no longer vote safely."""
 
     def __init__(self, text: str) -> None:
         super().__init__(
@@ -474,10 +474,11 @@ class Unavailable(ServiceError):
 
 
 class WriteConcernTimeout(ServiceError):
-    """The message is in the master's log at ``offset``, but only ``nodes`` nodes stored it before the timeout.
+    """The message is in the master's log, but the write concern was not met before the timeout.
 
-    Replication continues. Until the record reaches a majority, it can be lost if the master changes
-    (docs/understand/semantics.md, "Posting").
+    ``offset`` is the record's offset, and ``nodes`` is the number of nodes that have stored it. Replication continues.
+    Until a majority has stored the record, it can be lost if the master changes (docs/understand/semantics.md,
+    "Posting").
     """
 
     code = 504

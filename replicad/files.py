@@ -93,9 +93,10 @@ def write_new(path: Path, content: bytes, *, owner: tuple[int, int] | None = Non
 
 @contextlib.contextmanager
 def _draft(path: Path, content: bytes, *, mode: int, owner: tuple[int, int] | None, must_own: bool) -> Iterator[Path]:
-    """Yield a synced temporary file next to ``path`` for the caller to rename or link, then sync the directory.
+    """Write ``content`` to a temporary file next to ``path``, sync it, and yield its path.
 
-    A permission error while setting ``owner`` is ignored unless ``must_own`` is true.
+    The caller renames or links the file into place, after which the directory is synced. A permission error while
+    setting ``owner`` is ignored unless ``must_own`` is true.
     """
     draft = path.with_name(f".{path.name}.{os.getpid()}.new")
     try:
@@ -251,7 +252,10 @@ def unit_of(config_file: Path) -> str:
 
 
 def has_dev_cluster(directory: Path) -> bool:
-    """Return whether ``directory`` contains a complete ``replicad dev`` cluster (node-1's config is written last)."""
+    """Return whether ``directory`` contains a complete ``replicad dev`` cluster.
+
+    Checking for node-1's config is enough, because that file is written last.
+    """
     return exists(directory / "node-1" / "replicad.yaml")
 
 

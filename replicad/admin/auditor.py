@@ -10,8 +10,8 @@ Each auditor run:
 If step 1 or 2 detects a violation, the saved checkpoint is left unchanged and the new one is stored next to it as
 evidence. Every run fails while that file exists, so an alarm never clears automatically.
 
-A rewrite raises an alarm only if enough nodes have signed it. For deletions, a single node's response is sufficient,
-because nodes sign neither their start offset nor a claim that a proof is unavailable.
+An inconsistent checkpoint raises an alarm only if enough nodes have cosigned it. For deletions, a single node's
+response is sufficient, because start offsets and errors about unavailable proofs are never signed.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ _MODE = 0o644  # checkpoints contain no secrets
 
 
 class AuditedCluster(Protocol):
-    """The cluster operations that the auditor needs. Both block and may raise ServiceError."""
+    """The cluster operations that the auditor needs. Both methods are blocking and may raise ServiceError."""
 
     def checkpoint(self, *, since: Checkpoint | None) -> Checkpoint:
         """Return the latest checkpoint.
@@ -183,7 +183,7 @@ class Auditor:
             raise CommandRejected(
                 f"{self.observations_file} is corrupt: {exc}",
                 exit_code=ExitCode.CONFIG,
-                remedy="restore it from a copy; without it, earlier runs cannot be used to detect early deletion",
+                remedy="restore the file from a backup; the observations in it are needed to detect early deletion",
             ) from exc
 
     def _add_observation(
@@ -208,6 +208,6 @@ class Auditor:
         return observations
 
     def _keep_evidence(self, checkpoint_text: str) -> None:
-        """Save the rejected checkpoint ("" if none was received), which makes all later runs fail."""
+        """Save the rejected checkpoint ("" if none was received). Later runs fail as long as the file exists."""
         with contextlib.suppress(OSError):  # a full disk must not mask the alarm
             replace_atomically(self.evidence_file, checkpoint_text.encode(), mode=_MODE)

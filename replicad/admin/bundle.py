@@ -53,7 +53,7 @@ DATA = "var/lib/replicad"
 GATEWAY_CONFIG = "etc/default/replicad-gateway"
 ID_KEY = "etc/replicad-gateway/id.key"
 
-# Each name is shared by a systemd unit, its user and its package.
+# Each of these is the name of a systemd unit, of the user that it runs as, and of the package that installs it.
 DAEMON = "replicad"
 GATEWAY = "replicad-gateway"
 
@@ -130,7 +130,10 @@ def host_settings(*, any_host: str = "0.0.0.0") -> dict[str, object]:  # noqa: S
 
 
 def tls_files(directory: Path, name: str, *, user: str = DAEMON) -> dict[str, bytes]:
-    """Read the key and certificate for ``name`` and the CA bundle from a CA directory, keyed as in FILES."""
+    """Read the CA bundle and the key and certificate issued to ``name`` from a CA directory.
+
+    Return the file contents, keyed by their paths in FILES.
+    """
     files = {"tls.key": f"{name}.key", "tls.crt": f"{name}.crt", "ca.crt": "ca.crt"}
     return {f"etc/{user}/{target}": (directory / source).read_bytes() for target, source in files.items()}
 
@@ -155,7 +158,8 @@ def create(directory: Path, *, cluster: str, hosts: Sequence[Sequence[str]], gat
     if os.path.lexists(directory):
         raise OperatorError(
             f"{directory} already exists, and new bundles would be incompatible with the old ones; use another --dir,"
-            " or delete it if none of its bundles is installed; to add a node to a cluster, see docs/operate/nodes.md"
+            " or delete the directory if none of its bundles has been installed; to add a node to an existing cluster,"
+            " see docs/operate/nodes.md"
         )
     nodes = {
         f"node-{number}": [canonical_host(host.strip("[]").lower()) for host in names]
@@ -208,7 +212,7 @@ def _members(nodes: Mapping[str, Sequence[str]], *, key_directory: Path, id_key_
 
 
 def _daemon_files(directory: Path, member: Member, config: str) -> dict[str, bytes]:
-    """Return a host's daemon files, keyed as in FILES. ``directory`` contains the cluster's shared files."""
+    """Return the daemon's files for one host, keyed by path. Shared files are read from ``directory``."""
     files = tls_files(directory / "pki", member.name)
     files[KEY] = member.key_file.read_bytes()
     files["etc/replicad/tokens.yaml"] = (directory / "tokens.yaml").read_bytes()
@@ -217,7 +221,7 @@ def _daemon_files(directory: Path, member: Member, config: str) -> dict[str, byt
 
 
 def _gateway_files(directory: Path, member: Member, addresses: str) -> dict[str, bytes]:
-    """Return a host's gateway files, keyed as in FILES."""
+    """Return the gateway's files for one host, keyed by path."""
     files = tls_files(directory / "pki", f"gateway-{member.name}", user=GATEWAY)
     files[ID_KEY] = (directory / id_key.FILE_NAME).read_bytes()
     files[GATEWAY_CONFIG] = _gateway_config(addresses)
@@ -225,7 +229,7 @@ def _gateway_files(directory: Path, member: Member, addresses: str) -> dict[str,
 
 
 def _check_hosts(nodes: Mapping[str, Sequence[str]], *, gateway: bool) -> None:
-    """Raise BadName if a host is listed twice or its certificate could impersonate another node."""
+    """Raise BadName if a host name is empty, is repeated, or would allow its host to impersonate a node."""
     hosts = [host for names in nodes.values() for host in names]
     for name, names in nodes.items():
         for host in names:
@@ -236,11 +240,12 @@ def _check_hosts(nodes: Mapping[str, Sequence[str]], *, gateway: bool) -> None:
             if hosts.count(host) > 1:
                 raise BadName(f"{host!a} is specified twice; each node needs a separate host")
             # Nodes identify each other by a DNS name in the certificate, and certificates also include the host's
-            # names. The pattern covers nodes that may be added later.
+            # names. The pattern also matches the names of nodes that may be added later.
             if re.fullmatch(r"node-[0-9]+", host) and (gateway or host != name):
                 raise BadName(
-                    f"host {host} is named like a node, so {'its gateway' if gateway else name} could impersonate"
-                    " that node; specify the host's fully qualified name or IP address"
+                    f"host name {host} looks like a node name, so the certificate issued to"
+                    f" {'its gateway' if gateway else name} could be used to impersonate that node;"
+                    " specify the host's fully qualified name or IP address"
                 )
 
 
@@ -303,7 +308,7 @@ def is_this_host(host: str) -> bool:
 
 
 def install(bundle: Bundle, root: Path) -> None:
-    """Install the bundle under ``root``. On the initial master, also do the work of ``replicad-cli init``.
+    """Install the bundle under ``root``. On the initial master, also run the equivalent of ``replicad-cli init``.
 
     A host that is already in use is left unchanged, but an interrupted installation of the same bundle is resumed.
     Raises OperatorError or OSError.
@@ -361,13 +366,16 @@ def create_data_dir(path: Path) -> None:
 
 
 def _check_unused(bundle: Bundle, root: Path) -> None:
-    """Raise OperatorError if the host has keys, data or a config, unless left by a partial install of this bundle."""
+    """Raise OperatorError if the host already has keys, data or a config.
+
+    Files left by an interrupted installation of the same bundle are ignored.
+    """
     existing = [name for name in (*bundle.files, *_OVERRIDES) if os.path.lexists(root / name)]
     contents = {name: (root / name).read_bytes() for name in existing if is_file(root / name)}
     installed = {name for name in contents if contents[name] == bundle.files.get(name)}
     if installed == bundle.files.keys():
         raise OperatorError(
-            f"this bundle is already installed; to start it: systemctl enable --now {' '.join(bundle.services)}"
+            f"this bundle is already installed; start the node with: systemctl enable --now {' '.join(bundle.services)}"
         )
     # Files from an interrupted installation and unmodified packaged examples are safe to replace.
     replaceable = installed - {CONFIG}
@@ -376,8 +384,9 @@ def _check_unused(bundle: Bundle, root: Path) -> None:
     if GATEWAY_CONFIG in contents and _has_only_comments(contents[GATEWAY_CONFIG]):
         replaceable.add(GATEWAY_CONFIG)
     used = [name for name in existing if name not in replaceable]
-    # On the initial master, install() initializes the data directory just before writing CONFIG, which can explain
-    # existing data if only CONFIG is missing. Proceeding is safe because initialization fails if there are records.
+    # On the initial master, install() initializes the data directory just before writing CONFIG. If only CONFIG is
+    # missing, the existing data may come from that step. Proceeding is safe because initialization fails if there are
+    # records.
     may_be_marked = installed == bundle.files.keys() - {CONFIG} and bundle.config.role == "master"
     data_files = {file.name for file in (root / DATA).iterdir()} if exists(root / DATA) else set()
     if data_files - {"lost+found"} and not may_be_marked:

@@ -94,7 +94,10 @@ def _start(shell_command: str, lines: bytes) -> subprocess.Popen[bytes]:
 
 
 def _memfd_create() -> int:
-    """Create an in-memory file. The packaged Python targets an old glibc and does not provide os.memfd_create."""
+    """Create an in-memory file and return its descriptor.
+
+    This calls libc directly because the packaged Python is built for an old glibc and does not provide os.memfd_create.
+    """
     descriptor: int = ctypes.CDLL(None, use_errno=True).memfd_create(b"records", _MFD_CLOEXEC)
     if descriptor < 0:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))

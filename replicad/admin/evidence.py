@@ -21,12 +21,14 @@ from replicad.storage.evidence import Evidence
 
 
 def gather_evidence(config: Config | None, policy_files: Sequence[Path], checkpoint_files: Sequence[Path]) -> Evidence:
-    """Load the operator's external evidence. Raises KeyFileError, VerificationError or OSError.
+    """Load the policies and checkpoints supplied by the operator. Raises KeyFileError, VerificationError or OSError.
 
     Args:
         config: Supplies the current keys for verifying checkpoints if ``policy_files`` is empty.
-        policy_files: Policies, any one of which may verify a checkpoint. If specified, a valid checkpoint is required.
-        checkpoint_files: Checkpoints stored separately from the copy, which must contain the records they cover.
+        policy_files: The trusted policies. A checkpoint is valid if it satisfies any of them. If any are specified,
+            verification requires a valid checkpoint.
+        checkpoint_files: Checkpoints that were stored separately from the copy of the log. The copy must contain all
+            records covered by these checkpoints.
     """
     kept = {str(path): read_checkpoint(path) for path in checkpoint_files}
     if policy_files:
@@ -38,7 +40,7 @@ def gather_evidence(config: Config | None, policy_files: Sequence[Path], checkpo
 
 
 def fixed_policy(policy: Policy) -> PolicyFor:
-    """Wrap a policy loaded from a file. Unlike one derived from a config, it is the same for every checkpoint."""
+    """Return a function that selects ``policy`` for every checkpoint, as needed for a policy loaded from a file."""
     return lambda _checkpoint: policy
 
 
@@ -51,12 +53,14 @@ def config_policy(config: Config, checkpoint: Checkpoint) -> Policy:
         VerificationError: The checkpoint is for another cluster or was not signed by a majority of the nodes.
     """
     if cluster_of(checkpoint.origin) != config.cluster:
-        raise VerificationError("origin", f"it belongs to log {checkpoint.origin[:200]!r}, not to {config.cluster}")
+        raise VerificationError(
+            "origin", f"the checkpoint belongs to log {checkpoint.origin[:200]!r}, not to cluster {config.cluster}"
+        )
     policy = parse_policy(policy_of(config, checkpoint.origin))
     if policy.is_missing_signatures(checkpoint):
         with suppress(KeyFileError):  # the config lists more retired keys than a policy can hold
             parse_policy(historical_policy_of(config, checkpoint.origin)).verify(checkpoint)
             raise OutdatedPolicyError(
-                OUTDATED, "the checkpoint was signed with keys or by voters that have since been retired"
+                OUTDATED, "the checkpoint was signed with keys that have since been retired or by former voters"
             )
     return policy

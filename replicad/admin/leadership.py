@@ -51,10 +51,12 @@ def plan_promotion(rows: Sequence[Row], name: str, *, accept_data_loss: bool = F
         raise _rejection(f"{name} is unreachable at {row.address}: {row.error}", "start it, or promote another node")
     if master is not None and not master.is_open:
         remedy = "replicad-cli switchover" if row is master else f"replicad-cli switchover --to {name}"
-        raise _rejection(f"{master.name} is the master and is read-only; promote is for a failed master", remedy)
+        raise _rejection(
+            f"{master.name} is the master and is read-only; use `promote` only if the master has failed", remedy
+        )
     if master is not None and row is not master:
         remedy = f"replicad-cli switchover --to {name}"
-        raise _rejection(f"{master.name} is still the master; promote is for a failed master", remedy)
+        raise _rejection(f"{master.name} is still the master; use `promote` only if the master has failed", remedy)
 
     voters = _Voters(rows)
     # Promoting the current master is useful only when too many voters have lost their disks to form a majority.
@@ -73,7 +75,7 @@ def _require_electable(candidate: Row, voters: _Voters) -> None:
     can_vote = _names(voters.sizes)
     unreachable = _names(voters.unreachable)
     if voters.partial and not voters.have_quorum:
-        remedy = "to continue with the remaining records, see --accept-data-loss in replicad-cli promote --help"
+        remedy = "to continue with the remaining records, see --accept-data-loss in `replicad-cli promote --help`"
         if voters.unreachable:
             remedy = f"start one of the unreachable nodes; {remedy}"
         raise _rejection(
@@ -86,13 +88,13 @@ def _require_electable(candidate: Row, voters: _Voters) -> None:
     if not voters.have_quorum:
         raise _rejection(
             f"{needs}; reachable: {can_vote}; unreachable: {unreachable}",
-            "start one of the unreachable nodes, or repair its network; if they are lost permanently, see "
-            "--accept-data-loss in replicad-cli promote --help",
+            "start one of the unreachable nodes, or restore connectivity to it; if they are lost permanently, see "
+            "--accept-data-loss in `replicad-cli promote --help`",
         )
 
 
 def _promotion_text(name: str, size: int, voters: _Voters) -> str:
-    """Describe the effects of a majority promoting node ``name``, whose log size is ``size``."""
+    """Describe what will happen when node ``name`` is promoted by a majority. ``size`` is its log size."""
     sentences = [
         f"{name} will become the master.",
         f"Reachable voters: {_names(voters.sizes)}; required: {voters.quorum} of {len(voters.rows)}.",
@@ -112,10 +114,14 @@ def _promotion_text(name: str, size: int, voters: _Voters) -> str:
 
 
 def _data_loss_text(voters: Sequence[Row], missing: Sequence[str]) -> str:
-    """Describe what a promotion without a majority can lose. Raises CommandRejected if a voter is unreachable."""
+    """Describe which records may be lost in a promotion without a majority.
+
+    Raises CommandRejected if any voter is unreachable.
+    """
     if missing:
         raise _rejection(
-            "--accept-data-loss requires all voters in the config, because any of them may have the most records; "
+            "--accept-data-loss requires all configured voters to be reachable, "
+            "because any of them may have the most records; "
             f"unreachable: {_names(missing)}",
             "start them; if they are lost permanently, remove them from `nodes` in the config of every remaining node, "
             "restart the remaining nodes, and run this command again",
@@ -135,7 +141,10 @@ def _data_loss_text(voters: Sequence[Row], missing: Sequence[str]) -> str:
 
 
 def plan_switchover(rows: Sequence[Row], to: str) -> Plan:
-    """Plan a switchover to ``to``. If ``to`` is empty, the master chooses, and the plan shows its current choice."""
+    """Plan a switchover to the node named by ``to``.
+
+    If ``to`` is empty, the master chooses its successor, and the plan shows the worker that it currently prefers.
+    """
     master = open_master(rows)
     chosen = _row(rows, to) if to else None
     if master is None or master.status is None:

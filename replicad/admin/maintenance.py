@@ -22,9 +22,10 @@ class Maintenance:
     unreachable: frozenset[str]
 
     def can_restart(self, node: str) -> bool:
-        """Return whether a majority remains while ``node`` restarts or, for the master, after it has restarted.
+        """Return whether it is safe to restart ``node``.
 
-        Running workers must not be restarted unless there is an in-sync master.
+        Restarting a worker must not cost the cluster its in-sync majority. The master can be restarted if a majority
+        will be in sync once it is back. If there is no in-sync master, running workers must not be restarted.
         """
         if self.master not in self.in_sync:
             return node == self.master or node in self.unreachable

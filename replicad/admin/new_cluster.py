@@ -79,9 +79,10 @@ def id_key_settings(key_file: Path, *, is_new_cluster: bool) -> dict[str, object
 
 
 def issue_certificates(directory: Path, hosts: Mapping[str, Sequence[str]], *, kind: str = pki.NODE) -> None:
-    """Create a CA in ``directory`` and issue a certificate for each name in ``hosts``, renewing any near expiry.
+    """Create a CA in ``directory`` and issue a certificate for each entry in ``hosts``.
 
-    Names without hosts receive a client certificate; all others receive one of type ``kind``. Raises OperatorError.
+    ``hosts`` maps certificate names to host names. Certificates are of type ``kind``, except that an entry with no host
+    names produces a client certificate. Existing certificates are renewed if they expire soon. Raises OperatorError.
     """
     now = datetime.now(UTC)
     authority, _ = pki.Authority.create(directory, name="replicad CA", days=pki.CA_DAYS, now=now)
@@ -94,7 +95,10 @@ def issue_certificates(directory: Path, hosts: Mapping[str, Sequence[str]], *, k
 
 
 def create_operator_token(path: Path) -> str:
-    """Add a token with the reader, writer and admin roles to the tokens file and return it. Raises OperatorError."""
+    """Create a token with the `reader`, `writer` and `admin` roles and add it to the tokens file.
+
+    Return the token. Raises OperatorError.
+    """
     token = new_token()
     tokens_file.add(path, Principal(OPERATOR.name, OPERATOR.roles, hash=hash_of(token)))
     return token

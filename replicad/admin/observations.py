@@ -52,7 +52,10 @@ class Observations:
     drops: tuple[Drop, ...] = ()  # deletions that have not been accepted yet
 
     def after(self, observation: Observation, drop: Drop) -> Observations:
-        """Return a copy that includes another run. ``drop`` is ignored unless the start offset has advanced."""
+        """Return a copy updated with the results of a new run.
+
+        ``drop`` is ignored unless the start offset has advanced.
+        """
         sizes = self.sizes
         # "10 records on Tuesday" bounds the age of record 10 more tightly than "10 records on Monday", so it replaces
         # that observation. To save space, the last observation is also replaced if runs are too close together.
@@ -78,7 +81,10 @@ class Observations:
         return None
 
     def with_drops_accepted(self) -> Observations:
-        """Return a copy with all deletions accepted and observations below the start offset discarded."""
+        """Return a copy in which all pending deletions are accepted.
+
+        Observations of log sizes below the new start offset are no longer needed and are discarded.
+        """
         begin = self.last_begin
         return Observations(begin, tuple(observation for observation in self.sizes if observation.size >= begin))
 

@@ -37,7 +37,7 @@ def require_proven(entry: QuarantineEntry) -> None:
     """Raise CommandRejected unless the entry is complete, intact and signed by its node."""
     if entry.state != "proven":
         text = f"{entry.name}: {entry.fault}"
-        raise CommandRejected(text, exit_code=ExitCode.VERIFY_FAILED, remedy="see replicad-cli quarantine list")
+        raise CommandRejected(text, exit_code=ExitCode.VERIFY_FAILED, remedy="see `replicad-cli quarantine list`")
 
 
 def entry_batches(config: Config, entry: QuarantineEntry) -> Iterator[list[Record]]:

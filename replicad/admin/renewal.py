@@ -40,6 +40,6 @@ def _entry(authority: Authority, name: str) -> StoredCertificate:
     entry = authority.find(name)
     if entry is None:
         raise OperatorError(
-            f"{authority.directory}/{name}.crt does not exist; to list all names: replicad-cli pki show"
+            f"{authority.directory}/{name}.crt does not exist; run `replicad-cli pki show` to list the certificates"
         )
     return entry

@@ -28,7 +28,7 @@ from replicad.wire.frames import encode_batch
 
 @dataclass(frozen=True, slots=True)
 class ResetResult:
-    """The numbers of shared and quarantined records, and the name of the quarantine entry, if any."""
+    """The result of a reset: how many records the logs had in common, how many were quarantined, and where."""
 
     common: int
     quarantined: int
@@ -76,7 +76,7 @@ async def follow(config: Config, name: str, *, fetch: Fetch, signer: Signing) ->
 
 
 async def _begin_on(name: str, fetch: Fetch) -> int:
-    """Return a node's start offset, which it reports in the error if offset 0 has been deleted."""
+    """Return a node's start offset, taken from the OffsetExpired error if a request for offset 0 fails."""
     try:
         await fetch(name, 0, 1)
     except OffsetExpired as error:

@@ -69,8 +69,8 @@ def _require_stopped(config: Config) -> None:
                     f"Nothing was restored: {node_at[address]} is listening at {address}",
                     exit_code=ExitCode.CONFIG,
                     remedy="stop all nodes first; "
-                    "to replace one of several nodes, start it with an empty data directory; "
-                    "for a test cluster, change all addresses under nodes",
+                    "to replace a single node in a multi-node cluster, start it with an empty data directory instead; "
+                    "to restore to a test cluster, change all addresses in `nodes`",
                 )
 
 

@@ -97,14 +97,14 @@ class KeyView:
 
     @property
     def unaware(self) -> list[str]:
-        """The reachable nodes whose config is missing this node's newest key or one that is still valid."""
+        """The reachable nodes that have not loaded all of this node's valid keys, including the newest one."""
         return self._nodes_missing(
             {(_key_id(line), None) for line in (self.newest.verifier.line, *self.node.signing_keys)}
         )
 
     @property
     def missing_until(self) -> list[str]:
-        """The reachable nodes whose config is missing the `until` for one of this node's former keys."""
+        """The reachable nodes that have not yet loaded the `until` offsets of all this node's former keys."""
         return self._nodes_missing({(_key_id(former.public_key), former.until) for former in self.node.former_keys})
 
     def _nodes_missing(self, keys: set[tuple[str, int | None]]) -> list[str]:
@@ -244,7 +244,11 @@ def _join_names(names: Sequence[str]) -> str:
 
 
 async def _status(view: KeyView) -> KeyView:
-    """Read-only step. Recomputes `until` if `retire` deleted the old key file but the config was not updated."""
+    """Run the read-only `status` step.
+
+    If `retire` has deleted the old key file but the config has not been updated yet, the `until` offsets are recomputed
+    so that they can be displayed again.
+    """
     is_retired = view.state is RotationState.ACTIVATED and not view.old and view.signs_with == view.current.key_id
     if is_retired and await view.has_all_records():
         return replace(view, untils=_last_signed(view))
@@ -266,31 +270,35 @@ async def _activate(view: KeyView) -> KeyView:
     following = view.following
     if following is None:
         if view.state is RotationState.STEADY:
-            raise _rejection("there is no next key", f"replicad-cli keys rotate prepare {view.options}")
+            raise _rejection("no new key has been prepared", f"replicad-cli keys rotate prepare {view.options}")
         return view  # already activated
     if following.verifier.line not in view.node.signing_keys:
         raise _rejection(f"this node's config does not list the new key {following.key_id}", next_step(view))
     if view.unaware:
         names = ", ".join(view.unaware)
         raise _rejection(
-            f"the new key {following.key_id}, or an older one, is not in the config of {names}", next_step(view)
+            f"the config of {names} is missing the new key {following.key_id} or an earlier key", next_step(view)
         )
     responding = sum(1 for node in view.config.nodes if node.voter and node.name in view.statuses)
     if responding < view.config.commit_quorum:
         silent = "; ".join(f"{name}: {reason}" for name, reason in view.unreachable.items())
         raise _rejection(
-            f"only {responding} of {view.config.voters} voters responded, so it is unknown whether a majority has the "
-            f"new key ({silent})",
-            "start the other nodes or repair their network, then run this command again",
+            f"cannot confirm that a majority has the new key: only {responding} of {view.config.voters} voters "
+            f"responded ({silent})",
+            "start the other nodes or restore connectivity, then run this command again",
         )
     view.files.activate()
     return view.reloaded()
 
 
 async def _retire(view: KeyView) -> KeyView:
-    """Compute `until` for the old keys. Raises CommandRejected if that offset could still increase."""
+    """Compute the `until` offset of each old key.
+
+    Raises CommandRejected if the offsets are not final, because the node may still be signing with an old key or has
+    not received all records.
+    """
     if view.following is not None:
-        raise _rejection("the next key is not in use yet", f"replicad-cli keys rotate activate {view.options}")
+        raise _rejection("the new key has not been activated yet", f"replicad-cli keys rotate activate {view.options}")
     if view.state is RotationState.STEADY:
         return view
     if view.signs_with != view.current.key_id:

@@ -29,7 +29,8 @@ class Revocation(NamedTuple):
 
     revoked: int  # the number of tokens
     lost_roles: set[Role]  # roles that only the revoked tokens had; empty if no token remains
-    changed_streams: Streams | None = None  # the remaining token's streams, if a revoked token's differed
+    # The remaining token's streams, or None if the revoked tokens had the same ones.
+    changed_streams: Streams | None = None
 
 
 def create_token(
@@ -77,7 +78,8 @@ def create_token(
     other_roles = principal.roles - LIMITED_ROLES
     if streams.is_limited and other_roles:
         raise CommandRejected(
-            f"{name} is limited to {streams_text(streams.patterns)}, but the {min(other_roles)} role cannot be limited",
+            f"{name} is limited to {streams_text(streams.patterns)}, "
+            f"but the {min(other_roles)} role cannot be limited to specific streams",
             exit_code=ExitCode.USAGE,
             remedy="grant only the reader and writer roles, or create the token with --all-streams",
         )
@@ -87,7 +89,10 @@ def create_token(
 
 
 def _common_limit(name: str, limits: Sequence[Streams]) -> Streams:
-    """Return the stream limit shared by a principal's tokens, or no limit if it is new. Raises CommandRejected."""
+    """Return the stream limit shared by a principal's tokens, or ALL_STREAMS for a new principal.
+
+    Raises CommandRejected if the tokens have different limits.
+    """
     if len(limits) > 1:
         raise CommandRejected(
             f"the tokens of {name} have different stream limits: {'; '.join(map(str, limits))}",
@@ -103,7 +108,7 @@ def revoke_tokens(path: Path, name: str, *, keep_newest: bool) -> Revocation:
     if not entries:
         raise CommandRejected(f"{path} has no entry for {name}", exit_code=ExitCode.NOT_FOUND)
     if len(entries) == 1 and keep_newest:
-        remedy = f"to revoke all access for {name}: replicad-cli tokens revoke {name} --all --file {path}"
+        remedy = f"to revoke all access for {name}, run: replicad-cli tokens revoke {name} --all --file {path}"
         raise CommandRejected(
             f"{name} has only one token; nothing was revoked", exit_code=ExitCode.USAGE, remedy=remedy
         )

@@ -48,7 +48,7 @@ from replicad.log.policy import Policy, parse_policy
 from replicad.log.position import NOTE_CHARS
 
 RENEW_MS = 3_600_000  # recheck approved records that have not been deleted after this long
-MAX_RACES = 20  # this many interrupted rounds without any commit rule out a race with another archiver
+MAX_RACES = 20  # after this many restarts with no commit by anyone, the cause cannot be another archiver
 
 
 class RecordedFile(NamedTuple):
@@ -108,7 +108,7 @@ class Archiver:
     def prepare(self) -> None:
         """Check the token and TARGET."""
         consumer = self._position.refresh()
-        # A no-op commit tests whether the principal may commit. A conflict just means that another archiver did.
+        # A no-op commit tests the principal's permissions. A conflict only means that another archiver is running.
         with suppress(IdConflict):
             self._client.commit_consumer(consumer.name, consumer.position, version=consumer.version)
         self._target.prepare()
@@ -117,8 +117,8 @@ class Archiver:
     def run_round(self, is_due: Callable[[Consumer], bool]) -> Consumer:
         """Run one round, adding files while ``is_due`` returns True, and return the updated consumer.
 
-        A file is also due if keys or voters have changed while the log was idle. It contains only position records, but
-        its checkpoint lets the new policy verify the whole archive.
+        An extra file is written if keys or voters have changed while the log was idle. That file contains only position
+        records, but its checkpoint allows the whole archive to be verified with the new policy.
         """
         position = self._position.consumer.position
         consumer = self._run_round(is_due)
@@ -136,7 +136,7 @@ class Archiver:
         try:
             with self._target.open(newest.name.path) as content:
                 return policy.is_missing_signatures(FileReader(content, newest.name).footer.consistency.checkpoint)
-        except (UnreadableFileError, VerificationError):  # cold or corrupt files are left to the walk
+        except (UnreadableFileError, VerificationError):  # the walk handles corrupt files and cold storage
             return False
 
     def _run_round(self, is_due: Callable[[Consumer], bool]) -> Consumer:
@@ -158,11 +158,11 @@ class Archiver:
             except (IdConflict, _FileChanged) as error:
                 if races >= MAX_RACES:
                     raise TargetError(
-                        f"{self._target} does not match its listing at {error}; check the storage"
+                        f"the contents of {self._target} do not match its file listing at {error}; check the storage"
                     ) from error
 
     def _check_target(self) -> None:
-        """Reject a TARGET with no trace of the archive, which suggests a mistyped path or an unmounted disk."""
+        """Fail if TARGET contains no trace of the archive, for example because of a typo or an unmounted disk."""
         last = self._position.ledger.newest
         if last is None or last.name.directory in self._target.directories():
             return
@@ -172,14 +172,20 @@ class Archiver:
             raise self._wrong_target(last, "the consumer's most recently archived file")
 
     def _revoke_approval(self, last: ManifestEntry) -> None:
-        """Revoke the deletion approval because the archive may be lost. An archiver that finds it will reapprove."""
+        """Revoke the deletion approval because the archive may have been lost.
+
+        If an archiver later finds the archive intact, it will approve the deletion again.
+        """
         consumer = self._position.consumer
         if (consumer.released or 0) > consumer.begin and consumer.origin == self._position.origin:
             with suppress(IdConflict):  # another archiver is active
                 self._position.commit(consumer.position, last, released=0, fault="an archiver has found TARGET empty")
 
     def _check_other_archivers(self, previous_entry: ManifestEntry | None) -> None:
-        """Fail if an archiver with a different TARGET shares the consumer; each would rebuild the other's files."""
+        """Fail if another archiver uses the same consumer with a different TARGET.
+
+        Otherwise, each archiver would consider the other's files missing and rebuild them.
+        """
         last = self._position.ledger.newest
         if last and last != previous_entry and not find(self._target, last.name.path):
             raise self._wrong_target(last, "which another archiver has just recorded")
@@ -188,7 +194,7 @@ class Archiver:
         return CommandRejected(
             f"{self._target} does not contain {entry.name.path}, {why}",
             remedy="check TARGET, and use a separate --consumer for each TARGET; to archive all retained records "
-            f"here: replicad-cli consumers reset {self._position.consumer.name} --to start",
+            f"in this TARGET, run `replicad-cli consumers reset {self._position.consumer.name} --to start`",
             exit_code=ExitCode.CONFIG,
         )
 
@@ -216,13 +222,17 @@ class _ArchiveRound:
         return Inventory(self._client, self._target, self._consumer, self._ledger, self._position.directory)
 
     def run(self, is_due: Callable[[Consumer], bool]) -> None:
-        """Walk, extend and approve. If the chain has a break, raise TargetError after completing these steps."""
-        # Fail if retention has deleted records that were neither archived nor given up, so that an admin notices.
+        """Walk the file chain, extend it, and approve the deletion of expired records.
+
+        If a file cannot be repaired, all three steps still run before TargetError is raised.
+        """
+        # Fail if retention has deleted unarchived records, unless they are below the consumer's `given_up` offset. This
+        # ensures that an admin notices the loss.
         check_kept(max(self._consumer.position, self._consumer.given_up), self._consumer.begin)
         try:
             store_keys(self._target, self._position.directory, self._client.status().public_keys)
         except TargetError as error:  # not fatal: a restore needs the records but can work without the keys
-            self._observer.warn(f"the public keys were not stored: {error}")
+            self._observer.warn(f"could not store the public keys: {error}")
         if self._consumer.released is None or self._consumer.origin != self._position.origin:
             # On the consumer's first round, or the first after a restore, register it as an archiver of this log.
             self._position.commit(self._consumer.position, entry=None)
@@ -242,7 +252,10 @@ class _ArchiveRound:
     # --- the three steps ----------------------------------------------------------------------------------------------
 
     def _walk(self, *, read_below: int) -> None:
-        """Follow the chain to its end, repairing it as needed. Reread the files with records below ``read_below``."""
+        """Follow the file chain to its end, repairing it as needed.
+
+        Files that contain records below offset ``read_below`` are reread even if they appear unchanged.
+        """
         self._end = self._consumer.begin
         self._last = None
         while self._end < self._consumer.commit_size:
@@ -264,7 +277,7 @@ class _ArchiveRound:
 
     def _extend(self, is_due: Callable[[Consumer], bool]) -> None:
         """Append files to the chain while ``is_due`` returns True."""
-        stop = self._consumer.commit_size  # on a busy log, a file may always be due
+        stop = self._consumer.commit_size  # fix the limit now, or this loop might never end on a busy log
         # A rebuilt file may have a different SHA-256. `verify` reads only the archive, so it reports the file as
         # replaced until the corrected manifest entry is archived too. Corrections are therefore archived immediately.
         while (self._end < stop and is_due(self._consumer)) or self._ledger.has_correction_from(self._end):
@@ -274,7 +287,7 @@ class _ArchiveRound:
                 self._commit()
 
     def _approve_deletion(self) -> None:
-        """Reread the files that contain expired records and approve deletion up to the first break."""
+        """Reread the files that contain expired records and approve deletion up to the first unrepairable file."""
         size = min(self._consumer.expired, self._end)
         self._inventory = self._new_inventory()
         self._walk(read_below=size)
@@ -315,8 +328,8 @@ class _ArchiveRound:
         if lost := self._ledger.binding_for(self._end, self._end + 1):
             if self._end == self._consumer.begin and lost.name.first < self._end:
                 self._observer.warn(
-                    f"offsets {lost.name.first} to {self._end - 1} are LOST with {self._target}/{lost.name.path}: "
-                    "retention has deleted them from the log; look for a copy of that file"
+                    f"offsets {lost.name.first} to {self._end - 1} are LOST because {self._target}/{lost.name.path} "
+                    "is missing and retention has deleted them from the log; look for a copy of that file"
                 )
             self._observer.warn(f"{self._target}/{lost.name.path} is missing; rebuilding it from the log")
             self._write(lost.end)
@@ -372,12 +385,12 @@ class _ArchiveRound:
             with suppress(UnreadableFileError), self._target.open(name.path, version) as content:
                 if sha256_of(content) in hashes:
                     self._target.create(name.path, content)
-                    self._observer.warn(f"{self._target}/{name.path} was hidden; restored version {version}")
+                    self._observer.warn(f"{self._target}/{name.path} was deleted; restored version {version}")
                     self._commit()
                     raise _FileChanged(name.path)
 
     def _pass_break(self, error: TargetError) -> None:
-        """Block retention at an unrepairable file, then skip it so that new records are still archived."""
+        """Skip an unrepairable file so that archiving can continue, and stop retention from deleting its records."""
         lost = self._ledger.binding_for(self._end, self._end + 1)
         if lost is None:
             raise error
@@ -387,7 +400,7 @@ class _ArchiveRound:
         self._last = None
 
     def _report_break(self, text: str) -> None:
-        """Report the first break to the cluster and revoke the deletion approval from that offset onward."""
+        """Report the round's first unrepairable file to the cluster and revoke deletion approval from there onward."""
         if self._break:
             return
         self._break = _Break(self._end, text)
@@ -408,8 +421,8 @@ class _ArchiveRound:
         if entry.end >= self._end and not has_own_files and self._position.origin not in self._ledger.reset_in:
             raise CommandRejected(
                 f"the log was restored or has lost data: starting at offset {entry.end}, it differs from {place}",
-                remedy="for a drill, use another TARGET; to keep the old records in the archive and "
-                f"continue with the new ones: replicad-cli consumers reset {self._consumer.name} --to {entry.end}",
+                remedy="if this is a restore drill, use another TARGET; to keep the old records and archive the new "
+                f"ones alongside them, run `replicad-cli consumers reset {self._consumer.name} --to {entry.end}`",
                 exit_code=ExitCode.CONFIG,
             )
 
@@ -420,10 +433,11 @@ class _ArchiveRound:
         before = self._ledger.binding_for(self._end - 1, self._end)
         if before is None:
             self._observer.warn(
-                f"records up to {self._end - 1} are not archived unless older files contain them: they were deleted"
+                f"records up to offset {self._end - 1} have already been deleted from the log, so they will be "
+                "missing from the archive unless older files contain them"
             )
         elif before.end == self._consumer.begin and not find(self._target, before.name.path):
             self._observer.warn(
                 f"{self._target}/{before.name.path} is missing, and retention has deleted its records; if an archiver "
-                "has run with another TARGET, copy its files here"
+                "previously wrote to another TARGET, copy the files from there"
             )

@@ -91,7 +91,7 @@ def _open_target(url: str, timeout_s: float, lock_s: float | None = None) -> Tar
     This also reports missing libraries, so commands must call it before importing any module that needs pyarrow.
     """
     if lock_s is not None and lock_s < DAY_S:
-        raise click.UsageError(f"--lock is {period_text(lock_s)}; specify at least 1d (m means minutes, not months).")
+        raise click.UsageError(f"--lock must be at least 1d, not {period_text(lock_s)} (m means minutes, not months).")
     is_bucket = url.startswith("s3://")
     libraries = ["pyarrow", "boto3"] if is_bucket else ["pyarrow"]
     missing = [library for library in libraries if find_spec(library) is None]
@@ -100,7 +100,7 @@ def _open_target(url: str, timeout_s: float, lock_s: float | None = None) -> Tar
         raise Failure(text, exit_code=ExitCode.CONFIG, remedy="pip install 'replicad[archive]'")
     has_other_scheme = not is_bucket and ":/" in url
     if url in ("", "s3://") or has_other_scheme:
-        raise click.UsageError(f"TARGET is {url!r}; specify a directory or s3://BUCKET/PREFIX.")
+        raise click.UsageError(f"Invalid TARGET {url!r}; specify a directory or s3://BUCKET/PREFIX.")
     if is_bucket:
         from replicad.archive.s3 import S3Bucket
 
@@ -203,7 +203,7 @@ Examples:
     "config_file",
     type=FilePath(),
     metavar="FILE",
-    help="Verify the cluster in this node config with the configured keys, including batch signatures.",
+    help="A node config whose keys are used to verify its cluster's files, including batch signatures.",
 )
 @click.option(
     "--checkpoint",
@@ -211,7 +211,8 @@ Examples:
     type=FilePath(),
     multiple=True,
     metavar="FILE",
-    help="A checkpoint that predates the newest file; the newest history must contain its records. Can be repeated.",
+    help="Check that the newest history contains the records that this checkpoint covers. The checkpoint must "
+    "predate the newest file. Can be repeated.",
 )
 @click.option("--cluster", metavar="NAME", help="Verify only this cluster's files.")
 @click.option(
@@ -277,7 +278,7 @@ def _verification_failure(target: Target, problems: Sequence[ArchiveProblem]) ->
             f"Verification is incomplete:\n  {lines}",
             exit_code=ExitCode.POLICY_OUTDATED,
             remedy="run `replicad-archive run --once TARGET` to add a checkpoint signed with the current keys, "
-            "or add the --policy from before the change",
+            "or use --policy to add the policy from before the key change",
             facts=facts,
         )
     return Failure(f"Verification failed:\n  {lines}", exit_code=ExitCode.VERIFY_FAILED, facts=facts)
@@ -408,7 +409,7 @@ def _policies(files: Sequence[Path]) -> list[Policy]:
 
 
 def _origins(policies: Sequence[Policy]) -> list[str]:
-    """Return the origins that the policies cover."""
+    """Return the origins of the logs listed in the policies."""
     return sorted({key.name for policy in policies for key in policy.logs})
 
 
@@ -420,7 +421,9 @@ def _cluster_of(policies: Sequence[Policy], config: Config | None) -> str:
     if not clusters:
         raise click.UsageError("Specify --policy or --config.")
     if len(clusters) > 1:
-        raise click.UsageError(f"The keys belong to clusters {', '.join(sorted(clusters))}; specify keys for only one.")
+        raise click.UsageError(
+            f"The keys belong to several clusters ({', '.join(sorted(clusters))}); specify keys for only one."
+        )
     return clusters.pop()
 
 

@@ -69,13 +69,13 @@ class Inventory:
         self._ledger = ledger
         self._directory = directory
         self._directories = [other for other in target.directories() if cluster_in(other) == cluster_in(directory)]
-        # Anyone can invent a directory name, so trust only this log's and those referenced by its records.
+        # Directory names can be forged, so trust only this log's directory and those referenced by its records.
         self._verified_directories = {directory, *map(directory_of, ledger.origins)}
         self._day_at = {entry.name.first: entry.name.day for entry in ledger.binding}  # by offset; avoids RPCs
         self._days: dict[str, dict[FileName, StoredFile]] = {}  # cached listings, by day
 
     def _files_near(self, offset: int) -> dict[FileName, StoredFile]:
-        """Return the files for the day of the record at ``offset``."""
+        """Return the files dated the same day as the record at ``offset``."""
         if offset not in self._day_at:
             batches, _ = archiving.stored_batches(self._client, offset)
             self._day_at[offset] = day_of(batches[0].time_ms)
@@ -90,7 +90,10 @@ class Inventory:
         return self._days[day]
 
     def candidates(self, offset: int) -> list[tuple[FileName, StoredFile]]:
-        """Return the files that may contain ``offset``: first those with a manifest entry, then this log's own."""
+        """Return the files that may contain ``offset``, in order of preference.
+
+        Files with a manifest entry come first, followed by files in the current log's directory.
+        """
         files = self._files_near(offset)
         names = sorted(name for name in files if name.first <= offset)
         recorded = [name for name in names if any(entry.end > offset for entry in self._ledger.of(name))]
@@ -108,7 +111,7 @@ class Inventory:
         return min(later_firsts, default=default)
 
     def examine(self, name: FileName, stored: StoredFile, *, must_read: bool) -> Examination:
-        """Classify the current version of a file. With ``must_read``, a matching fingerprint is not sufficient."""
+        """Classify the current version of a file. If ``must_read`` is set, read it even if it appears unchanged."""
         # Entries without a fingerprint come from an early archiver version that accepted files from any directory, so
         # trust them only in verified directories.
         entries = [
@@ -141,7 +144,10 @@ class Inventory:
     def _read(
         self, content: BinaryIO, name: FileName, stored: StoredFile, entries: Sequence[ManifestEntry]
     ) -> Examination:
-        """Identify a file by its SHA-256, falling back to its batches. Raises VerificationError if it is corrupt."""
+        """Classify a file by its SHA-256 or, if the hash is unknown, by comparing its batches with the log.
+
+        Raises VerificationError if the file is corrupt.
+        """
         reader = parquet.FileReader(content, name)
         sha256 = sha256_of(content)
         for entry in entries:
@@ -157,14 +163,14 @@ class Inventory:
         entry = ManifestEntry(name, sha256, end or name.first, stored.stamp)
         is_whole = end == reader.footer.end
         if entries and not is_whole:
-            raise VerificationError("root", "it was replaced by a file with different records")
+            raise VerificationError("root", "file was replaced by one with different records")
         # A restore may have to rely on this file's checkpoint alone. If the current keys did not sign it, it is either
         # forged or signed with former keys. Either way, rebuilding the file is safe while the log retains its records.
         is_replaceable = (entries or name.directory == self._directory) and name.first >= first_held_offset(
             self._consumer
         )
         if is_whole and is_replaceable and not self._is_cosigned(reader):
-            raise VerificationError("signature", "its checkpoint is not signed with the nodes' current keys")
+            raise VerificationError("signature", "the file's checkpoint is not signed with the nodes' current keys")
         if end is None and name.directory != self._directory:
             return Examination(FileState.FOREIGN)
         return Examination(FileState.INTACT if is_whole else FileState.DIVERGED, entry)
@@ -179,7 +185,7 @@ class Inventory:
         return True
 
     def _shared_end(self, reader: parquet.FileReader, name: FileName) -> int | None:
-        """Return the offset up to which a file matches the log, or None if it does not even branch off this log.
+        """Return the offset up to which a file matches the log, or None if the file is unrelated to this log.
 
         Raises VerificationError if the file is corrupt.
         """

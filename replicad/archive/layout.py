@@ -93,9 +93,9 @@ def parse_footer(text: bytes) -> Footer:
             int(fields["first"]), bytes.fromhex(fields["root"]), edge, parse_consistency(fields["checkpoint"])
         )
     except (ValueError, TypeError, KeyError, AttributeError, OverflowError, RecursionError) as exc:
-        raise VerificationError("format", "its footer is malformed") from exc
+        raise VerificationError("format", "file footer is malformed") from exc
     if footer.encode().encode() != text:
-        raise VerificationError("format", "its footer is not in canonical form")
+        raise VerificationError("format", "file footer is not in canonical form")
     return footer
 
 

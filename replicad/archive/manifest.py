@@ -1,7 +1,7 @@
 """Manifest entries: descriptions of archive files, stored in the archiver's position records.
 
-An entry covers what the Merkle tree does not: the file's path, encoding and signatures. Because the archiver controls
-its content, an entry authenticates neither rows nor origins.
+An entry protects the file's path, encoding and signatures, which are not part of the Merkle tree. However, the archiver
+can write anything in an entry, so entries do not prove that rows or origins are authentic.
 """
 
 from __future__ import annotations
@@ -83,7 +83,7 @@ class Ledger:
         return True
 
     def _add_entry(self, offset: int, entry: ManifestEntry) -> None:
-        """Register the entry committed at ``offset`` as binding."""
+        """Register the entry committed at ``offset`` and mark it as binding, meaning that its file must exist."""
         entries = self._by_name.setdefault(entry.name, [])
         if entry.name.first < self.end and all(earlier.sha256 != entry.sha256 for earlier in entries):
             self._correction_at = offset
@@ -92,7 +92,7 @@ class Ledger:
         self.end = max(self.end, entry.end)
 
     def has_correction_from(self, offset: int) -> bool:
-        """Return whether a correction was recorded at or after ``offset``."""
+        """Return whether the log has a manifest entry for a rebuilt file at or after ``offset``."""
         return self._correction_at is not None and self._correction_at >= offset
 
     def of(self, name: FileName) -> list[ManifestEntry]:

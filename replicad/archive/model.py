@@ -47,7 +47,7 @@ class Point(NamedTuple):
 
 @dataclass(frozen=True, slots=True, eq=False)
 class ArchiveFile:
-    """A file version whose rows match its own footer, which does not imply that it is authentic."""
+    """A version of an archive file whose rows match its footer. The file is not necessarily authentic."""
 
     name: FileName
     version: str
@@ -68,7 +68,7 @@ class ArchiveFile:
 
     @property
     def has_retired_signers(self) -> bool:
-        """Whether its checkpoint was rejected only because keys or voters have changed since."""
+        """Whether the file's checkpoint was rejected only because keys or voters changed after it was signed."""
         return isinstance(self.rejection, OutdatedPolicyError)
 
 
@@ -82,7 +82,7 @@ class PathVersions(NamedTuple):
 
     @property
     def error(self) -> VerificationError | UnreadableFileError:
-        """The error to report if no version is usable: the current version's, or else the oldest one's."""
+        """The error to report if no version is usable, taken from the current version or else from the oldest."""
         oldest_error = next(iter(self.errors.values()))
         return self.errors.get(self.stored.current or "", oldest_error)
 
@@ -90,7 +90,7 @@ class PathVersions(NamedTuple):
 def try_verify_checkpoint(
     checkpoint: Checkpoint, policies: Iterable[PolicyFor]
 ) -> tuple[Cosigned | None, VerificationError | None]:
-    """Return (result, None) for the first policy that accepts the checkpoint, or (None, most relevant error)."""
+    """Verify a checkpoint. Return (result, None) if any policy accepts it, or else (None, most relevant error)."""
     try:
         return verify_with_any(checkpoint, policies), None
     except VerificationError as error:
@@ -154,7 +154,7 @@ class Proofs:
         return file.end in self.points and file.name.directory in self.directories
 
     def rank(self, file: ArchiveFile) -> _Rank:
-        """Return a sort key that ranks the archiver's own file highest among files with the same records."""
+        """Return a sort key for choosing among files with the same records. The archiver's original ranks highest."""
         has_verified_bytes = self.has_verified_bytes(file)
         return _Rank(
             in_verified_directory=file.name.directory in self.directories,
@@ -198,7 +198,7 @@ class History:
 
     @cached_property
     def points(self) -> set[Point]:
-        """The known points along this history."""
+        """The known (size, root) pairs in this history."""
         passed = {point for link in self.links for point in link.file.points if point.size <= link.stop}
         return passed | {link.file.start for link in self.links}
 
@@ -266,7 +266,10 @@ class Archive:
         return list(filter(counts, best))
 
     def _histories(self) -> list[History]:
-        """Return all histories, best first. A file ends a history unless a better one passes through its end."""
+        """Return all histories, best first.
+
+        Each file is treated as the end of a history, unless a higher-ranked history already includes its end point.
+        """
         histories: list[History] = []
         reached: set[Point] = set()
         for file in sorted(self.files, key=self._rank_as_last, reverse=True):
@@ -276,11 +279,14 @@ class Archive:
         return histories
 
     def _rank_as_last(self, file: ArchiveFile) -> tuple[bool, int, _Rank]:
-        """Rank a file as the end of a history, preferring verified files and then higher end offsets."""
+        """Return a sort key for choosing a history's last file. Verified files rank highest, then later ones."""
         return self.proofs.is_verified(file), file.end.size, self.proofs.rank(file)
 
     def history_to(self, last: ArchiveFile) -> History:
-        """Trace a history back from ``last``. At a gap, resume with an earlier file from a visited directory."""
+        """Build the history that ends with ``last`` by following each file's predecessor.
+
+        If a predecessor is missing, continue with the nearest earlier file in any directory visited so far.
+        """
         links = [ChainLink(last, last.end.size)]
         directories: set[str] = set()
         while True:
@@ -323,7 +329,7 @@ class Archive:
         return [entry for entry in self.entries.values() if not entry.files and entry.stored.current is not None]
 
     def overlaps(self) -> list[tuple[ArchiveFile, ArchiveFile]]:
-        """Return the pairs of files that share a record or, within one directory, an offset.
+        """Return the pairs of files that contain the same record, or that overlap within one directory.
 
         Histories never rejoin after diverging, so it is enough to compare the later file's first record.
         """

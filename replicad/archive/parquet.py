@@ -259,7 +259,10 @@ class _Rows(NamedTuple):
 
 
 class FileReader:
-    """Reads a file. Raises VerificationError if it deviates from :class:`FileWriter` output, or OSError."""
+    """Reads an archive file.
+
+    Raises VerificationError if the file differs from what :class:`FileWriter` would produce, and OSError on I/O errors.
+    """
 
     def __init__(self, file: BinaryIO, name: FileName, *, chunk_bytes: int = CHUNK_BYTES) -> None:
         self._content = file
@@ -268,20 +271,25 @@ class FileReader:
         with _as_verification_error():
             self._file = pq.ParquetFile(file, page_checksum_verification=True, buffer_size=1 << 20, pre_buffer=False)
             metadata = self._file.metadata
-            _require(self._file.schema_arrow.equals(SCHEMA), "its columns do not match the archive schema")
-            _require(list(metadata.metadata or {}) == [FOOTER_KEY], "its footer must contain only the replicad key")
+            _require(self._file.schema_arrow.equals(SCHEMA), "columns do not match the archive schema")
+            _require(list(metadata.metadata or {}) == [FOOTER_KEY], "file footer must contain only the replicad key")
             footer = parse_footer(metadata.metadata[FOOTER_KEY])
             self._tree = tree_from_edge(footer.first, footer.edge)
         self.footer = footer
         self.first_root = self._tree.root()  # the log's root at the start of the file
-        _require(footer.first == name.first, f"it starts at offset {footer.first}, which does not match its name")
+        _require(footer.first == name.first, f"file starts at offset {footer.first}, which does not match its name")
         has_all_rows = metadata.num_rows > 0 and metadata.num_rows == footer.end - footer.first
         _require(has_all_rows, "rows are missing or were added", check="size")
         origin = footer.consistency.checkpoint.origin
-        _require(directory_of(origin) == name.directory, f"it belongs to the log {origin[:200]!r}", check="origin")
+        _require(
+            directory_of(origin) == name.directory, f"file belongs to another log: {origin[:200]!r}", check="origin"
+        )
 
     def check_encoding(self) -> None:
-        """Check that other query engines would read the same rows. Unnecessary if the SHA-256 is in the log."""
+        """Check that other query engines would read the same rows as pyarrow.
+
+        This check is unnecessary if the file's SHA-256 is recorded in the log.
+        """
         check_structure(self._content, BytesIO(_reference_file()))
 
     def has_id(self, record_id: str) -> bool:
@@ -311,14 +319,14 @@ class FileReader:
                 yield from self._batches_of_group(index, tree)
         _require(tree.size == footer.end, "rows are missing or were added", check="size")
         is_covered = tree.root() == footer.root and footer.consistency.covers(footer.root)
-        _require(is_covered, "its rows were changed: their root does not match its checkpoint", check="root")
+        _require(is_covered, "rows were changed: their Merkle root does not match the file's checkpoint", check="root")
 
     def _batches_of_group(self, index: int, tree: Tree) -> Iterator[ArchivedBatch]:
         """Yield the batches in one row group and add their records to ``tree``."""
         group = self._file.metadata.row_group(index)
         first = tree.size
         is_bounded = 0 < group.num_rows <= MAX_GROUP_RECORDS and group.total_byte_size <= MAX_GROUP_BYTES
-        _require(is_bounded, "it has an empty or oversized row group")
+        _require(is_bounded, "file contains an empty or oversized row group")
         pending = _Rows.empty()  # rows not yet assigned to a batch
         extremes: dict[str, list[Any]] = {name: [] for name in STATISTICS}  # the minimum and maximum of each chunk
         for chunk in self._file.iter_batches(self._rows_per_chunk(group), row_groups=[index], use_threads=False):
@@ -333,7 +341,7 @@ class FileReader:
                 yield self._batch(pending.between(start, stop), seal, tree)
                 start = stop
             pending.remove_first(start)
-        _require(not pending.ids and tree.size - first == group.num_rows, "its last rows have no signature")
+        _require(not pending.ids and tree.size - first == group.num_rows, "a row group ends with unsigned rows")
         _check_statistics(group, extremes)
 
     def _rows_per_chunk(self, group: Any) -> int:
@@ -342,7 +350,10 @@ class FileReader:
         return max(1, min(CHUNK_RECORDS, fitting))
 
     def _checked_rows(self, chunk: Any, *, first: int) -> _Rows:
-        """Return the rows of a chunk expected at offset ``first``, checking what the Merkle root does not cover."""
+        """Return a chunk's rows after validating the properties that the Merkle root does not protect.
+
+        ``first`` is the expected offset of the first row.
+        """
         chunk.validate(full=True)  # includes UTF-8 validation
         data = chunk["data"]
         times_us = chunk["time"].cast(pa.int64())
@@ -381,7 +392,11 @@ class FileReader:
         epoch = rows.epochs[0]
         time_ms = rows.times_ms[0]
         version = rows.versions[0]
-        _require(day_of(time_ms) == self._name.day, f"the date of offset {first} does not match the path", check="path")
+        _require(
+            day_of(time_ms) == self._name.day,
+            f"the timestamp at offset {first} does not match the date in the file path",
+            check="path",
+        )
         parts = []  # one for each run of rows with the same author
         start = 0
         for author, run in groupby(rows.authors):
@@ -435,11 +450,14 @@ def _check_statistics(group: Any, extremes: dict[str, list[Any]]) -> None:
         # Our writer emits neither indexes nor Bloom filters. Some pyarrow releases do not report Bloom filters.
         has_index = column.has_column_index or column.has_offset_index or getattr(column, "bloom_filter_offset", 0)
         is_right = _are_statistics_right(column.statistics, extremes.get(name, [])) and not has_index
-        _require(is_right, f"the statistics of {name} are wrong, so a query can miss rows", check="statistics")
+        _require(is_right, f"statistics for column {name} are wrong, so queries may miss rows", check="statistics")
 
 
 def _are_statistics_right(statistics: Any, extremes: Sequence[Any]) -> bool:
-    """Return whether a column's statistics match ``extremes``, or are absent if ``extremes`` is empty."""
+    """Return whether a column's statistics match the minimum and maximum of ``extremes``.
+
+    If ``extremes`` is empty, the column must not have statistics.
+    """
     if not extremes:
         return statistics is None
     if statistics is None or statistics.null_count or statistics.distinct_count:
@@ -461,4 +479,4 @@ def _as_verification_error() -> Iterator[None]:
     except (pa.ArrowException, OSError, ValueError, OverflowError, struct.error) as exc:
         if isinstance(exc, OSError) and exc.errno not in (None, errno.EINVAL, errno.ESPIPE):
             raise  # an I/O failure does not imply that the content is corrupt
-        raise VerificationError("format", f"it is corrupt: {' '.join(str(exc).split())[:200]}") from exc
+        raise VerificationError("format", f"file is corrupt: {' '.join(str(exc).split())[:200]}") from exc

@@ -97,7 +97,10 @@ class ArchiveReader:
         return PathVersions(name, self.stored[name], files, errors)
 
     def _read_file(self, name: FileName, version: str, *, has_all_points: bool) -> ArchiveFile:
-        """Read one version and check it against its own footer. ``has_all_points`` keeps a point for every batch."""
+        """Read one version of a file and check it against its footer.
+
+        If ``has_all_points`` is set, record the log size and root after every batch instead of only selected ones.
+        """
         points: dict[Point, int] = {}
         leaves: dict[int, bytes] = {}
         positions: list[tuple[int, Position]] = []
@@ -151,7 +154,7 @@ class ArchiveReader:
 
 
 def _flaw_of(reader: parquet.FileReader) -> VerificationError | None:
-    """Return an error, without a traceback, if other query engines could read different rows from the file."""
+    """Return the error from the file's encoding check, stripped of its traceback, or None if the check passes."""
     try:
         reader.check_encoding()
     except VerificationError as error:
@@ -167,7 +170,7 @@ def _without_frames(error: VerificationError | UnreadableFileError) -> Verificat
 
 
 def _is_hidden(path: str) -> bool:
-    """Return whether the file is ignored by queries on both log=*/*/*.parquet and the whole directory."""
+    """Return whether query engines ignore this path, both with log=*/*/*.parquet and when reading all of TARGET."""
     top, _, _ = path.partition("/")
     if top.startswith("_"):
         return "=" not in top  # Spark treats names containing "=" as partitions

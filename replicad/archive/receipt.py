@@ -75,7 +75,7 @@ def receipt_of(
         raise _not_found(reader, id_or_offset)
     if len(verified) > 1:
         places = ", ".join(f"offset {match.offset} of {match.file.name.directory}" for _, match in verified.values())
-        remedy = "specify --offset, or a --policy for only one log"
+        remedy = "specify --offset, or use --policy to select a single log"
         raise CommandRejected(f"several records match: {places}", remedy=remedy, exit_code=ExitCode.USAGE)
     [(proof, match)] = verified.values()
     [record] = body_records(encode_records(match.records.cut(0, 1)), proof.checkpoint.size)
@@ -106,7 +106,10 @@ def _ids_with_key(reader: ArchiveReader, key: str) -> list[str]:
 
 
 def _candidates(reader: ArchiveReader, id_or_offset: str | int) -> Iterator[_Version]:
-    """Yield the files that may contain the record, newest first. IDs can be reused, so they require all files."""
+    """Yield the files that may contain the record, newest first.
+
+    A lookup by ID must search every file, because IDs can be reused.
+    """
     for cluster in reader.clusters:
         if isinstance(id_or_offset, int):
             names = [name for name in reader.names_newest_first(cluster, id_or_offset) if name.first <= id_or_offset]
@@ -164,7 +167,7 @@ def _proof(target: Target, match: _Match, chain: Sequence[_Version], consistency
         return hashes_after(reader.footer.edge, file.name.first, leaves)
 
     def hashes(level: int, index: int) -> bytes:
-        """Return the hash of subtree number ``index`` with 2**level leaves, from the file in which it ends."""
+        """Return the hash of the ``index``-th subtree of 2**level leaves, using the file with its last leaf."""
         stop = (index + 1) << level
         file = max((file for file in chain if file.name.first < stop), default=chain[0])
         return hashes_in(file)(level, index)

@@ -55,7 +55,7 @@ def show_restored(out: Path, archive: Archive, history: History, keys: BatchKeys
     proof = "verified" if is_verified else "not verified"
     lines = [f"{out}: {records} up to {time_text(history.time_ms)}, root {root}, {proof}"]
     if keys.needed:
-        lines.append("each config needs these keys; add any that are missing to that node's `former_keys`:")
+        lines.append("each config needs these keys; add any that are missing to the listed node's `former_keys`:")
         lines += [escape_text(f"  {node}: - {{public_key: {key}, until: {until}}}") for node, key, until in keys.needed]
     lines.append(f"restore each node from it: replicad-cli restore {out}{' --policy POLICY' if keys.needed else ''}")
     fields = {
@@ -129,7 +129,7 @@ class _DirectorySummary:
 
     @property
     def files_without_hash(self) -> int:
-        """The number of files whose SHA-256 is not in the archived log. Only a later file can record a hash."""
+        """The number of files whose SHA-256 has not been archived. A file's hash is always stored in a later file."""
         return sum(1 for file in self.files if not self.archive.proofs.has_verified_bytes(file))
 
     def verified(self) -> _VerifiedEnd | None:

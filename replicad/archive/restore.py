@@ -84,7 +84,7 @@ def history_to_restore(reader: ArchiveReader, *, log: str | None, unproved: bool
 
 
 def _read_to_begin(reader: ArchiveReader) -> Archive:
-    """Read files newest first until a retention record is found, then read everything from its start offset."""
+    """Read files newest first until a retention record is found, then read all files from the start offset onward."""
     cluster = reader.options.cluster
     starts_newest_first = [name.first for name in reader.names_newest_first(cluster, 0)]
     count = 1
@@ -101,7 +101,10 @@ def _read_to_begin(reader: ArchiveReader) -> Archive:
 
 
 def _only_directory(archive: Archive, names: Sequence[FileName]) -> str:
-    """Return the directory of the history that omits no records. Raises CommandRejected if there is none."""
+    """Return the directory of the history that can be restored without losing records from any other history.
+
+    Raises CommandRejected if there is no such history.
+    """
     if not archive.histories:
         raise _no_choice_error(archive)
     best, *others = archive.histories  # sorted with verified histories first, then by decreasing size
@@ -170,7 +173,7 @@ def _check_end(archive: Archive, history: History, possible_successors: set[str]
             first = history.size
             leave_out = f"a copy of the archive without {unproved_files[0].name.path}, "
         text = f"the records from offset {first} onward are not verified: {unproved_files[-1].rejection}"
-        text += f"; specify the --policy from that time, {leave_out}or --unproved"
+        text += f"; use the --policy that applied when they were archived, {leave_out}or --unproved"
         if unproved_files[-1].has_retired_signers:
             _check_no_gaps(archive, archive.history_to(unproved_files[-1]))  # a changed file is the more serious error
             raise OutdatedPolicyError(OUTDATED, text)
@@ -193,7 +196,7 @@ def _check_no_gaps(archive: Archive, history: History) -> None:
     first = history.unbroken_from
     if first <= history.begin:
         return
-    why = "no retention record deletes them"
+    why = "no retention record allows their deletion"
     if history.begin:
         why = f"the last retention record sets the start offset to {history.begin}"
     intact_end = max((link.stop for link in history.links if link.stop <= first), default=0)

@@ -30,13 +30,14 @@ from replicad.errors import ColdFileError, OperatorError, TargetError, Unreadabl
 
 PROBE = "_replicad-probe"  # query engines ignore names that start with _
 
-#: Errors specific to one object version. Its writer can cause them, for example by encrypting it with their own key.
+#: Errors specific to one object version. Whoever uploads a version can cause them, for example by encrypting it with
+#: their own key.
 _VERSION_ERRORS = ("AccessDenied", "InvalidArgument", "InvalidRequest", "NoSuchKey", "NoSuchVersion")
 _REMEDY = "check the bucket, its permissions and its quota, AWS_ENDPOINT_URL, and the credentials"
 
 
 def _session() -> boto3.Session:
-    """Return a session that trusts the system's CAs instead of botocore's list, unless the user configured a bundle."""
+    """Return a session that trusts the user's CA bundle or else the system's CAs, in preference to botocore's."""
     session = botocore.session.get_session()
     # The ca_bundle variable covers both AWS_CA_BUNDLE and the AWS config file.
     configured = session.get_config_variable("ca_bundle") or os.environ.get("REQUESTS_CA_BUNDLE")
@@ -126,9 +127,9 @@ class S3Bucket:
         except ClientError as error:
             code = error.response.get("Error", {}).get("Code", "")
             if code == "InvalidObjectState":
-                raise ColdFileError("it is in cold storage; retrieve it first") from error
+                raise ColdFileError("file is in cold storage; retrieve it first") from error
             if code in _VERSION_ERRORS or code.startswith("KMS."):
-                raise UnreadableFileError(f"it cannot be read: {' '.join(str(error).split())}") from error
+                raise UnreadableFileError(f"file cannot be read: {' '.join(str(error).split())}") from error
             raise
 
     def create(self, path: str, content: BinaryIO) -> bool:
@@ -153,7 +154,7 @@ class S3Bucket:
         return locked_until
 
     def set_aside(self, stored: StoredFile) -> str:
-        """Delete a file while preserving its content, and return the content's location."""
+        """Remove a file from the archive and return the location where its content is preserved."""
         place = f"version {stored.current}"
         if stored.current == "null":  # without versioning, a deletion destroys the content
             aside = aside_path(stored.path)

@@ -62,7 +62,10 @@ class ArchiveService:
         self._is_prepared = False
 
     def run(self) -> None:
-        """Archive, retrying failures unless they need an operator. With ``once``, give up after three attempts."""
+        """Run the archiver, retrying after any failure that does not require operator action.
+
+        If ``once`` is set, give up after three attempts.
+        """
         failures = 0
         while True:
             try:
@@ -77,7 +80,7 @@ class ArchiveService:
                 if is_final or (self._once and failures + 1 == ONCE_ATTEMPTS):
                     raise
                 delay_s = backoff_s(failures, low_s=self._retry_s, high_s=RETRY_MAX_S, rng=Random())  # noqa: S311 - jitter
-                text = f"{error}; nothing is skipped; retrying in {delay_s:.1f} s"
+                text = f"{error}; no records will be skipped; retrying in {delay_s:.1f} s"
                 self._printer.warn(text)
                 self._notifier.status(text)
                 time.sleep(delay_s)
@@ -111,8 +114,9 @@ class ArchiveService:
         warn_s = consumer.warn_after_ms / 1000
         if every_s >= warn_s:
             self._printer.warn(
-                f"the cluster's status will warn after {period_text(warn_s)}, before each file is due; to change "
-                f"that: replicad-cli consumers reset {consumer.name} --warn-after {period_text(3 * every_s)}"
+                f"the cluster will report this consumer as late after {period_text(warn_s)}, before the next file "
+                "is due; to raise the threshold, run "
+                f"`replicad-cli consumers reset {consumer.name} --warn-after {period_text(3 * every_s)}`"
             )
 
 
@@ -137,13 +141,14 @@ class _Schedule:
         self._round_at = time.monotonic()
 
     def is_file_due(self, consumer: Consumer) -> bool:
-        """Return whether a record has been pending for ``every_s`` or enough are pending to fill a file."""
+        """Return whether a record has waited for ``every_s`` seconds or enough records are pending to fill a file."""
         if not consumer.lag:
             return False
         if self._waiting_position != consumer.position:
             self._waiting_position = consumer.position
             self._waiting_since = time.monotonic()
-        # The master's value covers time before this process started; ours grows even if the master's clock is set back.
+        # The lag reported by the master includes time before this process started, whereas the local timer keeps
+        # advancing even if the master's clock is set back.
         waited_s = max(consumer.lag_ms / 1000, time.monotonic() - self._waiting_since)
         return waited_s >= self.every_s or consumer.lag >= FILE_RECORDS
 

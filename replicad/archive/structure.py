@@ -133,7 +133,9 @@ def check_structure(file: BinaryIO, reference_file: BinaryIO) -> None:
         _require(position == footer_at, "end of the pages")
     except (LookupError, ValueError, RecursionError) as exc:
         what = exc if isinstance(exc, ValueError) else "metadata"
-        raise VerificationError("structure", f"it was changed ({what}), so queries may return different rows") from exc
+        raise VerificationError(
+            "structure", f"file structure was changed ({what}), so queries may return different rows"
+        ) from exc
 
 
 def _read_footer(file: BinaryIO) -> tuple[Struct, int]:

@@ -27,7 +27,7 @@ _FILE_ERRORS = (errno.EACCES, errno.EIO, errno.EISDIR, errno.ELOOP, errno.ENOENT
 
 
 class StoredFile(NamedTuple):
-    """A file in a listing. Files in a local directory have a single version, ""."""
+    """A file in a listing. Files in a local directory have a single version, whose ID is the empty string."""
 
     path: str
     versions: tuple[str, ...] = ("",)  # oldest first
@@ -114,7 +114,7 @@ class Directory:
         with _as_target_error(self):
             _make_directory(self._root)
             if not os.access(self._root, os.W_OK):
-                raise PermissionError("this user cannot write to it")
+                raise PermissionError("directory is not writable by the current user")
         for draft in self._root.glob(f"log=*/.*{DRAFT}"):
             with suppress(OSError), draft.open("rb") as file:
                 fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)  # fails if the writer is still running
@@ -132,7 +132,8 @@ class Directory:
             files: list[Path] = []
             for child in (self._root / parent).iterdir():
                 if child.name.startswith(name_prefix) and child.name != "lost+found":
-                    # An unlistable log directory could hide the newest files. Other directories are merely foreign.
+                    # Fail if a log directory cannot be listed, because it could contain the newest files. Any other
+                    # unlistable directory is just reported as an unknown file.
                     is_of_log = (parent or child.name).startswith("log=")
                     files += _files(child, must_list=is_of_log)
             return [StoredFile(str(file.relative_to(self._root)), stamp=_fingerprint_of(file)) for file in files]
@@ -145,11 +146,11 @@ class Directory:
                     yield file
             except OSError as exc:
                 if exc.errno in _FILE_ERRORS:
-                    raise UnreadableFileError(f"it cannot be read: {exc.strerror}") from exc
+                    raise UnreadableFileError(f"file cannot be read: {exc.strerror}") from exc
                 raise
 
     def create(self, path: str, content: BinaryIO) -> bool:
-        """Write a hidden draft and hard-link it into place. Unlike renaming, linking fails if the name exists."""
+        """Write a temporary file and hard-link it into place. Unlike renaming, linking fails if the name exists."""
         final = self._root / path
         draft = self._root / Path(path).parts[0] / f".{secrets.token_hex(8)}{DRAFT}"
         with _as_target_error(final):

@@ -56,7 +56,7 @@ class ThriftDecoder:
         while head := self._byte():
             id_step, kind = divmod(head, 16)
             if id_step == 0:  # a long-form ID, which would allow duplicate fields
-                raise ValueError("field order")
+                raise ValueError("unexpected field order")
             field_id += id_step
             name, field_schema = _field_of(schema, field_id)
             if kind in (BOOL, _FALSE):

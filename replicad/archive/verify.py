@@ -66,7 +66,7 @@ class ArchiveVerification(NamedTuple):
 
 def check_archives(listing: Listing, archives: Mapping[str, Archive], options: VerifyOptions) -> ArchiveVerification:
     """Run all checks and return the report."""
-    unknown = "it is not an archive file, but queries can read it"
+    unknown = "file is not part of the archive but is visible to queries"
     problems = [ArchiveProblem("unknown", path, unknown) for path in listing.unknown]
     problems += _missing_logs(archives.values(), options)
     for archive in archives.values():
@@ -90,9 +90,10 @@ def file_problems(archive: Archive, options: VerifyOptions) -> list[ArchiveProbl
 
 
 def _missing_logs(archives: Iterable[Archive], options: VerifyOptions) -> Iterator[ArchiveProblem]:
-    """Check that each policy's log is present.
+    """Check that the archive contains every log listed in the policies.
 
-    If all of a log's files were rebuilt after a restore, it is enough that the archived records contain its origin.
+    A log has no directory if all of its files were rebuilt after a restore. In that case, it is sufficient for the
+    log's origin to appear in the archived records.
     """
     directories: set[str] = set()
     for archive in archives:
@@ -106,7 +107,7 @@ def _missing_logs(archives: Iterable[Archive], options: VerifyOptions) -> Iterat
         return
     for origin in options.origins:
         if options.includes(cluster_of(origin)) and directory_of(origin) not in directories:
-            text = "a policy covers this log, but it has no files: they were removed or have not been written yet"
+            text = "no files found for this log, although a policy lists it: they were removed or are not written yet"
             yield ArchiveProblem("missing", directory_of(origin), text)
 
 
@@ -136,20 +137,20 @@ def is_needless(entry: PathVersions, archive: Archive, options: VerifyOptions) -
 
 
 def _hidden_versions(archive: Archive) -> Iterator[ArchiveProblem]:
-    """Check that the version that queries see is the verified one."""
+    """Check that each file's current version, which queries read, is the verified version."""
     for file in archive.files:
         entry = archive.entries[file.name]
         remedy = f"copy version {file.version} over it"
         if entry.stored.current is None:
-            yield ArchiveProblem("version", file.name.path, f"it was deleted, so queries miss its records; {remedy}")
+            yield ArchiveProblem("version", file.name.path, f"file was deleted, so queries miss its records; {remedy}")
         elif not any(version.is_current and version.sha256 == file.sha256 for version in entry.files):
             yield ArchiveProblem(
-                "version", file.name.path, f"it was overwritten, so queries return different records; {remedy}"
+                "version", file.name.path, f"file was overwritten, so queries return different records; {remedy}"
             )
 
 
 def _changed_bytes(archive: Archive, options: VerifyOptions) -> Iterator[ArchiveProblem]:
-    """Check that each file matches the manifest entry for its records or, if there is none, uses our encoding."""
+    """Check each file's SHA-256 against its manifest entry. For files without an entry, check the encoding instead."""
     replaced: set[ArchiveFile] = set()
     for history in archive.histories:
         ledger = archive.ledger_of(history)
@@ -157,8 +158,8 @@ def _changed_bytes(archive: Archive, options: VerifyOptions) -> Iterator[Archive
             if not archive.proofs.has_verified_bytes(file) and ledger.binding_for(file.name.first, stop):
                 replaced.add(file)
     text = (
-        f"its SHA-256 does not match the one that consumer {options.consumer} recorded in the log: "
-        "it was replaced, or the archive uses another --consumer"
+        f"SHA-256 does not match the hash that consumer {options.consumer} recorded in the log: "
+        "the file was replaced, or the archive uses another --consumer"
     )
     for file in archive.files:
         if file in replaced:
@@ -170,7 +171,7 @@ def _changed_bytes(archive: Archive, options: VerifyOptions) -> Iterator[Archive
 def _repeated_records(archive: Archive) -> Iterator[ArchiveProblem]:
     """Check that no record is archived twice."""
     for earlier, later in archive.overlaps():
-        text = f"its records from offset {later.name.first} are also in {later.name.path}, so queries return duplicates"
+        text = f"records from offset {later.name.first} are also in {later.name.path}, so queries return duplicates"
         yield ArchiveProblem("overlap", earlier.name.path, text)
 
 
@@ -187,10 +188,12 @@ def _breaks(archive: Archive, options: VerifyOptions) -> Iterator[ArchiveProblem
             is_reported = any(end <= first <= max(end, options.from_offset) for first in unusable_at)
             if before and end == name.first:
                 yield ArchiveProblem(
-                    "root", before.file.name.path, f"it was changed: {name.path} continues from different records"
+                    "root",
+                    before.file.name.path,
+                    f"file was changed: its final root does not match the start of {name.path}",
                 )
             elif not is_reported:
-                text = f"the records from offset {end} to {name.first - 1} are missing before it"
+                text = f"the records from offset {end} to {name.first - 1} are missing before this file"
                 yield ArchiveProblem("gap", name.path, f"{text}; if that is intended, pass --from {name.first}")
 
 
@@ -223,11 +226,11 @@ def _against_checkpoint(archive: Archive | None, name: str, kept: Checkpoint) ->
     with_point = [history for history in archive.histories if point in history.points]
     former = with_point[0] if with_point else None
     if former and newest.last.end not in former.points:  # the newest history has diverged and is not merely shorter
-        offsets = f"offsets {former.shared_size(newest)} to {kept.size - 1} of {name}"
+        offsets = f"offsets {former.shared_size(newest)} to {kept.size - 1} of checkpoint {name}"
         text = f"the newest history, {newest.directory}, abandoned {offsets}; only {former.directory} contains them"
         yield ArchiveProblem("history", "", text)
     elif newest.size < kept.size:
-        sizes = f"the archive has {newest.size}, but {name} shows that the log had {kept.size}"
+        sizes = f"the archive has {newest.size} records, but {name} shows that the log had {kept.size}"
         yield ArchiveProblem("size", "", f"records are missing, not verified or not archived yet: {sizes}")
     else:
-        yield ArchiveProblem("root", "", f"no archived log matches the first {kept.size} records of {name}")
+        yield ArchiveProblem("root", "", f"no archived log matches checkpoint {name} at size {kept.size}")

@@ -36,9 +36,10 @@ def batches_of(client: Client, start: int, stop: int, prefetched: Sequence[Batch
 def write_file(
     client: Client, target: Target, directory: str, offsets: range, progress: Callable[[int], None]
 ) -> ManifestEntry | None:
-    """Archive a prefix of ``offsets``, up to the end of the day or the size limit, and read the file back.
+    """Write one archive file, starting at the first of ``offsets``, and read it back to verify it.
 
-    Returns its manifest entry, or None if the file already exists. Raises TargetError, ServiceError or PeerError.
+    The file ends early if it reaches the size limit or the end of the day. Returns its manifest entry, or None if the
+    file already exists. Raises TargetError, ServiceError or PeerError.
     """
     prefetched, edge = archiving.stored_batches(client, offsets.start, with_edge=True)
     last = prefetched[0]
@@ -74,12 +75,12 @@ def _head_and_signature(batch: Batch) -> bytes:
 
 
 def _check_draft(draft: BinaryIO, name: FileName, heads_digest: bytes) -> None:
-    """Check that the draft's rows reproduce the batches received from the cluster. Raises PeerError."""
+    """Check that the rows in the temporary file match the batches received from the cluster. Raises PeerError."""
     heads = hashlib.sha256()
     try:
         for batch in parquet.FileReader(draft, name).batches():
             heads.update(_head_and_signature(batch.head))
         if heads.digest() != heads_digest:
-            raise VerificationError("root", "its rows do not match the signed batches")
+            raise VerificationError("root", "the file's rows do not match the signed batches")
     except VerificationError as error:
         raise PeerError(error.check, f"{name.path} was not stored: {error}") from error

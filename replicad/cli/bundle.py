@@ -77,9 +77,7 @@ def create(session: Session, *, hosts: tuple[str, ...], cluster: str, gateway: b
         rows.append((list(fields.values()), fields))
     output.table(("NODE", "HOST", "FILE"), rows)
     if len(bundles) < 3:
-        output.hint(
-            "with fewer than three nodes, a single failure blocks posts; to list several hosts, separate them by spaces"
-        )
+        output.hint("with fewer than three nodes, a single failure blocks posts; separate multiple hosts with spaces")
     output.hint("install each bundle on its host, as root: replicad-cli bundle install FILE")
     output.hint("the bundles contain private keys: copy them only over a secure channel and delete them after use")
     output.hint(f"store {directory}/pki securely: renewals require the CA key, which is not in any bundle")

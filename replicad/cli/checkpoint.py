@@ -148,8 +148,8 @@ def _audit(auditor: Auditor, output: Output) -> None:
     except AuditAlarm as alarm:
         remedy = (
             f"keep {auditor.state_file}, {auditor.observations_file}, {auditor.evidence_file} and the policy as "
-            "evidence; no records were lost if both checkpoints belong to one archived history, which you can check "
-            "with: replicad-archive verify TARGET --policy POLICY "
+            "evidence; no records were lost if both checkpoints belong to the same archived history, which you can "
+            "check with: replicad-archive verify TARGET --policy POLICY "
             f"--checkpoint {auditor.state_file} --checkpoint {auditor.evidence_file}; "
             "to start over, move the three files away"
         )

@@ -68,7 +68,7 @@ def address_for(session: Session, node: NodeEntry) -> str:
 
 
 def fill_from_config(session: Session, config: Config) -> None:
-    """Fall back to the addresses and CA in a node config where the command line and environment do not set them."""
+    """Use the addresses and CA from a node config, unless they are set on the command line or in the environment."""
     if not session.addresses and not os.environ.get(ADDRESS_VARIABLE):
         nodes = sorted(config.nodes, key=lambda node: node.name != config.node)  # local node first
         session.addresses = [address_for(session, node) for node in nodes]
@@ -102,13 +102,16 @@ def use_local_config(session: Session) -> Config | None:
 
 
 def find_encryption(key_file: Path | None) -> Encryption | None:
-    """Load encryption keys from ``key_file`` or the environment; None if there are none. Raises KeyFileError."""
+    """Load the encryption keys from ``key_file`` or the environment.
+
+    Return None if no keys are configured. Raises KeyFileError.
+    """
     keys = fernet_keys.from_file(key_file) if key_file is not None else fernet_keys.from_environment()
     return Encryption(keys) if keys else None
 
 
 def make_client(session: Session, *, timeout_s: float, encryption: Encryption | None = None) -> AsyncClient:
-    """Create a client for :func:`node_addresses` that authenticates with AUTH_TOKEN. Raises click.UsageError."""
+    """Create a client for the addresses from :func:`node_addresses`, using AUTH_TOKEN. Raises click.UsageError."""
     return AsyncClient(
         node_addresses(session),
         stream=session.stream or False,

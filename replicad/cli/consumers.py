@@ -28,16 +28,17 @@ _PLACE = "start|end|OFFSET|TIME"
 
 @contextmanager
 def consumer_remedies(name: str = "") -> Iterator[None]:
-    """Replace the default remedies, which refer to messages and tokens, with ones that apply to consumers.
+    """Catch service errors in the block and re-raise them as failures with consumer-specific remedies.
 
-    ``name`` is the consumer that is reading records, if any.
+    The default remedies refer to messages and tokens, so they would be misleading here. ``name`` is the consumer that
+    is reading records, if any.
     """
     try:
         yield
     except OffsetExpired as error:
         failure = service_failure(error)
-        how = f"replicad-cli consumers reset {name} --to start" if name else "specify `start` as the position"
-        failure.remedy = f"to skip the deleted records: {how}"
+        how = f"run `replicad-cli consumers reset {name} --to start`" if name else "specify `start` as the position"
+        failure.remedy = f"to skip the deleted records, {how}"
         raise failure from error
     except (NotFound, Forbidden) as error:
         failure = service_failure(error)
@@ -137,7 +138,7 @@ def command(session: Session, timeout_s: float) -> None:
     if principal.streams:
         output.note(f"the token is stream-limited, so only consumers owned by {principal.name} are shown")
     elif not consumers:
-        output.hint("there are no consumers; to add one: replicad-cli consumers add NAME --from start")
+        output.hint("there are no consumers; add one with `replicad-cli consumers add NAME --from start`")
 
 
 def _cells(consumer: Consumer) -> list[str]:

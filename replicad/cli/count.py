@@ -25,7 +25,7 @@ from replicad.wire.periods import Periods
 MAX_EMPTY_ROWS = 6  # longer runs of empty periods are collapsed into one row
 MAX_BAR_WIDTH = 40
 _EIGHTHS = "▏▎▍▌▋▊▉█"
-#: Maps a time unit in ms to the number of characters of 2027-01-31T12:00:00.000Z needed to label its multiples.
+#: Maps a time unit, in milliseconds, to the length of the ISO 8601 timestamp prefix that has that precision.
 _TIME_CHARS = {DAY_S * 1000: 10, 60_000: 16, 1000: 19, 1: 23}
 
 
@@ -114,7 +114,7 @@ def command(session: Session, /, *, timeout_s: float, **options: Any) -> None:
 
 
 def print_counts(output: Output, counts: Counts, *, cut: str = "top") -> None:
-    """Print counts in the selected format. ``cut`` is how the values were limited, if at all: "top" or "rarest"."""
+    """Print counts in the selected format. ``cut`` is the option that limited the values: "top" or "rarest"."""
     has_rows = counts.by or counts.every_ms
     if output.csv:
         time_title = ["time"] if counts.every_ms else []

@@ -132,7 +132,10 @@ class Failure(Exception):
         self.name = self.name or Exit(self.exit_code).name
 
     def of_post(self, error: ServiceError) -> Failure:
-        """Record whether the message was applied. If unknown, avoid any exit code that implies it was not."""
+        """Copy the ``applied`` status from the error of a failed post, and return this Failure.
+
+        If the outcome is unknown, an exit code that would imply "not applied" is replaced with UNKNOWN_OUTCOME.
+        """
         self.applied = error.applied
         if self.applied is Applied.UNKNOWN and self.exit_code in NOTHING_APPLIED:
             self.exit_code = Exit.UNKNOWN_OUTCOME
@@ -209,7 +212,10 @@ def service_failure(error: ServiceError) -> Failure:
 
 
 def id_arguments(message_id: str) -> str:
-    """Quote an ID for a suggested command, adding --stream if REPLICAD_STREAM would prepend a different stream."""
+    """Shell-quote a message ID for use in a suggested command.
+
+    If REPLICAD_STREAM differs from the ID's stream, append --stream so that the ID is not prefixed a second time.
+    """
     stream = stream_of(message_id)
     if stream and os.environ.get(STREAM_VARIABLE, stream) != stream:
         return f"{shlex.quote(message_id)} --stream {stream}"
@@ -231,15 +237,15 @@ def post_failure(error: ServiceError, *, message_id: str) -> Failure:
     elif isinstance(error, IdConflict) and error.applied is Applied.UNKNOWN:  # cannot decrypt the stored message
         failure.remedy = (
             f"provide all encryption keys, newest first, and post the message again with {id_option}; "
-            f"to see the existing message: replicad-cli list --from {error.offset} --limit 1"
+            f"run `replicad-cli list --from {error.offset} --limit 1` to see the existing message"
         )
     elif isinstance(error, OutcomeUnknown) or error.applied is Applied.UNKNOWN:
-        failure.remedy = f"replicad-cli outcome {quoted}, or post the same message again with {id_option}"
+        failure.remedy = f"run `replicad-cli outcome {quoted}`, or post the same message again with {id_option}"
     elif isinstance(error, IdConflict):
         how_to_see = (
             ""
             if error.offset is None
-            else f"; to see the existing message: replicad-cli list --from {error.offset} --limit 1"
+            else f"; run `replicad-cli list --from {error.offset} --limit 1` to see the existing message"
         )
         failure.remedy = f"use another --id, or omit --id{how_to_see}"
     elif isinstance(error, TooLarge):
@@ -305,7 +311,7 @@ def file_failure(exc: OSError, path: str) -> Failure:
 
 
 def _on_one_line(exc: click.ClickException) -> str:
-    """Collapse a message to one line. For a missing option, click lists each choice on a separate line."""
+    """Collapse a click error message to one line. Some messages list an option's choices on separate lines."""
     return re.sub(r"\s*\n\s*", " ", exc.format_message())
 
 
@@ -343,10 +349,10 @@ def _remedy_if_limited() -> str:
 
 def _remedy_if_not_found(error: NotFound) -> str:
     if error.variant == ErrorVariant.SOURCE_EVENT_ID:
-        return "use the full record ID; to list the matching records: replicad-cli list --id ID"
+        return "use the full record ID; run `replicad-cli list --id ID` to list the matching records"
     if error.offset:  # retention has deleted the records below this offset
         return (
-            "check the ID, or search the archive: replicad-archive receipt TARGET ID; deleted records are not "
+            "check the ID, or search the archive with `replicad-archive receipt TARGET ID`; deleted records are not "
             "deduplicated, so reposting one stores it again"
         )
     return "check the ID and stream; it is safe to repost a message with the same ID and stream"
@@ -356,11 +362,11 @@ def _remedy_if_unavailable(error: Unavailable) -> str:
     if error.variant == ErrorVariant.EVENT_TIME_DIFFERS:
         return "until all nodes have the same search.event_time, avoid --clock event, @event_time and @undated"
     if error.variant == ErrorVariant.STREAMS_DIFFER:
-        return "run the command again; with --stream, changes to the token's other streams do not interrupt it"
+        return "run the command again; pass --stream so that changes to the token's other streams do not interrupt it"
     if error.variant == ErrorVariant.OLD_RELEASE:
-        return "check each node's release with replicad-cli status"
+        return "check each node's release with `replicad-cli status`"
     if error.offset is not None:  # a read hit a corrupt range that ends at this offset
-        return f"resume after the corrupt records: --from {error.offset}"
+        return f"resume after the corrupt records with --from {error.offset}"
     if error.master:  # a worker responded, but its master did not
         return f"start {error.master}; if it is lost, promote another node: replicad-cli promote NODE"
     return tls_errors.remedy(error.message) or _REMEDIES[Unavailable]

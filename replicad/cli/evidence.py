@@ -26,7 +26,7 @@ _Function = TypeVar("_Function", bound=Callable[..., Any])
 
 #: Exit codes for checks that can fail after routine maintenance. Any other failure indicates tampering or corruption.
 INCONCLUSIVE = {OUTDATED: ExitCode.POLICY_OUTDATED, TRUNCATED: ExitCode.DROPPED}
-NEWER_CHECKPOINT = "use a newer --checkpoint, or compare this one with the archive: replicad-archive verify"
+NEWER_CHECKPOINT = "use a newer --checkpoint, or check this one against the archive with `replicad-archive verify`"
 
 
 def evidence_options(function: _Function) -> _Function:

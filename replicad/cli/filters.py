@@ -37,7 +37,10 @@ _FIELD_AND_VALUE = re.compile(r"(?:^|\s)[A-Za-z_@][\w.]*[:=](?!//|:)\S")
 
 
 class QueryCommand(click.Command):
-    """A command that uses :func:`filter_options`. It accepts a leading dash in queries and points out query errors."""
+    """A command that takes a query; see :func:`filter_options`.
+
+    The query may start with a dash, and the position of a syntax error is marked with a caret.
+    """
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         options = [option for option in self.params if isinstance(option, click.Option)]
@@ -99,7 +102,10 @@ def _joined_query(_ctx: click.Context, _parameter: click.Parameter, arguments: t
 
 
 def filter_options(command: Callable[..., None], *, include_system: bool = False) -> Callable[..., None]:
-    """Add the query and filter options to a :class:`QueryCommand`, named after the client library's arguments."""
+    """Add the query argument and the filter options to a :class:`QueryCommand`.
+
+    The parameter names match the client library's keyword arguments.
+    """
     options = (
         click.argument("query", nargs=-1, metavar="[QUERY]", callback=_joined_query),
         click.option(
@@ -181,7 +187,10 @@ class HintPrinter:
         yield from explanation.hints
 
     def before_results(self) -> None:
-        """Print pending hints now if output is piped, as the pipe may close early. On a terminal, they come last."""
+        """Print pending hints before the results if output is piped, because the pipe may close early.
+
+        On a terminal, hints are printed after the results instead.
+        """
         if not self._output.terminal:
             self.show(self.explanation)
 

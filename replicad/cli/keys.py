@@ -68,7 +68,7 @@ def generate(session: Session, node: str, path: Path | None) -> None:
     output.show_completed(
         public_key,
         {"node": node, "key_file": str(key_file), "public_key": public_key},
-        completed=f"the key was created; to print its public key: replicad-cli keys show {key_file}",
+        completed=f"the key was created; run `replicad-cli keys show {key_file}` to print its public key",
     )
     output.hint(f"private key: {key_file} (keep it secret); add the public key above to `nodes` in every node's config")
 

@@ -45,7 +45,7 @@ def counting_ids(first_id: str | None, *, stream: str = "") -> LineIds:
         if stream_of(first_id or "") not in ("", stream):
             raise click.UsageError(f"--id {first_id} has a stream prefix; pass the same stream as --stream") from exc
         raise click.UsageError(
-            f"with --lines, --id must be a UUID from which to number the lines, not {first_id!r}; "
+            f"with --lines, --id must be a UUID, not {first_id!r}, because line IDs are numbered from it; "
             "generate one with `uuidgen`"
         ) from exc
 
@@ -63,10 +63,12 @@ def post_lines(
     file_timeout_s: float = DEFAULT_TIMEOUT_S,
     delay_note_s: float = DELAY_NOTE_S,
 ) -> None:
-    """Post each line read from ``descriptor``. Raises Failure, which lists the confirmed lines and how to resume.
+    """Post each line read from ``descriptor``.
 
-    Lines longer than ``line_max`` bytes are split, unless it is None. If ``timeout_s`` is None, regular files use
+    Lines longer than ``line_max`` bytes are split; None disables splitting. If ``timeout_s`` is None, regular files use
     ``file_timeout_s``. Other input has no timeout, but the user is notified of delays longer than ``delay_note_s``.
+
+    On error, raises a Failure that reports which lines were confirmed and how to resume.
     """
     is_file = stat.S_ISREG(os.fstat(descriptor).st_mode)
     if timeout_s is None:
@@ -103,7 +105,10 @@ def post_lines(
 
 
 def _progress_bar(session: Session, descriptor: int) -> AbstractContextManager[Callable[[int, int], None] | None]:
-    """Return a progress bar context, or a no-op one if output is not interactive or the user is typing the input."""
+    """Return a context manager that shows a progress bar.
+
+    The bar is disabled for JSON output, if standard error is not a terminal, or if the user is typing the input.
+    """
     if session.json or not sys.stderr.isatty() or os.isatty(descriptor):
         return nullcontext()
     from replicad.cli.progress import line_progress  # noqa: PLC0415 - importing rich takes 50 ms

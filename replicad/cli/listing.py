@@ -170,5 +170,5 @@ def command(
         if min_offset is None or not isinstance(error.__cause__, TimeoutError):
             raise
         failure = service_failure(error)  # the node is healthy, but does not have the offset yet
-        failure.remedy = f"offset {min_offset} may not exist yet: use a longer --timeout, or check replicad-cli status"
+        failure.remedy = f"offset {min_offset} may not exist yet: increase --timeout, or check `replicad-cli status`"
         raise failure from error

@@ -20,14 +20,14 @@ from replicad.log.limits import MAX_INT64, MAX_PAYLOAD_BYTES
 from replicad.log.streams import STREAM_VARIABLE, Streams, stream_fault, stream_in_environment
 
 FORMATS = ("text", "json")
-# Settings rather than input: a shell alias may preset them, so the last value wins.
+# These options may be repeated, and the last value wins, so that users can override a value preset in a shell alias.
 _OVERRIDABLE = ("output", "timeout_s", "ca", "certificate", "key")
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 
 
 class FilePath(click.Path):
-    """A file path or, with ``directory``, the path of a directory that need not exist yet.
+    """A click parameter type for a file path or, if ``directory`` is true, a directory that need not exist yet.
 
     Empty paths are rejected because they usually come from an unset variable, and pathlib would treat them as the
     current directory. A file path such as ``backups/`` is rejected unless that directory exists, because pathlib would
@@ -186,7 +186,7 @@ def _may_repeat(parameter: click.Parameter) -> bool:
 
 
 class CommandGroup(StrictGroup):
-    """A group that lists each command's full first sentence, which click would truncate to about 45 characters."""
+    """A command group whose help shows each command's summary in full instead of truncating it as click does."""
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         rows = [(name, self.commands[name].get_short_help_str(limit=1000)) for name in self.list_commands(ctx)]
@@ -199,7 +199,7 @@ def duration(text: str) -> float:
     try:
         seconds = parse_duration(text)
     except ValueError as exc:
-        raise click.BadParameter(f"{text!r} is not a duration; {exc}") from exc
+        raise click.BadParameter(f"{text!r} is not a valid duration; {exc}") from exc
     if not 0.001 <= seconds <= DAY_S:
         raise click.BadParameter(f"{text!r} must be between 1ms and 24h")
     return seconds
@@ -210,7 +210,7 @@ def period(text: str) -> float:
     try:
         return parse_period(text)
     except ValueError as exc:
-        raise click.BadParameter(f"{text!r} is not a period; {exc}") from exc
+        raise click.BadParameter(f"{text!r} is not a valid period; {exc}") from exc
 
 
 def size(text: str) -> int:
@@ -218,7 +218,7 @@ def size(text: str) -> int:
     try:
         size_bytes = parse_size(text)
     except ValueError as exc:
-        raise click.BadParameter(f"{text!r} is not a size; {exc}") from exc
+        raise click.BadParameter(f"{text!r} is not a valid size; {exc}") from exc
     if not 1 <= size_bytes <= MAX_PAYLOAD_BYTES:
         raise click.BadParameter(f"{text!r} must be between 1B and 64MiB")
     return size_bytes
@@ -242,13 +242,13 @@ def timestamp(text: str) -> datetime:
     try:
         return parse_filter_time(text, now=datetime.now(UTC))
     except ValueError as exc:
-        raise click.BadParameter(f"{text!r} is not a time; {exc}") from exc
+        raise click.BadParameter(f"{text!r} is not a valid time; {exc}") from exc
 
 
 def write_concern(text: str) -> str:
     """Validate the syntax of a write concern. The master checks that the cluster has enough nodes."""
     if not re.fullmatch("majority|all|0*[1-9][0-9]{0,3}", text):
-        raise click.BadParameter(f"{text!r} is not a write concern; use a number (1 or more), majority or all")
+        raise click.BadParameter(f"{text!r} is not a valid write concern; use a number (1 or more), majority or all")
     return text
 
 
@@ -276,11 +276,11 @@ def _headers(_ctx: click.Context, _parameter: click.Parameter, values: tuple[str
     for value in values:
         key, equals, text = value.partition("=")
         if not (key and equals):
-            raise click.BadParameter(f"{value!r} is not KEY=VALUE")
+            raise click.BadParameter(f"{value!r} is not in KEY=VALUE format")
         try:
             value.encode()
         except UnicodeEncodeError as exc:
-            raise click.BadParameter(f"{value!r} is not UTF-8") from exc
+            raise click.BadParameter(f"{value!r} is not valid UTF-8") from exc
         if key in headers:
             raise click.BadParameter(f"duplicate key {key!r}; specify each key only once")
         headers[key] = text
@@ -328,7 +328,7 @@ def stream_filter(ctx: click.Context, parameter: click.Parameter, patterns: tupl
 
 
 def key_file_option(help_text: str) -> Callable[[_Function], _Function]:
-    """Add --fernet-key-file. The key itself is never an option, because `ps` would expose it to all users."""
+    """Add --fernet-key-file. Keys cannot be passed directly, because `ps` would expose them to all users."""
     return click.option("--fernet-key-file", "key_file", type=FilePath(), metavar="FILE", help=help_text)
 
 

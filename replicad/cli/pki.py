@@ -298,7 +298,10 @@ def show(session: Session, directory: Path) -> None:
 
 
 def _show(output: Output, entries: list[StoredCertificate], *, is_new: bool | None = None) -> None:
-    """Print certificates. Commands that create one set ``is_new``, which is False if it already existed."""
+    """Print a table of certificates.
+
+    Commands that create a certificate pass ``is_new``: True if it was just created, or False if it already existed.
+    """
     if is_new is False:
         output.hint("nothing was changed because the files already exist")
     extra_fields = {} if is_new is None else {"made": is_new}

@@ -271,7 +271,8 @@ def _check_line_options(text: str | None, message_id: str | None, *, unique: boo
         raise click.UsageError("--unique derives IDs from the lines; omit --id")
     if unique and encrypt:
         raise click.UsageError(
-            "--unique derives IDs from the plaintext, and IDs are not encrypted; omit --unique or --encrypt"
+            "--unique derives IDs from the plaintext and would leak information about it, because IDs are not "
+            "encrypted; omit --unique or --encrypt"
         )
 
 
@@ -284,8 +285,8 @@ def _encryption(key_file: Path | None, *, encrypt: bool) -> Encryption | None:
     encryption = find_encryption(key_file)
     if encryption is None:
         raise click.UsageError(
-            f"--encrypt requires a key: set {fernet_keys.KEY_VARIABLE}, or use --fernet-key-file FILE; to create a "
-            f"key: {fernet_keys.MAKE} --out FILE"
+            f"--encrypt requires a key: set {fernet_keys.KEY_VARIABLE}, or use --fernet-key-file FILE; "
+            f"run `{fernet_keys.MAKE} --out FILE` to create a key"
         )
     return encryption
 

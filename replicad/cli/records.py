@@ -20,8 +20,8 @@ if TYPE_CHECKING:  # the client imports gRPC, which is slow
 _Cells = list[tuple[str, ...]]  # one record's values, with one tuple per field
 
 _JOURNAL_FIELDS = ("__REALTIME_TIMESTAMP", "MESSAGE", "_HOSTNAME", "SYSLOG_IDENTIFIER", "_COMM", "_PID")
-_UNPARSED_HINT = "some records are unparsed, so values may be missing here; add @unparsed to --fields to see which"
-_UNDATED_HINT = "@event_time shows the arrival time for undated records; add @undated to --fields to see which"
+_UNPARSED_HINT = "some records are unparsed, so values may be missing here; add @unparsed to --fields to identify them"
+_UNDATED_HINT = "@event_time shows the arrival time for undated records; add @undated to --fields to identify them"
 
 
 def field_names(_ctx: click.Context, _parameter: click.Parameter, lists: tuple[str, ...]) -> list[str]:
@@ -49,7 +49,10 @@ def printing_options(command: Callable[..., None]) -> Callable[..., None]:
 
 
 class RecordPrinter:
-    """Prints the results of one read. The header waits for the first records, so an early error prints nothing."""
+    """Prints the results of one read.
+
+    The header row is deferred until the first records arrive, so that a read that fails early produces no output.
+    """
 
     def __init__(self, output: Output, *, fields: Sequence[str], full: bool) -> None:
         self._output = output
@@ -64,7 +67,11 @@ class RecordPrinter:
         self.is_empty = True
 
     def query_for(self, query: str | None) -> str | None:
-        """Return the query to send, using ``*`` if needed: only query responses identify the event time fields."""
+        """Return the query to send to the node.
+
+        If the output needs event times and the user gave no query, return ``*``, because the node reports its event
+        time fields only in response to a query.
+        """
         needs_time_fields = "@event_time" in self._fields or "@undated" in self._fields
         return query or ("*" if needs_time_fields else None)
 
@@ -90,7 +97,9 @@ class RecordPrinter:
             return
         self._output.flush()
         for name in self._missing:
-            self._output.note(f"no printed record has a value for {name!r}; to list field names: replicad-cli fields")
+            self._output.note(
+                f"no printed record has a value for {name!r}; run `replicad-cli fields` to list the field names"
+            )
 
     def _at_event_time(self, record: Record, explanation: Explanation) -> Record:
         """Replace the record's timestamp with its event time. Print a hint for the first undated record."""
@@ -125,7 +134,7 @@ class RecordPrinter:
             output.lines("\t".join(map(_in_pipe, cells)) for cells in rows.values())
 
     def _cells_of(self, event: Event) -> _Cells:
-        """Return the selected field values, printing a hint the first time they could be misleading."""
+        """Return the values of the selected fields. Print a one-time hint if the record is unparsed or undated."""
         for flag in list(self._flag_hints):
             if flag not in self._fields and "true" in event.values(flag):
                 self._output.note(self._flag_hints.pop(flag))

@@ -57,7 +57,7 @@ def post_again(
 
 
 def _confirm_deleted(begin: int) -> None:
-    """Ask for confirmation, because messages cannot be deduplicated against deleted records."""
+    """Ask before reposting records below the start offset, since the log can no longer deduplicate them."""
     text = f"The log starts at offset {begin}, so these records may have been committed and later deleted."
     confirm(f"{text}\nPost them again?", "yes")
 

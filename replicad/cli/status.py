@@ -124,7 +124,8 @@ def _as_node(session: Session, timeout_s: float) -> StatusFetcher | None:
     from replicad.admin.doctor.probe import fetch_status_as_node  # noqa: PLC0415 - slow to import
     from replicad.transport import tls  # noqa: PLC0415
 
-    # Certificate authentication uses the mutual TLS addresses, which are also what nodes report to such callers.
+    # Certificate authentication requires the mutual TLS addresses. Nodes also list these addresses in the status that
+    # they return to a caller with a certificate.
     mutual = {node.address: node.mutual_address for node in config.nodes}
     session.addresses = [mutual.get(address, address) for address in node_addresses(session)]
     identity = tls.load(config, now_s=time.time())

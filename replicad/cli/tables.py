@@ -19,14 +19,18 @@ SHORT_CHARS = 240  # same as previews in the web UI
 
 
 def value_in_pipe(value: str | None) -> str:
-    """Escape a value for tab-separated output, reversibly with ``printf %b``. None denotes a missing field."""
+    """Escape a value for tab-separated output so that ``printf %b`` can decode it. None means a missing field."""
     if value is None:
         return NONE_IN_PIPE
     return r"\x2d" if value == NONE_IN_PIPE else escape_text(value)
 
 
 def value_on_terminal(value: str | None) -> str:
-    """Format a value for a terminal, quoting it if its boundaries are ambiguous or it resembles a missing field."""
+    """Format a value for display on a terminal.
+
+    The value is quoted if it could be misread, for example because it has leading spaces or looks like the placeholder
+    for a missing field.
+    """
     if value is None:
         return NONE_ON_TERMINAL
     text = escape_text(value)

@@ -24,7 +24,7 @@ from replicad.security import tokens_file
 
 MAX_LIFETIME_S = 100 * YEAR_S  # omit --expires for a token that does not expire
 _SHOWN_HASH_CHARS = len("sha256:") + 8  # enough to distinguish tokens with the same name
-_RELOAD = "to apply the change, run on each node that uses this file: systemctl reload replicad"
+_RELOAD = "to apply the change, run `systemctl reload replicad` on each node that uses this file"
 _INVENTORY = (
     "add this entry to the inventory's existing replicad_tokens list and run the replicad.cluster.tokens playbook:"
 )
@@ -35,7 +35,7 @@ def lifetime(text: str) -> int:
     try:
         return math.ceil(parse_period(text, max_s=MAX_LIFETIME_S))
     except ValueError as exc:
-        raise click.BadParameter(f"{text!r} is not a lifetime; {exc}") from exc
+        raise click.BadParameter(f"{text!r} is not a valid lifetime; {exc}") from exc
 
 
 def _streams(_ctx: click.Context, _parameter: click.Parameter, patterns: tuple[str, ...]) -> Streams | None:
@@ -43,7 +43,9 @@ def _streams(_ctx: click.Context, _parameter: click.Parameter, patterns: tuple[s
     if not patterns:
         return None
     if SYSTEM_STREAM in patterns:
-        raise click.BadParameter(f"cannot grant the {SYSTEM_STREAM} stream: its records concern all streams; remove it")
+        raise click.BadParameter(
+            f"cannot grant the {SYSTEM_STREAM} stream: it contains information about all streams; remove it"
+        )
     try:
         return Streams.of(patterns)
     except ValueError as exc:
@@ -166,7 +168,9 @@ def create(
     fields = {**_fields(principal), "token": token, "hash": principal.hash}
     limit = streams_text(principal.streams.patterns)
     for other in other_limits:
-        output.note(f"this token covers {limit}, but another token for {name} covers {streams_text(other.patterns)}")
+        output.note(
+            f"this token can access {limit}, but another token for {name} can access {streams_text(other.patterns)}"
+        )
     if principal.streams.is_limited:
         if streams is None:
             output.note(f"this token is limited to {limit}, like the other tokens for {name}")
@@ -174,7 +178,7 @@ def create(
     if path is None:
         output.show(token, fields)
         # We cannot see the inventory, which may contain a stream-limited token that this one is meant to replace.
-        advice = f"save the token now: it will not be shown again; it covers {limit}"
+        advice = f"save the token now: it will not be shown again; it can access {limit}"
         output.hint(f"{advice}; {_INVENTORY}\n{_inventory_yaml(fields)}")
         return
     output.show_completed(
@@ -252,7 +256,8 @@ def revoke(session: Session, name: str, every: bool, path: Path) -> None:
         output.note(f"{name} has lost roles that its newest token does not grant: {', '.join(sorted(lost_roles))}")
     if changed_streams is not None:
         output.note(
-            f"stream access has changed: the remaining token for {name} covers {streams_text(changed_streams.patterns)}"
+            f"stream access has changed: the remaining token for {name} can access "
+            f"{streams_text(changed_streams.patterns)}"
         )
     output.hint(_RELOAD)
 

@@ -39,7 +39,7 @@ from replicad.storage.evidence import TRUNCATED
 from replicad.storage.verify import VerificationReport
 
 _ANOTHER_COPY = "use another copy of this backup, or another backup"
-_REBUILD = "use another copy of the directory; to repair a node's own log: replicad-cli rebuild"
+_REBUILD = "use another copy of the directory; to repair a node's own log, run `replicad-cli rebuild`"
 _OTHER_POLICY = "add the --policy that was current when the checkpoint was signed"
 _POLICY_CHECKS = ("origin", "signature", "quorum", OUTDATED)  # checks that a wrong policy can cause to fail
 _COMPARE = "do not change the directory; run `replicad-cli verify` on other nodes or a backup, and compare the results"
@@ -168,7 +168,7 @@ def _chosen_copy(
     cluster: str | None,
     policy_files: tuple[Path, ...],
 ) -> CopyToVerify:
-    """Determine the path, cluster name and keys to verify with. Raises click.UsageError if any are missing."""
+    """Determine the path, cluster name and public keys of the copy. Raises click.UsageError if any are missing."""
     if config is not None:
         return CopyToVerify(data_dir or Path(config.data_dir), config.cluster, keyring_of(config))
     if data_dir is None:

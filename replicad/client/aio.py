@@ -260,7 +260,10 @@ class AsyncClient:
         return await send(key, message_id, encoded, encoded_headers)
 
     async def _post_if(self, size: int, key: LaneKey, message_id: str, payload: bytes, headers: bytes) -> Posted:
-        """Post only if the log has this size. Uses a separate RPC, because streamed frames cannot be conditional."""
+        """Post the message only if the log size equals ``size``.
+
+        This uses a unary RPC, because frames on the post stream cannot carry a condition.
+        """
         request = pb.PostRequest(
             id=message_id or PROCESS_IDS.one(),
             payload=payload,
@@ -303,7 +306,9 @@ class AsyncClient:
             True
         """
         if record.decrypted:
-            raise BadRequest(f"record {record.id!r} was decrypted; read it using a client without encryption keys")
+            raise BadRequest(
+                f"cannot repost decrypted record {record.id!r}; read it using a client without encryption keys"
+            )
         poster = self._poster or self._start_poster()
         key = self._lane_key(write_concern, timeout_s)
         payload = payload_bytes(record.payload)
@@ -374,12 +379,15 @@ class AsyncClient:
         return partial(self._submit, key, chosen_stream(stream, default=self._stream))
 
     def _lane_key(self, write_concern: str | int | None, timeout_s: float | None) -> LaneKey:
-        """Resolve a post's write concern and timeout. Raises ValueError, BadRequest."""
+        """Return a post's write concern and timeout, applying the client's defaults. Raises ValueError, BadRequest."""
         concern = self._settings.write_concern if write_concern is None else checked_concern(write_concern)
         return _cached_lane_key(concern, self._timeout(timeout_s))
 
     def _submit(self, key: LaneKey, stream: str, part: Part) -> asyncio.Future[Results]:
-        """Submit a ``post_many`` frame. For an invalid message, the future resolves immediately to its error."""
+        """Submit one frame of ``post_many`` input and return a future for its results.
+
+        If ``part`` is the error for an invalid message, the future is already resolved with that error.
+        """
         if isinstance(part, BadRequest):
             rejected: asyncio.Future[Results] = asyncio.get_running_loop().create_future()
             rejected.set_result([part])
@@ -413,8 +421,8 @@ class AsyncClient:
             The record, decrypted as described for :meth:`list`.
 
         Raises:
-            NotFound: The master confirmed that the record does not exist. If the ID belongs to an event from a source,
-                the error lists the corresponding records, which ``list(id=id)`` returns.
+            NotFound: The master confirmed that the record does not exist. If the ID is that of a log shipper event, the
+                error lists the IDs under which the event is stored. Use ``list(id=id)`` to read those records.
 
         Example:
             >>> posted = await client.post({"total": 42}, id="order-18")
@@ -463,7 +471,8 @@ class AsyncClient:
                   untrusted values through the other filters, which treat every character literally.
                 * ``stream``: A name, ``NAME.*`` for all streams under a name, or a list of these. A single name is also
                   prefixed to ``id``. False reads everything the token can access. Default: the client's stream, if any.
-                * ``id``: Matches the record with this ID or, if there is none, a source event's ``ID~...`` records.
+                * ``id``: Matches the record with this ID. If there is none, matches log shipper events that are stored
+                  as ``ID~...``.
                 * ``author``: Matches records posted by this principal.
                 * ``headers``: Matches records that contain every header in this dict, with exactly these values.
                 * ``text``: Matches payloads that contain this string as whole words, ignoring case. If you pass a
@@ -775,7 +784,9 @@ class AsyncClient:
         try:
             response = await self._nodes_at(addresses).call(rpcs.OUTCOME, request, timeout_s=deadline - loop.time())
         except (NotMaster, Unavailable) as error:
-            raise Unavailable(f"no master responded, and no other node has this ID ({error.message})") from error
+            raise Unavailable(
+                f"no master responded, and the ID was not found on another node ({error.message})"
+            ) from error
         time_ms = response.time.ToMilliseconds()
         return Outcome(request.id, response.offset, response.epoch, time_ms, response.committed, response.nodes)
 
@@ -1132,8 +1143,8 @@ class AsyncClient:
 
         Args:
             address: HOST:PORT of the node.
-            accept_data_loss: Do not require quorums of voter sets that appear only in the log. All voters in the node's
-                config must respond. Records that exist only on other nodes are lost.
+            accept_data_loss: Proceed even without a quorum of the earlier voter sets recorded in the log. All
+                voters in the node's config must respond. Records that exist only on other nodes are lost.
             timeout_s: The time limit for the promotion, in seconds. Default: the client's timeout.
 
         Returns:
@@ -1175,7 +1186,7 @@ class AsyncClient:
         timeout_s = self._timeout(timeout_s)
         address = checked_address(address) if address else (await self.status()).master_address
         if not address:
-            raise Unavailable("there is no master to replace; use promote")
+            raise Unavailable("cannot switch over: there is no master to replace; use `promote` instead")
         return await control.switchover(self._connections, address, to, timeout_s, fetch_status=self.status)
 
     def _timeout(self, timeout_s: float | None) -> float:

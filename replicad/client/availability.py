@@ -17,7 +17,8 @@ _logger.addHandler(logging.NullHandler())  # stay silent unless the application 
 class Availability:
     """Tracks whether a client can reach its cluster.
 
-    Once posts have failed, only a successful post ends the outage, because nodes still serve reads without a master.
+    If a post has failed, the outage lasts until a post succeeds. A successful read is not enough, because nodes serve
+    reads even when there is no master.
     """
 
     def __init__(self, addresses: Sequence[str]) -> None:

@@ -96,7 +96,7 @@ class Connection:
         return self._channel is not None and self._channel.get_state() is grpc.ChannelConnectivity.READY
 
     async def prepare(self) -> None:
-        """Wait for any prerequisite for connecting, such as a forked client's helper. Raises Unavailable."""
+        """Complete any setup needed before connecting, such as starting a helper process. Raises Unavailable."""
 
     async def ready(self) -> Self:
         """Wait until connected and return self. Raises Unavailable.
@@ -264,7 +264,8 @@ async def first_ready(connections: Sequence[Connection], timeout_s: float | None
 class Connections:
     """The client's connection pool, keyed by address.
 
-    When the TLS files change, new RPCs use new connections. Existing RPCs can continue until the next change.
+    When the TLS files change, the pool opens new connections. RPCs in progress can keep using the old connections until
+    the files change again.
     """
 
     def __init__(
@@ -355,7 +356,7 @@ _CONNECTION_LOST = re.compile("Stream removed|Socket closed|recvmsg|sendmsg|Canc
 def service_error(exc: grpc.aio.AioRpcError, address: str) -> ServiceError:
     """Return the service error from a failed RPC's trailer, or derive one from the gRPC status.
 
-    Only an error from the trailer reliably indicates whether a posted message was applied.
+    The error's ``applied`` attribute is reliable only if the error came from the trailer.
     """
     if error := error_of_call(exc):
         return error

@@ -39,7 +39,10 @@ _CHANGES: dict[type, rpcs.Rpc[Any, Any]] = {
 
 
 async def send_request(nodes: Nodes, request: Request, *, token: str | None = None) -> list[Consumer]:
-    """Send a request and return the consumers, exactly one if it specifies a name. Raises ServiceError, PeerError."""
+    """Send a consumer request and return the consumers in the response. Raises ServiceError, PeerError.
+
+    If the request specifies a consumer name, the result contains exactly one consumer.
+    """
     if isinstance(request, pb.ListConsumersRequest):
         listing = await nodes.call(rpcs.LIST_CONSUMERS, request, token=token)
         consumers = list(map(consumer_of, listing.consumers))
@@ -95,7 +98,10 @@ class _Position:
         return consumer
 
     async def write(self) -> None:
-        """Send the position. If it is unchanged, the cluster validates it but adds no record. Raises ServiceError."""
+        """Send the position to the cluster. Raises ServiceError.
+
+        If the position is unchanged, the cluster validates the request but does not append a record.
+        """
         self._check_at = asyncio.get_running_loop().time() + CHECK_S
         # There is nothing to write until fetch() has set the version. A second iteration is needed if the first only
         # retried an unconfirmed request and the application has since processed more records.
@@ -212,9 +218,9 @@ class AsyncSubscription:
         consumer = await position.fetch()
         if consumer.plain and self._has_default_stream:  # a stray environment variable must not lose records
             raise BadRequest(
-                f"consumer {consumer.name} is plain, so retention may delete the records that it skips, namely all"
-                f" records outside the default stream {self._match.streams}; specify the stream explicitly or unset"
-                f" {STREAM_VARIABLE}"
+                f"consumer {consumer.name} would skip all records outside the default stream {self._match.streams},"
+                " and retention may delete skipped records because the consumer is marked `plain`; specify the stream"
+                f" explicitly or unset {STREAM_VARIABLE}"
             )
         self._returned = consumer.position
         # Write the unchanged position to check permissions. A caller that cannot commit must fail now, or it would

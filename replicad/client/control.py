@@ -54,7 +54,7 @@ async def switchover(
         else:
             if (status.role, status.state) == ("master", "open"):
                 return NewMaster(master, new_address, status.epoch, status.size)
-            why = f"{master} is the new master, but is {status.state}: {status.detail}"
+            why = f"{master} is the new master, but its state is {status.state}: {status.detail}"
         await asyncio.sleep(POLL_INTERVAL_S)
     raise Unavailable(why)
 

@@ -169,11 +169,13 @@ def _bucket_ms(every: timedelta | str) -> int:
     try:
         every_ms = round(parse_period(text) * 1000)
     except ValueError as exc:
-        raise BadRequest(f"invalid value {every!r} for every: {exc}") from exc
+        raise BadRequest(f"invalid value {every!r} for `every`: {exc}") from exc
     if (text.endswith("w") and every_ms % WEEK_MS) or (text.endswith("y") and every_ms % YEAR_MS):
         raise BadRequest(f"every={every!r} is not a calendar period; specify whole weeks or years, or use days")
     if text.endswith("w") and not every_ms % YEAR_MS:
-        raise BadRequest(f"every={every!r} is indistinguishable from calendar years; use years or fewer weeks")
+        raise BadRequest(
+            f"every={every!r} would be interpreted as a number of calendar years; use years or fewer weeks"
+        )
     return every_ms
 
 
@@ -210,7 +212,10 @@ async def count_all(
 
 
 def _kept_ranks(*, top: int | None, rarest: int | None, has_field: bool) -> slice:
-    """Return the slice to keep from a ranking in descending order of frequency. Raises BadRequest."""
+    """Return the slice that selects the ``top`` or ``rarest`` values. Raises BadRequest.
+
+    The slice applies to a list of values sorted from most to least frequent.
+    """
     for name, number in (("top", top), ("rarest", rarest)):
         if checked_number(name, number) == 0:
             raise BadRequest(f"{name} must be at least 1")
@@ -256,21 +261,30 @@ async def _count_once(
 
 
 def _offsets_of(request: _Request, first: pb.CountResponse | pb.FieldsResponse) -> range:
-    """Return the full offset range to search, as pinned by the first response."""
+    """Return the range of offsets to search, using the log bounds reported in the first response."""
     start = request.from_offset if request.HasField("from_offset") else first.begin
     stop = min(first.size, request.before_offset) if request.HasField("before_offset") else first.size
     return range(start, max(start, stop))
 
 
 def _check_advance(response: pb.CountResponse, left: range) -> None:
-    """Raise PeerError unless the response advances within ``left`` or, if it is the final one, reaches the end."""
+    """Raise PeerError if a response did not make valid progress through ``left``, the offsets still to be counted.
+
+    The final response must stop at the end of the range. Any other response must stop strictly inside it.
+    """
     is_valid = response.next_offset in left[1:] if response.has_more else response.next_offset == left.stop
     if not is_valid:
-        raise PeerError("gap", f"the count of offsets {left.start} to {left.stop} stopped at {response.next_offset}")
+        raise PeerError(
+            "gap",
+            f"the node was asked to count offsets {left.start} to {left.stop}, but stopped at {response.next_offset}",
+        )
 
 
 def _following(request: _Request, *, size: int, before_offset: int) -> _Request:
-    """Return a follow-up request that sees the same ``size`` records on any node. See also :meth:`Range.within`."""
+    """Return a follow-up request that makes the node wait until its log contains ``size`` records.
+
+    This keeps the result consistent if a different node serves the request. See also :meth:`Range.within`.
+    """
     following = copy(request)
     following.before_offset = before_offset
     following.min_offset = size - 1
@@ -303,7 +317,7 @@ class _Sums:
         if len(self._counts) > MAX_ROWS:
             raise self._too_large(f"{MAX_ROWS:,} rows")
         if self._value_chars > self._max_value_chars:
-            raise self._too_large(f"{self._max_value_chars:,} characters of values")
+            raise self._too_large(f"{self._max_value_chars:,} characters of field values")
 
     def _too_large(self, limit: str) -> BadRequest:
         remedies = ["narrow the query or time range"]
@@ -347,7 +361,7 @@ class _Sums:
 async def recent_fields(
     request: pb.FieldsRequest, call: Callable[[pb.FieldsRequest], Awaitable[pb.FieldsResponse]]
 ) -> RecentFields:
-    """Return the fields in the most recent matches. Raises PeerError or any error from ``call``."""
+    """Return the fields found in the newest matching records. Raises PeerError or any error from ``call``."""
     limit = request.limit or PAGE_RECORDS
     first = await call(request)
     end = _offsets_of(request, first).stop
@@ -386,7 +400,7 @@ async def with_deleted_hint(counts: Counts, request: pb.CountRequest, read_page:
 
 
 async def with_further_hints(result: _Result, match: Filter, read_page: ReadPage) -> _Result:
-    """Return the result with additional hints, found by probe searches, in its explanation."""
+    """Run short probe searches and add any resulting hints to the result's explanation."""
     hints = await further_hints(match, result.explanation, read_page, is_empty=not result.total, offsets=result.offsets)
     return replace(result, explanation=with_hints(result.explanation, hints))
 

@@ -109,7 +109,7 @@ class Cursor(ABC):
         return self.left == 0 or not self._has_more or self.next_offset >= self.range.end
 
     def stale_size(self, data: bytes) -> int | None:
-        """Return the node's commit size if other nodes may be ahead of it, otherwise None. Raises PeerError."""
+        """Return the responding node's commit size if the node is stale, otherwise None. Raises PeerError."""
         if self.range.level == "local":
             return None
         response = self._parse(data)
@@ -142,15 +142,15 @@ class Cursor(ABC):
         return taken
 
     def call_ended(self, address: str) -> None:
-        """Handle normal completion of the RPC. Raises Unavailable for a tail, which should never complete."""
+        """Handle the normal end of an RPC. Raises Unavailable if the read is a tail, because a tail should not end."""
         if self.range.follow:
             raise Unavailable(f"{address} closed the tail stream")
 
     def try_skip_deleted(self, error: OffsetExpired) -> bool:
         """Try to skip records that retention has deleted. Return False if the read must fail instead.
 
-        Skipping is allowed only if the caller did not specify an offset and it leaves no gap after records already
-        returned.
+        Skipping is not allowed if the caller specified an offset, or if it would leave a gap between the records
+        already returned and the next ones.
         """
         read_range = self.range
         begin = error.offset or 0
@@ -178,7 +178,7 @@ class Cursor(ABC):
 class BulkRead(Cursor):
     """Downloads blocks as stored, which is far cheaper for the node than a search.
 
-    A list can skip ahead by arrival time; a tail cannot.
+    For ``list``, the node can skip records that arrived outside the requested time range. For ``tail``, it cannot.
     """
 
     def __init__(self, read_range: Range) -> None:
@@ -271,11 +271,11 @@ class Search(Cursor):
         ).SerializeToString()
 
     def _size_in(self, response: Page) -> int:
-        """Return the node's size. Tail responses carry none, so for a tail all stale nodes rank equally."""
+        """Return the log size that the node reported, or 0 for a tail response, which does not include a size."""
         return response.size if isinstance(response, public.ListResponse) else 0
 
     def _parse(self, data: bytes) -> Page:
-        """Decode a page. Raises Unavailable if the node ignored the query, so that its results are never used."""
+        """Decode a page. Raises Unavailable if the node ignored the query, because the results would be wrong."""
         page: Page = super()._parse(data)
         check_explained(self._filter, page)
         return page

@@ -111,7 +111,7 @@ class Encryption:
         if not keys:
             raise KeyFileError(
                 f"no encryption key is configured; set {fernet_keys.KEY_VARIABLE} or {fernet_keys.FILE_VARIABLE}"
-                f" (create a key: {fernet_keys.MAKE})"
+                f" (to create a key, run: {fernet_keys.MAKE})"
             )
         return cls(keys)
 
@@ -190,7 +190,10 @@ class _Key:
 
 
 def ciphertext_bytes(payload_bytes: int) -> int:
-    """Return the ciphertext length: version, timestamp, IV, padded blocks and MAC, encoded as base64."""
+    """Return the length of the Fernet token for a payload of this size.
+
+    A token is the base64 encoding of a version byte, a timestamp, an IV, the padded ciphertext and a MAC.
+    """
     padded_bytes = 16 * (payload_bytes // 16 + 1)
     token_bytes = 1 + 8 + 16 + padded_bytes + 32
     return 4 * math.ceil(token_bytes / 3)
@@ -198,7 +201,7 @@ def ciphertext_bytes(payload_bytes: int) -> int:
 
 @lru_cache(maxsize=256)  # many messages have the same headers
 def _split_headers(headers: bytes) -> tuple[bytes, bytes]:
-    """Return the encoded headers that sort before and after the encryption header."""
+    """Split the encoded headers at the position where the encryption header belongs in sort order."""
     if not headers:
         return b"", b""
     decoded = decode_headers(headers)

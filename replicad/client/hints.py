@@ -127,14 +127,17 @@ def check_same_streams(streams: Sequence[str], *, earlier: Sequence[str]) -> Non
 
 def streams_changed_error() -> Unavailable:
     return Unavailable(
-        "the token's streams have changed since the read started, or differ between nodes; retry once all nodes use"
-        " the same tokens file",
+        "the token's streams have changed since the read started, or differ between nodes; retry once"
+        " all nodes use the same tokens file",
         variant=ErrorVariant.STREAMS_DIFFER,
     )
 
 
 def _without_refuted(explanation: Explanation, message: pb.Explanation) -> Explanation:
-    """Remove the hints that a later response omits because the node has since found a suitable record."""
+    """Remove the hints that no longer apply according to a later response.
+
+    For example, a field is no longer reported as unknown once the node has found a record that contains it.
+    """
     still_unknown = {field.name for field in message.unknown_fields}
     later_hints = hints_in(message)
 
@@ -174,7 +177,7 @@ def _unknown_field_hint(field: pb.UnknownField) -> Hint:
 
 
 def replace_hints(explanation: Explanation, hints: Iterable[Hint]) -> Explanation:
-    """Return a copy with exactly these hints, deduplicated, and the corresponding ``notes``."""
+    """Return a copy of the explanation with its ``hints`` and ``notes`` replaced, skipping duplicate hints."""
     unique = tuple(dict.fromkeys(hints))
     return replace(explanation, hints=unique, notes=tuple(hint.text for hint in unique))
 
@@ -217,7 +220,10 @@ def check_explained(match: pb.Filter, response: Response) -> None:
 
 
 def old_release_error() -> Unavailable:
-    """Return the error for an unsupported node. It is retryable because another node may already be upgraded."""
+    """Return the error for a node whose release is too old to serve the request.
+
+    The error is retryable, because another node may already have been upgraded.
+    """
     return Unavailable(
         "the node or its master runs a release before 0.5, which does not support queries, counts, streams or event"
         " times; upgrade the nodes",
@@ -237,12 +243,12 @@ async def may_miss_deleted(match: Filter, begin: int, read_page: ReadPage) -> bo
 
 
 def deleted_hint(begin: int, details: str) -> Hint:
-    """Return the hint for a result that excludes the deleted records below the start offset ``begin``."""
+    """Return a hint that the result omits records below offset ``begin`` because retention has deleted them."""
     return HintCode.RECORDS_DELETED.hint(f"older records were deleted and are not included: {details}", begin=begin)
 
 
 def expiry_reason(error: OffsetExpired) -> str:
-    """Return the error message without its leading clause, which names an offset that the user did not request."""
+    """Return the error message without its first clause, which refers to an offset that the user did not request."""
     _, _, reason = error.message.partition(": ")
     return reason or error.message
 

@@ -57,12 +57,17 @@ class Call(Generic[T]):
             self._task.cancel()
 
     def result(self, timeout_s: float | None = None) -> T:
-        """Wait for the coroutine and return its result or raise its error. An interrupted wait cancels it."""
+        """Wait for the coroutine and return its result or raise its exception.
+
+        If the wait is interrupted, the coroutine is canceled.
+        """
         try:
             if self._thread.is_current:
                 raise RuntimeError("cannot make a blocking call from the client's own thread; use another thread")
             if not self._ended.wait_yielding(timeout_s):
-                raise _unknown_outcome("the client's thread is blocked; the caller may hold a lock that it needs")
+                raise _unknown_outcome(
+                    "the client's thread is blocked; it may be waiting for a lock held by the caller"
+                )
         except BaseException:
             self.cancel()
             raise
@@ -74,14 +79,17 @@ class Call(Generic[T]):
 
 
 def _unknown_outcome(text: str) -> Unavailable:
-    """Return the error for a call that may have started, so that a posted message may be in the log."""
+    """Return an Unavailable error with ``applied`` set to unknown, for a call that may already have posted."""
     error = Unavailable(text)
     error.applied = Applied.UNKNOWN
     return error
 
 
 class LoopThread:
-    """Starts calls in FIFO order. The thread starts on the first call, so merely creating a client spawns none."""
+    """A background thread that runs an event loop and starts calls in FIFO order.
+
+    The thread is not started until the first call.
+    """
 
     def __init__(self, close_client: Callable[[], Coroutine[object, object, None]], *, is_closed: bool) -> None:
         self.is_closed = is_closed
@@ -185,9 +193,9 @@ class LoopThread:
 
 
 class _Loop(asyncio.SelectorEventLoop):
-    """An event loop that discards callbacks once it is closed.
+    """An event loop that ignores callbacks scheduled after it has been closed.
 
-    gRPC can report the completion of a connection attempt late, from any other loop.
+    gRPC may schedule such a callback from another event loop when a connection attempt completes late.
     """
 
     def call_soon_threadsafe(self, callback: Callable[..., object], *args: Any, context: Any = None) -> asyncio.Handle:  # type: ignore[override]
@@ -200,7 +208,10 @@ class _Loop(asyncio.SelectorEventLoop):
 
 
 class _Executor(ThreadPoolExecutor):
-    """Executor for encrypting large payloads. Runs work inline if threads would be greenlets or cannot start."""
+    """The executor used to encrypt large payloads.
+
+    It runs the work in the calling thread if a new thread cannot be started or threads have been replaced by greenlets.
+    """
 
     def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
         if not threads.is_patched():

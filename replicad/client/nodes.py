@@ -102,7 +102,10 @@ class Nodes:
         self._tail_silence_s = tail_silence_s
 
     def others(self) -> list[Nodes]:
-        """Return a single-node instance for every other address, with the per-attempt timeout as its total timeout."""
+        """Return a separate :class:`Nodes` for each address except the current one.
+
+        The total timeout of each is set to this instance's per-attempt timeout.
+        """
         addresses = [address for address in self.route.addresses if address != self.route.current]
         return [Nodes([address], self._connections, timeout_s=self._attempt_s) for address in addresses]
 
@@ -179,8 +182,8 @@ class Nodes:
     ) -> ResponseT:
         """Send a request that needs cosignatures, honoring ``request.timeout_ms`` if it is set.
 
-        The master's timeout is shorter than each attempt's, so that its error, which lists the missing nodes, arrives
-        in time.
+        The master is told to give up slightly before the attempt times out. The client then receives the master's
+        error, which lists the nodes that did not cosign.
         """
 
         def attempt(connection: Connection, left_s: float) -> Awaitable[ResponseT]:
@@ -197,9 +200,9 @@ class Nodes:
     async def search(
         self, rpc: Rpc[SearchRequestT, SearchResponseT], request: SearchRequestT, *, token: str | None = None
     ) -> SearchResponseT:
-        """Return one List, Count or Fields response. Raises ServiceError, PeerError.
+        """Send a List, Count or Fields request and return the response. Raises ServiceError, PeerError.
 
-        The response comes from a node that supports the entire request, and from an in-sync node if there is one.
+        Nodes that are too old to support the request are skipped, and nodes that are in sync are preferred.
         """
         address = ""  # the node that responded
 
@@ -251,7 +254,9 @@ class Nodes:
             if response.HasField("error"):
                 raise error_from_detail(response.error)
             if len(response.results) != len(request.messages):
-                raise malformed(f"{len(response.results)} results for {len(request.messages)} messages")
+                raise malformed(
+                    f"the node returned {len(response.results)} results for {len(request.messages)} messages"
+                )
             results: list[pb.PostResponse | ServiceError] = [
                 result.posted if result.HasField("posted") else error_from_detail(result.error)
                 for result in response.results
@@ -260,7 +265,7 @@ class Nodes:
             for index, result in enumerate(results):
                 if attempts > 1 and isinstance(result, Forbidden):  # stream access may just have been revoked
                     results[index] = OutcomeUnknown(
-                        f"an earlier attempt may have been stored (last error: {result.message})"
+                        f"the message may have been stored by an earlier attempt (last error: {result.message})"
                     )
             return results
 
@@ -269,8 +274,8 @@ class Nodes:
     async def post_frame(self, frame: PostFrame, *, master: str, token: str | None = None) -> list[PostResult]:
         """Like :meth:`post_batch`, but use the library's internal encoding, which is much cheaper per message.
 
-        Only the master, last seen at the address ``master``, accepts this encoding. Other nodes are sent the public
-        encoding, which they forward, so the caller does not need to reach the master directly.
+        Only the master accepts this encoding; ``master`` is its last known address. For any other node, the frame is
+        converted to the public encoding and forwarded by that node, so the master need not be directly reachable.
         """
 
         async def send(connection: Connection, wait_s: float) -> list[PostResult]:
@@ -331,7 +336,10 @@ class Nodes:
             # Even if the last attempt was rejected, an earlier one may have been applied.
             says_maybe_applied = error.from_node and error.applied in (Applied.YES, Applied.UNKNOWN)
             if maybe_applied and not says_maybe_applied:
-                text = f"an attempt received no response (last error: {error.message}); retry with the same ID"
+                text = (
+                    "the post may have succeeded, but an attempt received no response"
+                    f" (last error: {error.message}); retry with the same ID"
+                )
                 raise OutcomeUnknown(text) from error
             raise
 
@@ -470,9 +478,10 @@ class _StaleNodes:
         self._used_until: dict[str, float] = {}  # event loop time until which each stale node is accepted
 
     def leave_if_stale(self, address: str, stale_size: int | None) -> bool:
-        """Return whether to discard this node's response and retry at the route's current address.
+        """Move on to another node if this one is stale and another may be more up to date.
 
-        ``stale_size`` is the node's commit size, or None if the node is in sync.
+        Returns True if the caller should discard the response and retry. ``stale_size`` is the node's commit size, or
+        None if the node is in sync.
         """
         now = asyncio.get_running_loop().time()
         if stale_size is None:
@@ -549,7 +558,7 @@ async def _post_to_master(connection: Connection, frame: bytes, token: str | Non
             return None
         raise
     if len(results) != 1:
-        raise Unavailable(f"{connection.address}: the stream ended with {len(results)} results for one frame")
+        raise Unavailable(f"{connection.address}: expected one result for the frame, but received {len(results)}")
     [result] = results
     return None if isinstance(result.error, NotMaster) else result
 

@@ -1,7 +1,7 @@
 """A cache of the client's roles and streams.
 
 Nodes can write an audit record for every denied request, and such records alarm operators. The client therefore checks
-its permissions before using a method that is closed to some tokens. This only guides the choice of method: the nodes
+its permissions before using a method that some tokens may not call. This only guides the choice of method: the nodes
 still authorize every request.
 """
 

@@ -69,10 +69,10 @@ def checked_cosigners(cosigners: int | None, policy: Policy | None = None) -> in
 async def _fetch_cosigned(
     request: pb.ReceiptRequest | pb.CheckpointRequest, policy: Policy | None, fetch: Callable[[], Awaitable[_Proof]]
 ) -> _Proof:
-    """Return the result of ``fetch()``, which sends ``request``.
+    """Call ``fetch()`` to send ``request``, retrying once if the cosignatures do not satisfy the policy.
 
-    The voters may have changed since the policy was created. If the first response does not satisfy the policy, modify
-    ``request`` to wait for all voters and retry once.
+    The voters may have changed since the policy was created, so the retry modifies ``request`` to ask all voters to
+    cosign.
     """
     try:
         proof = await fetch()
@@ -96,7 +96,7 @@ def _verify_signatures(policy: Policy, checkpoint: Checkpoint) -> Cosigned:
         raise OutdatedPolicyError(
             OUTDATED,
             "the response is consistent, but is signed by too few of the policy's keys; if the operator confirms that "
-            "keys or voters have changed, get a new policy; otherwise this is not your cluster",
+            "keys or voters have changed, get a new policy; otherwise the response did not come from your cluster",
         ) from error
 
 
@@ -177,7 +177,11 @@ async def checkpoint(
 
 
 async def _prover_of_one_log(others: Sequence[Nodes], first: Checkpoint, second: Checkpoint) -> Nodes | None:
-    """Return the first node that responds, provided it proves that one checkpoint extends the other."""
+    """Ask the nodes in turn to prove that one checkpoint extends the other.
+
+    Returns the first node that responds if its proof is valid. Returns None if that proof is invalid or no node
+    responds.
+    """
     older, newer = sorted((first, second), key=lambda checkpoint: checkpoint.size)
     for other in others:
         try:
@@ -191,7 +195,7 @@ async def _prover_of_one_log(others: Sequence[Nodes], first: Checkpoint, second:
 
 
 def _is_cosigned_before(first: Checkpoint, second: Checkpoint, policy: Policy | None) -> bool:
-    """Return whether every node that cosigned both checkpoints signed ``first`` earlier, by its own clock."""
+    """Return whether ``first`` predates ``second`` according to the timestamps of every node that cosigned both."""
     if policy is None:
         return False
     try:
@@ -206,8 +210,8 @@ def _is_cosigned_before(first: Checkpoint, second: Checkpoint, policy: Policy | 
 async def _proof_between(nodes: Nodes, older: Checkpoint, newer: Checkpoint) -> Sequence[bytes]:
     """Return the unverified consistency proof between two checkpoints. Raises ServiceError, VerificationError.
 
-    Nodes only prove consistency with their latest checkpoint, which keeps advancing, so the result is assembled from
-    one such proof for each of the two.
+    A node can only prove consistency with its latest checkpoint, which keeps advancing. This function therefore
+    requests a proof from each of the two checkpoints to the latest one, and combines their hashes.
     """
     if older.size == newer.size:
         return []
@@ -218,7 +222,7 @@ async def _proof_between(nodes: Nodes, older: Checkpoint, newer: Checkpoint) -> 
         if start is older and newest.size == newer.size:
             return proof
         if newest.size <= newer.size:
-            raise Unavailable(f"the node's checkpoint covers only {newest.size} records")
+            raise Unavailable(f"cannot prove consistency: the node's checkpoint covers only {newest.size} records")
         hashes.update(proof_nodes(proof, old_size=start.size, size=newest.size))
     return consistency_from_nodes(hashes, older.size, newer.size)
 
@@ -259,7 +263,10 @@ def _check_age(cosigned_at_s: int) -> None:
 
 
 async def policy(nodes: Nodes, cosigners: int, *, token: str | None = None) -> str:
-    """Fetch the policy and check that it is valid and strict enough. Raises ServiceError, VerificationError."""
+    """Fetch the policy and check that it is valid and requires enough cosignatures.
+
+    Raises ServiceError or VerificationError.
+    """
     response = await nodes.call(rpcs.POLICY, pb.PolicyRequest(cosigners=cosigners), token=token)
     text = response.policy
     if not text.replace("\n", "").isprintable():

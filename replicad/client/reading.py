@@ -73,7 +73,10 @@ async def list_or_tail(
     on_deleted: OnDeleted = lambda _: None,
     on_explained: OnExplained | None = None,
 ) -> RecordBatches:
-    """Yield the records in the range, starting with the ``last`` N if set. Raises ServiceError, PeerError."""
+    """Yield the records in the range. Raises ServiceError, PeerError.
+
+    If ``last`` is set, the read starts that many matching records before the end of the log.
+    """
     read = partial(
         _read, nodes, on_outage=on_outage, on_progress=on_progress, on_deleted=on_deleted, on_explained=on_explained
     )
@@ -94,7 +97,7 @@ async def list_or_tail(
 
 
 class _BulkReadRejected(Exception):
-    """The token became stream-limited after the principal lookup. Nothing was read, so the read can restart."""
+    """A bulk read was denied because the token has become stream-limited. The read can restart as a search."""
 
 
 @contextmanager
@@ -182,7 +185,10 @@ async def _read(
 
 
 class Explainer:
-    """Reports a cursor's explanation and probes for extra hints. Sends no probes if there is no callback."""
+    """Passes a search's explanation to the ``on_explained`` callback, running probe searches for additional hints.
+
+    If there is no callback, no probes are run.
+    """
 
     def __init__(self, read_page: ReadPage, cursor: Cursor, on_explained: OnExplained | None) -> None:
         self._read_page = read_page
@@ -207,7 +213,10 @@ class Explainer:
         self._report()
 
     async def after_end(self, *, may_be_empty: bool = False) -> None:
-        """Report the hints for a finished list. With ``may_be_empty``, an empty result is normal and needs no hint."""
+        """Report the final hints once a read has finished.
+
+        Set ``may_be_empty`` if an empty result is expected and does not need to be explained.
+        """
         cursor = self._cursor
         read_range = cursor.range
         if self._on_explained is None or read_range.limit == 0:
@@ -236,7 +245,7 @@ class Explainer:
             cursor.explanation = with_hints(explanation, hints)
 
     async def _probe_passed(self) -> None:
-        """Add hints for the offsets that a tail has covered since the last probe."""
+        """Probe the offsets that the tail has read since the last probe, and update the hints."""
         cursor = self._cursor
         explanation = cursor.explanation
         passed = range(self._probed_to, cursor.next_offset)
@@ -267,7 +276,7 @@ def _cursor_for(read_range: Range, *, may_bulk_read: bool) -> Cursor:
 
 
 async def _report_deleted(nodes: Nodes, cursor: Cursor, on_deleted: OnDeleted) -> None:
-    """Report once that the cursor skipped records deleted by retention, unless they were too old to match."""
+    """Call ``on_deleted`` once if the cursor skipped deleted records that might have matched the filter."""
     error = cursor.skipped
     if error is None:
         return
@@ -295,7 +304,7 @@ async def record_at(nodes: Nodes, offset: int | None) -> Record | None:
     principal = await nodes.principal.recent()
     if Role.READER not in principal.roles:  # fail locally, because a node would audit the denied request
         nodes.principal.forget()  # the error may prompt someone to grant the role
-        raise Forbidden(f"{principal.name} needs the reader role to compare the two messages")
+        raise Forbidden(f"{principal.name} needs the reader role to compare the message with the stored record")
     one_record = Range(offset, "local", limit=1, min_offset=offset, end=offset + 1)
     with suppress(OffsetExpired):
         async with aclosing(list_or_tail(nodes, one_record)) as batches:
@@ -322,11 +331,11 @@ async def record_with_id(record_id: str, read_page: ReadPage) -> Record:
         text = stored_as_text(record_id, [record.id for record in page.records], has_more=page.has_more)
         raise NotFound(text, variant=ErrorVariant.SOURCE_EVENT_ID)
     kept = f" from offset {page.begin} on ({await retention_hint(page.begin, read_page)})" if page.begin else ""
-    raise NotFound(f"no committed record with this ID{kept}; a post that is still in flight may add it")
+    raise NotFound(f"no committed record with this ID{kept}; a post that is still in flight may commit later")
 
 
 def _needs_search(read_range: Range) -> bool:
-    """Return whether the node must evaluate the filter, because a bulk read would download many non-matches."""
+    """Return whether the read requires a search, because a bulk read would download many non-matching records."""
     match = read_range.filter
     has_conditions = match.query or match.id or match.author or match.headers or match.texts or match.streams.is_limited
     if has_conditions or match.clock == "event" or read_range.newest_first:

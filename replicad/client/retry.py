@@ -57,7 +57,7 @@ def expects_master(error: ServiceError) -> bool:
 
 
 def copy_error(error: ServiceError, message: str | None = None, *, id: str = "") -> ServiceError:
-    """Copy an error so that each caller it is raised in gets its own traceback.
+    """Return a copy of the error, so that it can be raised in several callers without sharing a traceback.
 
     ``message`` and ``id`` override the original values.
     """

@@ -30,7 +30,7 @@ MAX_TIMEOUT_S = 1e9  # 30 years; gRPC fails an RPC immediately if its timeout ex
 
 @dataclass(frozen=True, slots=True)
 class ClientSettings:
-    """Validated client settings. If there is a token but no TLS, all addresses are local."""
+    """Validated client settings. A token can be used without TLS only if all addresses are local."""
 
     addresses: tuple[str, ...]  # HOST:PORT; non-empty and without duplicates
     token: str = field(repr=False)  # "" for none
@@ -67,8 +67,8 @@ def make_settings(
     remote = [address for address in unique if not is_local(address)]
     if token and tls is None and remote:
         raise ValueError(
-            f"the token would be sent to {remote[0]} unencrypted; specify the nodes' CA bundle (--ca, {CA_VARIABLE})"
-            " or connect through a local tunnel"
+            f"the token would be sent to {remote[0]} unencrypted; specify the nodes' CA bundle with --ca or"
+            f" {CA_VARIABLE}, or connect through a local tunnel"
         )
     return ClientSettings(
         addresses=unique,
@@ -94,7 +94,8 @@ def checked_address(address: str) -> str:
     """Validate a HOST:PORT address, since gRPC would silently wrap ports above 65535. Raises ValueError."""
     if split_address(address) is None:
         raise ValueError(
-            f"address {address!r} is not HOST:PORT with a port from 1 to 65535, such as 127.0.0.1:50052 or [::1]:50052"
+            f"address {address!r} is not HOST:PORT with a port from 1 to 65535; for example, use 127.0.0.1:50052"
+            " or [::1]:50052"
         )
     return address
 
@@ -103,8 +104,8 @@ def checked_token(token: str) -> str:
     """Check that the token can be sent in a request. Raises ValueError, whose message never includes the token."""
     if re.fullmatch("[!-~]*", token) is None:
         raise ValueError(
-            "the token contains whitespace, a line break or characters other than printable ASCII; specify only the"
-            f" token, not the whole line or file (token, {TOKEN_VARIABLE})"
+            "the token contains whitespace, a line break or characters other than printable ASCII; set the token"
+            f" argument or {TOKEN_VARIABLE} to the token alone, not the whole line or file"
         )
     return token
 

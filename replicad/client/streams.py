@@ -33,7 +33,10 @@ def chosen_stream(stream: StreamChoice, *, default: str) -> str:
 
 
 def filter_of(filters: Filters, *, default_stream: str, include_system: bool = False) -> Filter:
-    """Build a read filter, using the keyword arguments as defaults for ``filters``. Raises BadRequest."""
+    """Build the filter for a read. Raises BadRequest.
+
+    ``default_stream`` and ``include_system`` apply unless ``filters`` overrides them.
+    """
     arguments: dict[str, Any] = {"include_system": include_system, **filters}
     stream = filters.get("stream")
     if stream is None:
@@ -47,9 +50,10 @@ def filter_of(filters: Filters, *, default_stream: str, include_system: bool = F
 
 @contextmanager
 def looking_up(key: str, *, stream: str) -> Iterator[str]:
-    """Yield the full ID to look up, and add stream information to any NotFound error. Raises BadRequest.
+    """Yield ``key`` with the stream prefix added, for use in an ID lookup. Raises BadRequest.
 
-    ``key`` can be any string, because the event IDs that sources send are unrestricted.
+    If the ``with`` block raises NotFound, a remark about stream prefixes is added to the error message. ``key`` need
+    not be a valid message ID, because log shippers can use any string as an event ID.
     """
     if not isinstance(key, str) or not key:
         raise BadRequest(f"id must be a non-empty str, not {key!r}")

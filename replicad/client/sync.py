@@ -62,7 +62,10 @@ def _each_batch(
 def _each_record(
     method: Callable[Concatenate[AsyncClient, P], object], batches: Callable[..., RecordBatches]
 ) -> Callable[Concatenate[Client, P], Iterator[Record]]:
-    """Return a blocking version of ``method``, built on ``batches`` because switching threads per record is slow."""
+    """Return a blocking version of ``method`` that yields individual records.
+
+    It fetches whole lists through ``batches``, because switching threads for each record would be slow.
+    """
 
     @wraps(method)
     def call(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> Iterator[Record]:
@@ -361,10 +364,10 @@ class Subscription:
 
 
 def post_within(client: Client, message: NewMessage, wait_s: float | None) -> None:
-    """Post a message, waiting at most ``wait_s`` even if the client's thread is blocked and cannot time out.
+    """Post a message, waiting at most ``wait_s`` seconds, or indefinitely if ``wait_s`` is None.
 
-    A strict AuditHandler needs this because its caller may hold a lock that the thread is waiting for. None disables
-    the limit.
+    Unlike the client's own timeout, this limit applies even if the background thread is blocked. A strict AuditHandler
+    needs this because its caller may hold a lock that the thread is waiting for.
     """
     post = client._client.post(message.payload, id=message.id, headers=message.headers)
     client._start(post).result(wait_s)

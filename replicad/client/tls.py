@@ -60,7 +60,10 @@ class ClientTls:
         self._use(_read(files, self._read_at_s))
 
     def __getstate__(self) -> tuple[TlsFiles, Pem]:
-        """Pickle the file contents for the helper process, since the program may have dropped read privileges."""
+        """Pickle the contents of the TLS files for the helper process.
+
+        The helper may be unable to read the files itself if the program has dropped privileges.
+        """
         return self._files, self._pem
 
     def __setstate__(self, state: tuple[TlsFiles, Pem]) -> None:
@@ -125,7 +128,7 @@ def _read(files: TlsFiles, now_s: float) -> Pem:
 
 
 def _handshake_bundle(ca: bytes, now_s: float) -> bytes:
-    """Remove the outdated CAs from a bundle that OpenSSL has accepted."""
+    """Remove outdated CA certificates from a bundle. The bundle must already have been validated by OpenSSL."""
     if ca.count(b"-----BEGIN") > 1:
         from replicad.security import certificates  # noqa: PLC0415 - takes 50 ms to import
 

@@ -38,7 +38,7 @@ class Change:
 
 @dataclass(frozen=True, slots=True)
 class ReloadPlan:
-    """The result of a reload. ``config`` is the validated running config with only the ``taken`` changes applied."""
+    """The result of planning a reload. ``config`` is the running config with the changes in ``taken`` applied."""
 
     config: Config
     taken: tuple[Change, ...]
@@ -48,8 +48,8 @@ class ReloadPlan:
 def plan(running: Config, in_file: Config) -> ReloadPlan:
     """Determine which changes in ``in_file`` a reload can apply.
 
-    Raises ConfigError, rejecting the entire reload, if they are valid only together with changes that require a
-    restart.
+    Raises ConfigError if applying only those changes would produce an invalid config. The entire reload is then
+    rejected.
     """
     changes = list[Change]()
     config: Config = _merge_section(Config, running, in_file, (), changes)
@@ -62,7 +62,9 @@ def plan(running: Config, in_file: Config) -> ReloadPlan:
     config = replace(config, principals=in_file.principals)
     changes += _principal_changes(running, in_file)
     if faults := rules.check(asdict(config)):
-        raise ConfigError([f"{fault.line()}; or restart the node to apply the whole file" for fault in faults])
+        raise ConfigError(
+            [f"{fault.line()}; alternatively, restart the node to apply the whole file" for fault in faults]
+        )
     taken = tuple(change for change in changes if change.live)
     need_restart = tuple(change for change in changes if not change.live)
     return ReloadPlan(config, taken, need_restart)
@@ -134,7 +136,7 @@ def _merge_list(
 def _in_order_of(running: Sequence[Any], in_file: Sequence[Any], identity: str) -> Sequence[Any] | None:
     """Reorder the file's entries to match the running config, or return None if the sets of entries differ.
 
-    Entries are matched by the field named ``identity``, or by position if it is empty.
+    ``identity`` is the name of the field by which entries are matched. If it is "", they are matched by position.
     """
     if not identity:
         return in_file

@@ -67,12 +67,12 @@ def load_config(
 
     def parse(value: object) -> Config:
         if value is None:
-            raise ConfigError([f"{path}: is empty; {_EXAMPLE}"])
+            raise ConfigError([f"{path}: file is empty; {_EXAMPLE}"])
         if _is_example(value):
             raise ConfigError(
                 [
-                    f"{path}: is still the example config; create this node's key with `replicad-cli keys"
-                    " generate NODE` and enter each node's public key under nodes"
+                    f"{path}: file is still the example config; create this node's key with `replicad-cli keys"
+                    " generate NODE` and enter each node's public key under `nodes`"
                 ]
             )
         credential = credential_file(env)
@@ -94,7 +94,10 @@ def load_config(
 
 
 def _environments(env: Mapping[str, str], optional: Sequence[str]) -> Iterator[Mapping[str, str]]:
-    """Yield the environment with each subset of the optional variables removed, smallest subset first."""
+    """Yield copies of ``env`` with every combination of the ``optional`` variables removed.
+
+    The copies with the fewest variables removed come first.
+    """
     present = [name for name in optional if name in env]
     for count in range(len(present) + 1):
         for ignored in combinations(present, count):
@@ -130,7 +133,8 @@ def load_as_unit(
 def _load_with_optional_keys(path: Path, unused: Sequence[str]) -> Config:
     """Load a config that may omit ``key`` and ``tls.key`` because systemd supplies them. Raises ConfigError.
 
-    :func:`load_config` overrides an optional key even if the file sets it, so require as many keys as possible.
+    When a key file is declared optional, :func:`load_config` discards its configured path. This function therefore
+    requires both key files at first, and relaxes that requirement only if loading fails.
     """
     with suppress(ConfigError):
         return load_config(path, unused=unused)
@@ -187,7 +191,9 @@ def _read(path: Path) -> str:
     except OSError as exc:
         raise ConfigError([f"{path}: {unreadable(path, exc, remedy='chmod a+r {path}')}"]) from exc
     if len(content) > FILE_BYTES:
-        raise ConfigError([f"{path}: is larger than {FILE_BYTES} bytes; check the path, or {_EXAMPLE}"])
+        raise ConfigError(
+            [f"{path}: file exceeds the maximum size of {FILE_BYTES} bytes; check the path, or {_EXAMPLE}"]
+        )
     return text_of(path, content)
 
 
@@ -197,7 +203,7 @@ def text_of(path: Path, content: bytes) -> str:
         return content.decode("utf-8-sig")
     except UnicodeDecodeError as exc:
         line = content.count(b"\n", 0, exc.start) + 1
-        raise ConfigError([f"{path}:{line}: is not UTF-8 text; save the file as UTF-8"]) from exc
+        raise ConfigError([f"{path}:{line}: file is not UTF-8 text; save the file as UTF-8"]) from exc
 
 
 def parse_yaml(path: Path, text: str, parse: Callable[[object], T]) -> T:
@@ -230,9 +236,9 @@ def _load(path: Path, text: str) -> _Document:
         raise ConfigError([_syntax_fault(path, text, exc)]) from exc
     except yaml.reader.ReaderError as exc:
         line = text.count("\n", 0, exc.position) + 1
-        raise ConfigError([f"{path}:{line}: contains a character that YAML does not allow; remove it"]) from exc
+        raise ConfigError([f"{path}:{line}: line contains a character that YAML does not allow; remove it"]) from exc
     except RecursionError as exc:
-        raise ConfigError([f"{path}: is nested too deeply; {_EXAMPLE}"]) from exc
+        raise ConfigError([f"{path}: the YAML is nested too deeply; {_EXAMPLE}"]) from exc
 
 
 def _syntax_fault(path: Path, text: str, exc: yaml.MarkedYAMLError) -> str:
@@ -296,7 +302,9 @@ class _Document:
         if isinstance(node, yaml.ScalarNode):
             return self._scalar(node, path)
         if node.tag not in _STANDARD_TAGS:
-            self.faults.append(Fault(path, f"uses the YAML tag {node.tag!a}", "remove the tag and use a plain value"))
+            self.faults.append(
+                Fault(path, f"unsupported YAML tag {node.tag!a}", "remove the tag and use a plain value")
+            )
         if isinstance(node, yaml.MappingNode):
             return self._mapping(node, path)
         self.lines |= {(*path, index): item.start_mark.line + 1 for index, item in enumerate(node.value)}
@@ -310,7 +318,7 @@ class _Document:
             key_path = (*path, name)
             line = key_node.start_mark.line + 1
             if name in values:
-                wrong = f"is already set on line {self.lines[key_path]}"
+                wrong = f"key is already set on line {self.lines[key_path]}"
                 self.faults.append(Fault(key_path, wrong, "remove one of the two"))
             self.lines[key_path] = line
             values[name] = self._value(value_node, key_path)
@@ -323,6 +331,6 @@ class _Document:
         except (yaml.YAMLError, ValueError, TypeError, AttributeError, LookupError, ArithmeticError):
             # PyYAML lets exceptions from int(), datetime() and other constructors propagate.
             kind = node.tag.removeprefix("tag:yaml.org,2002:")
-            wrong = f"is not a valid YAML {kind!a}"
+            wrong = f"value is not a valid YAML {kind!a}"
             self.faults.append(Fault(path, wrong, "use a plain value, and quote it if it is a string"))
             return None

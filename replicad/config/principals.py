@@ -57,7 +57,8 @@ class StreamList(Key):
     """The streams to which a principal is limited."""
 
     def read(self, value: object) -> Streams:
-        # An empty list reads as "no streams", so it must not grant access to all of them.
+        # Reject an empty list: an operator would take it to mean "no streams", but it would grant access to all of
+        # them.
         if not isinstance(value, list | tuple) or not value:
             raise BadValue(
                 f"invalid value: {shown(value)}", "use a list such as [billing], or omit the key to allow all records"
@@ -66,9 +67,11 @@ class StreamList(Key):
             streams = Streams.of(value)
         except ValueError as exc:
             wrong, _, remedy = str(exc).rpartition("; ")
-            raise BadValue(f"is invalid: {wrong}", remedy) from exc
+            raise BadValue(f"invalid value: {wrong}", remedy) from exc
         if streams.includes(SYSTEM_STREAM):
-            raise BadValue(f"contains {SYSTEM_STREAM}, whose records concern all streams", "remove it")
+            raise BadValue(
+                f"cannot grant the {SYSTEM_STREAM} stream, which contains information about all streams", "remove it"
+            )
         return streams
 
     def show(self, value: Any) -> str:
@@ -82,9 +85,9 @@ class TokenHash(Text):
     """A token hash: ``sha256:`` followed by 64 hex digits."""
 
     def read(self, value: object) -> str:
-        remedy = "create a new token: replicad-cli tokens create"
+        remedy = "create a new token with `replicad-cli tokens create`"
         if isinstance(value, str) and value.startswith(TOKEN_PREFIX):
-            raise BadValue("is a token (not shown), but must be its hash", f"it may have been exposed, so {remedy}")
+            raise BadValue("expected a hash but found a token (not shown)", f"it may have been exposed, so {remedy}")
         if not isinstance(value, str) or re.fullmatch(r"sha256:[0-9a-f]{64}", value) is None:
             raise BadValue("must be sha256: followed by 64 lowercase hex digits", remedy)
         return value
@@ -120,7 +123,7 @@ class Time(Key):
         except ValueError as exc:
             raise BadValue(f"must be a time, not {shown(value)}", str(exc)) from exc
         if moment.year < 1971:  # the Unix epoch would be 0, which means unset
-            raise BadValue(f"is in the year {moment.year}", "use a time in the future")
+            raise BadValue(f"the year {moment.year} is too far in the past", "use a time in the future")
         return min(moment.timestamp(), _MAX_TIME_S)
 
     def show(self, value: Any) -> str:
@@ -200,7 +203,7 @@ def parse_tokens(mapping: object, *, nodes: Iterable[str] = ()) -> tuple[Princip
     ``nodes`` contains the configured node names, which other principals must not use.
     """
     if not isinstance(mapping, Mapping):
-        raise InvalidError([Fault((), "is not a mapping of keys to values", "start with `principals:`")])
+        raise InvalidError([Fault((), "the file is not a mapping of keys to values", "start with `principals:`")])
     reader = SectionReader(TokensFile, forbidden={"token": _NO_TOKEN})
     draft = reader.section(TokensFile, mapping, ())
     entries = draft.get("principals") or []
@@ -210,7 +213,9 @@ def parse_tokens(mapping: object, *, nodes: Iterable[str] = ()) -> tuple[Princip
     return principals
 
 
-_NO_TOKEN = Complaint("a token (not shown) must not be in this file", "create a new one: replicad-cli tokens create")
+_NO_TOKEN = Complaint(
+    "a token (not shown) must not be in this file", "create a new one with `replicad-cli tokens create`"
+)
 
 
 def _check_entries(entries: list[Draft], nodes: frozenset[str]) -> Iterator[Fault]:
@@ -227,7 +232,7 @@ def _check_entries(entries: list[Draft], nodes: frozenset[str]) -> Iterator[Faul
             if credential := entry.get(key):
                 first = first_with_credential.setdefault(credential, index)
                 if first != index:
-                    wrong = f"is the same as {path_text(('principals', first, key))}"
+                    wrong = f"value is the same as {path_text(('principals', first, key))}"
                     yield Fault((*path, key), wrong, "remove one of the two entries")
         yield from _check_no_impersonation(entry, path, nodes)
         yield from _check_limited_roles(entry, path)
@@ -241,9 +246,9 @@ def _check_one_credential(entry: Draft, path: Path) -> Iterator[Fault]:
     if "hash" not in entry or "certificate" not in entry:
         return
     if entry["hash"] and entry["certificate"]:
-        yield Fault(path, "has both a hash and a certificate", "set only one of them")
+        yield Fault(path, "entry has both a hash and a certificate", "set only one of them")
     if not entry["hash"] and not entry["certificate"]:
-        yield Fault(path, "has neither a hash nor a certificate", "set one of them")
+        yield Fault(path, "entry has neither a hash nor a certificate", "set one of them")
 
 
 def _check_no_impersonation(entry: Draft, path: Path, nodes: frozenset[str]) -> Iterator[Fault]:
@@ -256,7 +261,9 @@ def _check_no_impersonation(entry: Draft, path: Path, nodes: frozenset[str]) -> 
         yield Fault((*path, "roles"), "cannot grant the node role to a certificate", remedy)
     if certificate in nodes:
         yield Fault(
-            (*path, "certificate"), "is the name of a node in the config", "remove the entry: nodes do not need one"
+            (*path, "certificate"),
+            "value is the name of a node in the config",
+            "remove the entry: nodes do not need one",
         )
     if name in RESERVED_NAMES:
         yield Fault((*path, "name"), f"the name {name} is reserved", "use another name")
@@ -277,5 +284,5 @@ def _check_same_rates(entries: list[Draft], first: int, index: int) -> Iterator[
     """Check that the entry at ``index`` has the same rate limits as the ``first`` entry with that name."""
     for key in ("rate", "rate_bytes"):
         if key in entries[first] and key in entries[index] and entries[first][key] != entries[index][key]:
-            wrong = f"differs from principals[{first}], which has the same name"
+            wrong = f"value differs from principals[{first}], which has the same name"
             yield Fault(("principals", index, key), wrong, "set the same rate for both: rate limits apply per name")

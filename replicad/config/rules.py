@@ -21,7 +21,7 @@ TOKEN_CHARS_MAX = 4096  # request metadata is limited in size
 
 HEARTBEATS_MIN = 4  # per timeouts.failover, so that one late heartbeat cannot depose the master
 
-# The smaller timeout, the larger one, and the reason
+# Each entry lists a timeout, another timeout that must be longer, and the reason for the constraint.
 _ORDERED = (
     ("heartbeat", "suspect", "a healthy idle node would be suspected"),
     ("suspect", "unhealthy", "a node must become suspected before it becomes unhealthy"),
@@ -69,7 +69,7 @@ def read_environment(draft: Draft, env: Mapping[str, str]) -> tuple[Draft, list[
 def _listen_at(listen: str | None, port: str) -> str | None:
     """Return ``listen`` with its port replaced, or None if it is not a valid address. Raises BadValue."""
     if not is_port(port):
-        raise BadValue(f"{shown(port)} is not a port", "set a number from 1 to 65535, or unset it")
+        raise BadValue(f"{shown(port)} is not a port number", "set a number from 1 to 65535, or unset it")
     split = split_address(listen) if listen else None
     return join_address(split.host, int(port)) if split else None
 
@@ -94,13 +94,15 @@ def _check_nodes(draft: Draft) -> Iterator[Fault]:
             for path, line in node_keys:
                 if "name" in node and (name := parse_vkey(line).name) != node["name"]:
                     remedy = f"copy the line that `replicad-cli keys show` prints on {node['name']}"
-                    yield Fault(path, f"belongs to {shown(name)}, not {node['name']}", remedy)
+                    yield Fault(path, f"this key belongs to {shown(name)}, not {node['name']}", remedy)
     names = [*_values_with_paths(draft, "nodes", "name"), *_values_with_paths(draft, "former_nodes", "name")]
     yield from _check_distinct(names, str, "give every node a unique name, including former_nodes")
     yield from _check_distinct(
         _values_with_paths(draft, "nodes", "address"), _canonical_address, "give every node a unique address"
     )
-    yield from _check_distinct(keys, _bare_key, "create a key on every node: replicad-cli keys generate NODE")
+    yield from _check_distinct(
+        keys, _bare_key, "create a separate key on every node with `replicad-cli keys generate NODE`"
+    )
 
 
 def _public_keys_with_paths(node: Draft, path: Path) -> Iterator[tuple[Path, str]]:
@@ -113,7 +115,7 @@ def _public_keys_with_paths(node: Draft, path: Path) -> Iterator[tuple[Path, str
 
 
 def _values_with_paths(draft: Draft, of: str, field: str) -> list[tuple[Path, str]]:
-    """Return the path and value of each non-empty ``field`` in the list named ``of``."""
+    """Return the path and value of ``field`` for each entry in the list ``draft[of]``, skipping empty values."""
     return [((of, index, field), node[field]) for index, node in enumerate(draft.get(of, ())) if node.get(field)]
 
 
@@ -121,11 +123,11 @@ def _check_votes(draft: Draft) -> Iterator[Fault]:
     """Check that there is at least one voter, and that the master is a voter."""
     nodes: list[Draft] = draft.get("nodes", [])
     if nodes and not any(node.get("voter", True) for node in nodes):
-        yield Fault(("nodes", 0, "voter"), "is false for every node", "make at least one node a voter")
+        yield Fault(("nodes", 0, "voter"), "value is false for every node", "make at least one node a voter")
         return
     for index, node in enumerate(nodes):
         if draft.get("role") == "master" and node.get("name") == draft.get("node") and not node.get("voter", True):
-            wrong = f"is false, but {draft['node']} is the master"
+            wrong = f"value is false, but {draft['node']} is the master"
             yield Fault(("nodes", index, "voter"), wrong, "set it to true, or choose a voter as the master")
 
 
@@ -146,7 +148,7 @@ def _check_distinct(values: list[tuple[Path, str]], canonical: Callable[[str], s
     for path, value in values:
         first = first_with.setdefault(canonical(value), path)
         if first != path:
-            yield Fault(path, f"is the same as {path_text(first)}", remedy)
+            yield Fault(path, f"value is the same as {path_text(first)}", remedy)
 
 
 def _canonical_address(address: str) -> str:
@@ -202,7 +204,7 @@ def _check_mutual_addresses(draft: Draft) -> Iterator[Fault]:
         return
     for index, node in enumerate(draft.get("nodes", ())):
         if node.get("mutual_address") == "":
-            wrong = "is missing, but nodes need it to connect to each other over TLS"
+            wrong = "key is missing, but nodes need it to connect to each other over TLS"
             remedy = "add the HOST:PORT at which other nodes reach that node's tls.mutual_listen"
             yield Fault(("nodes", index, "mutual_address"), wrong, remedy)
     yield from _check_distinct(mutual_addresses, _canonical_address, "give every node a unique mutual address")
@@ -211,12 +213,12 @@ def _check_mutual_addresses(draft: Draft) -> Iterator[Fault]:
     }
     for path, address in mutual_addresses:
         if (other := client_addresses.get(_canonical_address(address))) is not None:
-            wrong = f"is the same as {path_text(other)}, which accepts requests without a certificate"
+            wrong = f"value is the same as {path_text(other)}, which accepts requests without a certificate"
             yield Fault(path, wrong, "use another port")
     listen = draft.get("listen")
     mutual_listen = tls.get("mutual_listen")
     if listen and mutual_listen and _canonical_address(listen) == _canonical_address(mutual_listen):
-        wrong = "is the same as listen, which accepts requests without a certificate"
+        wrong = "value is the same as `listen`, which accepts requests without a certificate"
         yield Fault(("tls", "mutual_listen"), wrong, "use another port")
 
 
@@ -246,7 +248,10 @@ def default_failover_s(heartbeat_s: float) -> float:
 
 
 def _check_failover(draft: Draft) -> Iterator[Fault]:
-    """Check that timeouts.failover spans several heartbeats and, if above its default, is within timeouts.unhealthy."""
+    """Check that timeouts.failover is at least HEARTBEATS_MIN heartbeat intervals.
+
+    If it is set above its default, it also must not exceed timeouts.unhealthy.
+    """
     timeouts = draft.get("timeouts", {})
     heartbeat_s = timeouts.get("heartbeat_s")
     failover_s = timeouts.get("failover_s")

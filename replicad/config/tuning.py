@@ -61,7 +61,8 @@ class Tuning:
     waiting_posts: int | None = None
     #: How long a batch waits for partially received unary posts. Enough for about 20 posts.
     gather_s: float = 0.01
-    #: Rate limit burst, in seconds' worth of the rate. Lets a client that posts once per second run a second late.
+    #: The burst allowed by rate limits, in seconds at the full rate. A client that posts once per second can thus be a
+    #: second late without being rejected.
     burst_s: float = 2.0
     #: Timeout for a majority to store an internal record. The master also waits for these records at shutdown.
     own_commit_s: float = 2.0

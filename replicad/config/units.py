@@ -58,7 +58,10 @@ def parse_period(text: str, *, max_s: float = MAX_PERIOD_S) -> float:
 
 
 def period_text(seconds: float) -> str:
-    """Format a duration, rounding down. Uses the largest unit, up to days, that yields a value of at least 2."""
+    """Format a duration as a whole number of days, hours, minutes or seconds, rounding down.
+
+    The largest unit that yields a value of at least 2 is used, so 90 minutes is "90m" rather than "1h".
+    """
     for unit in ("d", "h", "m"):
         if seconds >= 2 * DURATION_UNITS[unit]:
             return f"{seconds // DURATION_UNITS[unit]:.0f}{unit}"

@@ -40,7 +40,7 @@ class Complaint(NamedTuple):
 
 
 PRIVATE_KEY_FOUND = Complaint(
-    "contains a private key (not shown)",
+    "value contains a private key (not shown)",
     "move the key to a file with mode 0600 and set `key` to its path; create a new key if it may have been exposed",
 )
 
@@ -87,9 +87,9 @@ class Text(Key):
         if has_private_key(value):
             raise BadValue(*PRIVATE_KEY_FOUND)
         if not value.strip():
-            raise BadValue("is empty", "set a value")
+            raise BadValue("value is empty", "set a value")
         if len(value) > TEXT_CHARS:
-            raise BadValue(f"is {len(value)} characters long", f"use at most {TEXT_CHARS}")
+            raise BadValue(f"value is {len(value)} characters long", f"use at most {TEXT_CHARS} characters")
         return value
 
 
@@ -168,7 +168,7 @@ class Address(Text):
         text = super().read(value)
         if split_address(text) is None:
             remedy = "use an address such as 127.0.0.1:50052 or [::1]:50052, with a port from 1 to 65535"
-            raise BadValue(f"{shown(text)} is not HOST:PORT", remedy)
+            raise BadValue(f"{shown(text)} is not in HOST:PORT format", remedy)
         return text
 
     def form(self) -> str:
@@ -183,7 +183,7 @@ class PublicKey(Text):
             return parse_vkey(super().read(value)).line
         except KeyFileError as exc:
             remedy = "copy the line that `replicad-cli keys show` prints on that node"
-            raise BadValue(f"is not a public key: {exc}", remedy) from exc
+            raise BadValue(f"value is not a public key: {exc}", remedy) from exc
 
     def form(self) -> str:
         return "a public key: NAME+8 hex digits+base64"
@@ -226,7 +226,7 @@ class Choices(Choice):
 
 @dataclass(frozen=True)
 class Quorum(Key):
-    """A number of voters, stored as a string: 1 to ``highest``, majority or all."""
+    """A required number of voters, stored as a string: "majority", "all", or a number from 1 to ``highest``."""
 
     highest: int = 1
 
@@ -243,7 +243,7 @@ class Quorum(Key):
 
 
 class Boolean(Key):
-    """true or false."""
+    """A boolean value, written as ``true`` or ``false``."""
 
     def read(self, value: object) -> bool:
         if not isinstance(value, bool):
@@ -374,7 +374,7 @@ def has_private_key(value: object) -> bool:
 def reject_quoted_number(value: object) -> None:
     """Raise BadValue if ``value`` is a string of digits."""
     if isinstance(value, str) and value.isascii() and value.isdigit():
-        raise BadValue("is a quoted number, which YAML treats as a string", "remove the quotes")
+        raise BadValue("value is a quoted number, which YAML treats as a string", "remove the quotes")
 
 
 def shown(value: object) -> str:
@@ -420,7 +420,7 @@ def did_you_mean(word: object, known: tuple[str, ...]) -> str:
 
 
 def any_of(words: tuple[str, ...]) -> str:
-    """Return ``a, b or c``."""
+    """Format the words as a list of alternatives, such as ``a, b or c``."""
     return f"{', '.join(words[:-1])} or {words[-1]}"
 
 

@@ -48,12 +48,15 @@ EXPIRED_MESSAGES = 2048
 _NO_MESSAGES = Messages([], [], [], 0)
 _OUTCOME_UNKNOWN = "a message with this ID is being written; retry the post or look up its outcome"
 _CONFLICT = "ID {id!r} is already used at offset {offset} with a different payload or headers; use a new ID"
-_NOT_COMPARED = "ID {id!r} is already used at offset {offset}; too many conflicts to compare the content; use a new ID"
+_NOT_COMPARED = (
+    "ID {id!r} is already used at offset {offset}; "
+    "the content was not compared because of too many recent conflicts; use a new ID"
+)
 
 
 @dataclass(slots=True)
 class Post:
-    """A post that is awaiting its response. ``end`` is the log size that covers all its runs.
+    """A post that is awaiting its response. ``end`` is the offset just past its last record.
 
     Admission fills in ``runs`` and ``errors``. It also clears ``messages`` to free memory, because the post may wait
     for a long time.
@@ -77,7 +80,7 @@ class Post:
 
 
 class _ParkedPost(NamedTuple):
-    """A post waiting for a record to be stored, because the content to compare can only be read from disk."""
+    """A post whose duplicate check is waiting for the record with the same ID to be written to disk."""
 
     needed_size: int
     post: Post
@@ -195,7 +198,10 @@ class Posts:
         self.backlog.give(post.author, post.messages)
 
     def _known_offsets(self, post: Post) -> dict[str, int]:
-        """Return the offsets of the post's existing IDs, preferring memory, which is newer than the disk lookup."""
+        """Return the offsets of the post's IDs that are already in use.
+
+        The in-memory cache takes precedence because it is more recent than the disk lookup.
+        """
         return post.on_disk | self.ids.offsets_of(post.messages.ids)
 
     def _admit_each(self, post: Post, offsets: dict[str, int]) -> list[Effect]:
@@ -257,7 +263,7 @@ class Posts:
         if first_queued_offset <= expected_size < self.next_offset:
             return Unavailable(f"another post is about to take offset {expected_size}; try again", retry_after_s=0.02)
         return SizeMismatch(
-            f"expected_size is {expected_size}, but the log has {self.next_offset} records; read it again"
+            f"expected_size is {expected_size}, but the log has {self.next_offset} records; reread the log and retry"
         )
 
     def ids_found(self, ticket: int, offsets: dict[str, int], *, stored_size: int) -> list[Effect]:
@@ -281,8 +287,8 @@ class Posts:
     def read_failed(self, ticket: int, text: str, *, in_record: bool = False) -> list[Effect]:
         """Fail a post whose duplicate check could not be completed. None of its messages is treated as new.
 
-        If any ID was found or pointed to a corrupt record (``in_record``), the outcome is unknown, because this may be
-        a retry of a post that was already stored.
+        The outcome is reported as unknown if any of the IDs was found in the log, because the post may be a retry of
+        one that was already stored. This includes an ID that points to a corrupt record, as indicated by ``in_record``.
         """
         post = self._held.pop(ticket, None)
         if post is None:
@@ -300,7 +306,7 @@ class Posts:
 
     @property
     def queue_bytes(self) -> int:
-        """The size of all messages that are not in a batch yet."""
+        """The total size in bytes of the messages that have not been batched yet."""
         return self._queued_bytes + self._held_bytes
 
     def take(self, *, max_bytes: int, max_records: int, tip: int = 0) -> list[Part]:
@@ -508,7 +514,10 @@ def _timeout_result(post: Post, sizes: Sequence[int]) -> FrameResult:
 
 
 def _timeout_error(write_concern: int, offset: int, sizes: Sequence[int]) -> ServiceError:
-    """Return the error for a timed-out message. It is reported as in the log only if it is on the local disk."""
+    """Return the error for a timed-out message.
+
+    The error is WriteConcernTimeout if the record is on the master's disk, and OutcomeUnknown otherwise.
+    """
     nodes = _nodes_with(offset + 1, sizes)
     if not nodes:
         return OutcomeUnknown(
@@ -527,7 +536,10 @@ def _select(messages: Messages, indexes: Sequence[int]) -> Messages:
 
 
 def _same_message(messages: Messages, index: int, other: int) -> bool:
-    """Return whether two messages of one post have the same content. For encrypted ones, see :func:`_same_content`."""
+    """Return whether two messages in the same post have the same content.
+
+    See :func:`_same_content` for how encrypted messages are compared.
+    """
     headers = messages.headers
     if headers and headers[index] != headers[other]:
         return False

@@ -27,7 +27,7 @@ START_BYTES = 512 << 10  # always allowed in addition; the pace then doubles per
 
 
 class Backlog:
-    """Limits each author to a share of the cost budget and to the volume the cluster can commit in PACE_S."""
+    """Tracks each author's uncommitted messages and limits them so that they do not delay other authors."""
 
     def __init__(self) -> None:
         self.cost = Shares()
@@ -58,7 +58,7 @@ class Backlog:
         self._appended.append((end, author, _cost_bytes(messages), messages.size_bytes))
 
     def committed(self, size: int, now: float) -> None:
-        """Release the charges for records below ``size`` and update the pace."""
+        """Release the charges for records below offset ``size`` and update the estimated commit rate."""
         if not self._appended:
             return
         self._pace_bytes *= math.exp((self._pace_at - now) / PACE_S)

@@ -81,7 +81,10 @@ class RootSearch:
 
     @property
     def agreed(self) -> int | None:
-        """The common prefix size, NO_AGREEMENT if the logs differ below ``low``, or None while searching."""
+        """The size of the common prefix, or None while the search is running.
+
+        The value is NO_AGREEMENT if the logs differ below ``low``.
+        """
         return self._search.agreed if self._search.next_size is None else None
 
     def request_roots(self, log: LocalLog) -> list[Effect]:

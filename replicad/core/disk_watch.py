@@ -66,7 +66,7 @@ class DiskWatch:
             self._next_probe_at = now + (PROBE_CHECKS - 0.5) * settings.check_s
 
     def skip_pause(self, paused_s: float, now: float) -> None:
-        """Exclude the time for which the process was paused from the running probe's duration."""
+        """Adjust the running probe's start time so that a process pause is not counted as disk latency."""
         if self._probe_started_at != NEVER:
             self._probe_started_at = min(now, self._probe_started_at + paused_s)
 

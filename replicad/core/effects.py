@@ -51,7 +51,10 @@ class StorePromise:
 
 @dataclass(frozen=True, slots=True)
 class StoreBatch:
-    """Write a batch to disk. Completes with :class:`Stored` (cumulative) or :class:`StoreFailed`."""
+    """Write a batch to disk.
+
+    Completes with :class:`Stored` or :class:`StoreFailed`. A single Stored event may confirm several batches.
+    """
 
     append: Append
     commit_size: int
@@ -70,7 +73,7 @@ class DropTail:
 
 @dataclass(frozen=True, slots=True)
 class StoreBase:
-    """Replace the log with a log base and its first, committed batch. Completes with :class:`BaseStored`."""
+    """Replace the log with a log base and the committed batch that follows it. Completes with :class:`BaseStored`."""
 
     base: Base
     append: Append
@@ -185,7 +188,10 @@ class Confirmed:
 
 @dataclass(frozen=True, slots=True)
 class SwitchoverEnded:
-    """The response to :class:`Switchover`: either ``to`` claimed a higher epoch, or ``error`` explains why not."""
+    """The response to :class:`Switchover`.
+
+    On success, node ``to`` has claimed a higher epoch. On failure, ``error`` gives the reason.
+    """
 
     ticket: int
     to: str
@@ -206,7 +212,7 @@ class Stop:
 
 @dataclass(frozen=True, slots=True)
 class Lead:
-    """Become the Master, in an epoch above ``above_epoch`` and above this node's promise."""
+    """Become the Master, in an epoch higher than both ``above_epoch`` and the last epoch this node promised."""
 
     above_epoch: int
     voters: VoterList
@@ -217,13 +223,16 @@ class Lead:
 
     @property
     def needs_all(self) -> bool:
-        """Whether recovering voters may be counted, which requires promises from all voters."""
+        """Whether this campaign may count recovering voters. Doing so requires a promise from every voter."""
         return self.bootstrap or self.accept_data_loss
 
 
 @dataclass(frozen=True, slots=True)
 class Follow:
-    """Become a Worker. Promise ``epoch`` to ``master`` first if it is above the last promised epoch."""
+    """Become a Worker.
+
+    If ``epoch`` is higher than the last promised epoch, the runtime first stores a promise to ``master``.
+    """
 
     epoch: int
     master: str
@@ -301,7 +310,7 @@ Effect = (
 
 @dataclass(frozen=True, slots=True)
 class Submit:
-    """A client's post, already validated by the runtime's caller. Completes with :class:`Respond`."""
+    """A client's post that has already been validated. Completes with :class:`Respond`."""
 
     ticket: int
     messages: Messages
@@ -309,7 +318,7 @@ class Submit:
     nodes: int  # the write concern
     deadline: float  # on the same clock as `now`
     expected_size: int | None = None  # for a single-message post, the offset at which a new message must be stored
-    more_until: float = 0.0  # delay the batch until this time at most for another incoming post; 0.0 if none
+    more_until: float = 0.0  # how long the batch may wait for another incoming post, as a deadline; 0.0 if none
 
 
 @dataclass(frozen=True, slots=True)
@@ -335,7 +344,10 @@ class Promote:
 
 @dataclass(frozen=True, slots=True)
 class Unfit:
-    """Why this node is ineligible to become master unless data loss is accepted; "" if it is eligible."""
+    """Reports whether this node is eligible to become master.
+
+    ``reason`` is "" if it is. An ineligible node can be promoted only if the operator accepts data loss.
+    """
 
     reason: str
     no_space: bool = False  # the disk is full, whether or not a write has failed yet
@@ -388,7 +400,10 @@ class Stored:
 
 @dataclass(frozen=True, slots=True)
 class StoreFailed:
-    """The disk is full, and all queued batches were discarded. The other fields describe the stored log."""
+    """A write failed because the disk is full, and all queued batches were discarded.
+
+    ``text`` is the error message. The other fields describe the log as it is on disk.
+    """
 
     text: str
     size: int
@@ -495,7 +510,7 @@ class IdsFound:
 
 @dataclass(frozen=True, slots=True)
 class ReadFailed:
-    """FindIds or ReadContent failed because the records were deleted, or are corrupt and not yet repaired."""
+    """FindIds or ReadContent failed because the records have been deleted or are corrupt."""
 
     ticket: int
     text: str
@@ -524,9 +539,10 @@ class Tick:
 
 @dataclass(frozen=True, slots=True)
 class Reconfigured:
-    """The config was reloaded. Limits, timeouts and keys may have changed, but not the cluster or its nodes.
+    """The config was reloaded.
 
-    ``keyring`` accepts the sealer's key at every offset.
+    Limits, timeouts and keys may have changed, but the cluster name and node list have not. ``keyring`` must trust this
+    node's signing key at every offset.
     """
 
     settings: CoreSettings

@@ -12,7 +12,7 @@ from replicad.core.settings import CoreSettings
 
 
 def pre_vote(settings: CoreSettings, log: LocalLog, now: float) -> PreVote:
-    """Return this node's PreVote."""
+    """Build the PreVote frame that this node sends to its peers."""
     return PreVote(
         cluster=settings.cluster,
         node=settings.node,

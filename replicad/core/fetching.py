@@ -45,10 +45,10 @@ class _Source:
 
 
 class Fetcher:
-    """Copies the log of one source at a time."""
+    """Fetches the records that a new master is missing, from one worker at a time."""
 
     def __init__(self, replication: Replication, append_fetched: Callable[[Batch], StoreBatch]) -> None:
-        """``append_fetched`` verifies and appends a batch, or raises PeerError."""
+        """Create an idle fetcher. ``append_fetched`` must verify and append a batch, or raise PeerError."""
         self._replication = replication
         self._log = replication.log
         self._append_fetched = append_fetched
@@ -69,7 +69,7 @@ class Fetcher:
         return self.source.search.steps
 
     def begin(self, promise: Promise, now: float) -> list[Effect]:
-        """Start fetching from the worker that sent this promise, or set ``failure``."""
+        """Start fetching from the worker that sent this promise. Sets ``failure`` if that is impossible."""
         log = self._log
         if log.tip < promise.begin:  # the worker has deleted records that this node is missing
             self.failure = election_rules.behind_start_offset_text(promise.node, promise.begin)
@@ -82,7 +82,7 @@ class Fetcher:
         return search.request_roots(log)
 
     def forget_lost_source(self) -> None:
-        """Abandon the source if the session in which it sent its promise has ended."""
+        """Stop fetching from the source worker if it has disconnected since it sent its promise."""
         if self.source is not None and self.source.worker.promise is not self.source.promise:
             self.source = None
 
@@ -121,7 +121,7 @@ class Fetcher:
             source.awaits_batches = True
             return [Send(source.worker.name, Fetch(log.tip, self._replication.settings.read_bytes))]
         if log.last_epoch < source.promise.last_epoch:
-            return self.interrupt("its log does not match its promise")
+            return self.interrupt("the fetched log does not match the one that the worker reported")
         self.source = None
         return []
 
@@ -154,7 +154,9 @@ class Fetcher:
         effects: list[Effect] = []
         try:
             if not batches:
-                raise PeerError("gap", f"{peer} sent no batch at offset {self._log.tip}, though its log is longer")
+                raise PeerError(
+                    "gap", f"{peer} did not send the batch at offset {self._log.tip}, although it reported a longer log"
+                )
             for batch in batches:
                 effects += [self._append_fetched(batch)]
         except PeerError as exc:

@@ -8,12 +8,16 @@ timing, metrics or later responses. A principal's own records need no limit, bec
 from __future__ import annotations
 
 CONFLICT_S = 0.05  # a bucket leaks 20 conflicts per second
-# Above the burst in services/post/conflicts.py, so that its delay keeps sequential posts from filling the bucket.
+# This exceeds the burst size in services/post/conflicts.py, so the delay imposed there keeps sequential posts from
+# filling the bucket.
 MAX_GUESSES = 100
 
 
 class GuessLimit:
-    """The buckets, each stored as the time at which it will be empty."""
+    """Rate-limits ID conflicts with one leaky bucket per principal and record.
+
+    Each bucket is represented by the time at which it will be empty.
+    """
 
     def __init__(self) -> None:
         self._empty_at: dict[tuple[str, int], float] = {}  # by principal and offset
@@ -24,7 +28,7 @@ class GuessLimit:
         return self._empty_at.get((principal, offset), now) - now < MAX_GUESSES * CONFLICT_S
 
     def charge(self, principal: str, offset: int, *, now: float) -> None:
-        """Count a wrong guess."""
+        """Record that the principal posted a message that did not match the record at ``offset``."""
         self._empty_at[principal, offset] = max(now, self._empty_at.get((principal, offset), now)) + CONFLICT_S
         if len(self._empty_at) > self._prune_above:
             self._empty_at = {key: empty_at for key, empty_at in self._empty_at.items() if empty_at > now}

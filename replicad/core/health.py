@@ -101,7 +101,7 @@ def rejected_files(reason: Reason, text: str, *, node: str, errors: str) -> Prob
 
     ``errors`` never leaves the host, because it may quote the files and problems are visible to all readers.
     """
-    remedy = f"on {node}, fix the errors logged as {reason}; then run: systemctl reload replicad"
+    remedy = f"on {node}, fix the errors in the {reason} log events; then run `systemctl reload replicad`"
     return Problem(reason.value, text, remedy, private_text=errors)
 
 
@@ -119,7 +119,10 @@ _NO_FAULT = Report()
 
 @dataclass(frozen=True, slots=True)
 class Observed:
-    """An event with the current report of each node, including this one. No report means no known fault."""
+    """An event that carries the current health report of each node, including this one.
+
+    A node without a report is assumed to be healthy.
+    """
 
     reports: Mapping[str, Report] = field(default_factory=dict)
 

@@ -34,13 +34,16 @@ class _Process:
     log_id: int | None = field(compare=False)  # None if its log was empty
 
     def conflicts_with(self, other: _Process) -> bool:
-        """Return whether both processes claim to be the same node. If their logs differ, they merely share a name."""
+        """Return whether the two processes are different instances of the same node.
+
+        Processes with different log IDs do not conflict, even if they have the same node name.
+        """
         same_log = self.log_id == other.log_id or None in (self.log_id, other.log_id)
         return same_log and self.node == other.node and self.start_id != other.start_id
 
 
 class _Conflict(NamedTuple):
-    """Two processes for the same node. The older one has until ``deadline`` to show that it is still running."""
+    """Two processes that claim to be the same node. The older one must respond to a ping by ``deadline``."""
 
     older: _Process
     younger: _Process
@@ -74,7 +77,10 @@ class Instances:
         return self._close(list(self._processes), reason)
 
     def step(self, event: Event, settings: CoreSettings, log: LocalLog, now: float) -> tuple[list[Effect], list[Event]]:
-        """Return the effects to perform first and the events to pass on to the state machine."""
+        """Check an event for signs of a duplicate node instance.
+
+        Returns the effects to perform first and the events to pass on to the state machine.
+        """
         effects: list[Effect] = []
         events = [event]
         if isinstance(event, FrameArrived):
@@ -176,7 +182,7 @@ class Instances:
 
 
 def _identify(event: FrameArrived, settings: CoreSettings, log: LocalLog, now: float) -> _Process | None:
-    """Return the process that this frame introduces, or None if it is not an introduction from a known node."""
+    """Identify the sending process from a PreVote or PreVoteReply. Return None for other frames or unknown nodes."""
     frame = event.frame
     if not isinstance(frame, PreVote | PreVoteReply):
         return None
@@ -189,5 +195,5 @@ def _identify(event: FrameArrived, settings: CoreSettings, log: LocalLog, now: f
 
 
 def _by_age(one: _Process, other: _Process) -> tuple[_Process, _Process]:
-    """Return the older process first."""
+    """Return the two processes as (older, younger)."""
     return (one, other) if one.started_at <= other.started_at else (other, one)

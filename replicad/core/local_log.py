@@ -68,7 +68,10 @@ class RecentBatches:
 
 @dataclass(slots=True)
 class LocalLog:
-    """The local log: begin <= commit_size <= stored_size <= tip; the first two never decrease."""
+    """The in-memory view of this node's log.
+
+    ``begin <= commit_size <= stored_size <= tip`` is always true, and ``begin`` and ``commit_size`` never decrease.
+    """
 
     tree: Tree  # covers all appended records, including any not yet on disk
     stored_size: int
@@ -128,7 +131,8 @@ class LocalLog:
     def stored(self, size: int) -> None:
         """Mark all records below ``size`` as stored on disk."""
         invariant(
-            self.stored_size <= size <= self.tip, f"stored size {size} is not between {self.stored_size} and {self.tip}"
+            self.stored_size <= size <= self.tip,
+            f"stored size {size} is outside the expected range of {self.stored_size} to {self.tip}",
         )
         self.stored_size = size
         if dropped := self.recent.trim(stored_size=size):

@@ -197,7 +197,10 @@ class Master:
         return effects
 
     def step(self, event: Event, *, now: float, wall_ms: int) -> list[Effect]:
-        """Handle an event and return its effects. ``now`` is monotonic seconds; ``wall_ms`` timestamps records."""
+        """Handle an event and return its effects.
+
+        ``now`` is the monotonic time in seconds. ``wall_ms`` is the wall clock time used to timestamp new records.
+        """
         self._now = now
         self._wall_ms = wall_ms
         # Check deadlines first, because a process that was paused must not trust frames sent before the pause.
@@ -242,7 +245,10 @@ class Master:
     # --- opening -----------------------------------------------------------------------------------
 
     def _open(self, opening: Opening, event: Event) -> list[Effect]:
-        """Pass an event to ``opening``, then restart, give up, keep waiting or start accepting posts."""
+        """Pass an event to ``opening`` and act on the result.
+
+        The master may keep waiting, start accepting posts, retry with a new epoch, or step down.
+        """
         effects = opening.step(event, self._now)
         if self._writes.no_space:
             self.detail = f"waiting for free space on this node's disk: {self._writes.no_space}"
@@ -294,7 +300,10 @@ class Master:
         """Reject a client's post or pass it to admission."""
         error = self._rejection()
         if error is None and event.nodes > self.settings.voters:
-            error = Unavailable(f"only {self.settings.voters} nodes can vote until the new voters are in sync")
+            error = Unavailable(
+                f"cannot meet the write concern: only {self.settings.voters} nodes can vote "
+                "until the new voters are in sync"
+            )
         if error is not None:
             return [Respond(event.ticket, FrameResult(error=error))]
         self._gather_until = min(self._gather_until, event.more_until)
@@ -375,7 +384,10 @@ class Master:
 
     @property
     def spare(self) -> int:
-        """The fault tolerance: how many more voters may fail. Negative if default posts already cannot commit."""
+        """The number of additional voters that can fail before the cluster stops accepting posts.
+
+        The value is negative if there are already too few voters for the default write concern.
+        """
         settings = self.settings
         voting = self._replication.voting
         needed = max(settings.commit_quorum, settings.min_nodes, min(settings.default_nodes, settings.voters))
@@ -417,7 +429,10 @@ class Master:
         self.posts.backlog.committed(log.stored_size if is_stuck else log.commit_size, self._now)
 
     def _build_batches(self, effects: list[Effect]) -> None:
-        """Batch queued messages, up to the limit on unstored batches, and append the effects to ``effects``."""
+        """Build batches from the queued messages and append the resulting effects to ``effects``.
+
+        Stops when ``unstored_batches`` batches are waiting to be written to disk.
+        """
         settings = self.settings
         while self.posts.queued and len(self._writes.batches) < settings.unstored_batches and self.state is State.OPEN:
             parts = self.posts.take(
@@ -472,7 +487,7 @@ class Master:
         return self.posts.reached(self._replication.sizes())
 
     def _reject_queued(self, error: ServiceError) -> list[Effect]:
-        """Reject the queued messages. A post left with only duplicates may then meet its write concern."""
+        """Reject the queued messages, then respond to any posts whose remaining messages meet their write concern."""
         return self.posts.reject_queued(error, tip=self.log.tip) + self._respond_to_posts()
 
     def _dropped(self, event: Dropped) -> list[Effect]:
@@ -482,7 +497,10 @@ class Master:
         return []
 
     def _set_unfit(self, event: Unfit) -> list[Effect]:
-        """Record whether the disk is full. Corruption does not force a step-down: intact records are still served."""
+        """Record whether the disk is full.
+
+        Corruption is ignored here, because a master with corrupt records can still serve the intact ones.
+        """
         self._is_disk_full = event.no_space
         return []
 
@@ -495,7 +513,10 @@ class Master:
         return []
 
     def _store_failed(self, event: StoreFailed) -> list[Effect]:
-        """Handle a full disk: reject queued posts, but keep the batches for a retry, since workers may have them."""
+        """Handle a write that failed because the disk is full.
+
+        Queued posts are rejected. Existing batches are kept and retried, because workers may already have stored them.
+        """
         if not self._writes.batches:
             return []  # these records were fetched by Opening, which handles the failure
         self._writes.retry_at = self._now + self.settings.retry_store_s
@@ -578,10 +599,10 @@ class Master:
         return [log_event, *effects, follow]
 
     def _superseded(self, epoch: int, master: str) -> list[Effect]:
-        """Step down because a node has promised ``epoch``, which is at least this master's, to ``master``.
+        """Step down because a peer has promised an equal or higher ``epoch`` to ``master``.
 
-        If no other node can be the master of that epoch, this node promises it to itself and may then campaign for a
-        higher one.
+        If no other node can be the master of that epoch, this node promises the epoch to itself, which allows it to
+        campaign for a higher one later.
         """
         if epoch > self.epoch and master not in ("", self.settings.node):
             text = f"this master's epoch {self.epoch} is superseded: epoch {epoch} is promised to {master}"
@@ -598,8 +619,8 @@ class Master:
     def _promote(self, event: Promote) -> list[Effect]:
         """Handle an operator's promotion of a node that is already the master.
 
-        This has an effect only if too many voters have lost their disks for the master to continue and the operator
-        accepts data loss, which requires a new epoch.
+        The request is ignored unless the operator accepts data loss and so many voters have lost their disks that the
+        master cannot continue. In that case, the master opens a new epoch.
         """
         is_accepted_already = self._opening is not None and self._opening.lead.accept_data_loss
         if not event.accept_data_loss or self.has_whole_majority or is_accepted_already:
@@ -615,7 +636,7 @@ class Master:
         return self._step_down("the new voters are in sync", Lead(self.epoch, self._next_voters))
 
     def _resign(self, text: str, *, gave_up: bool) -> list[Effect]:
-        """Become a worker without having been superseded. With ``gave_up``, rank last in the next election."""
+        """Step down voluntarily. If ``gave_up`` is set, this node ranks last in the next election."""
         return self._step_down(text, Follow(self.epoch, self.settings.node, text, gave_up))
 
     def _step_down(self, text: str, role_change: Follow | Lead) -> list[Effect]:
@@ -761,11 +782,11 @@ class Master:
     # --- settings and state ------------------------------------------------------------------------
 
     def _reconfigured(self, event: Reconfigured) -> list[Effect]:
-        """Apply a reloaded config. The epoch keeps its voters."""
+        """Apply a reloaded config without changing the current epoch's voters."""
         configured_voters = self._next_voters or self.settings.voter_list
         invariant(
             event.settings.workers == self.settings.workers and event.settings.voter_list == configured_voters,
-            "the nodes changed without a restart",
+            "the node list changed during a reload, but such a change requires a restart",
         )
         self.settings = event.settings.with_voters(self.settings.voter_list)
         self._keyring = event.keyring

@@ -43,7 +43,10 @@ class Truncate:
 
 @dataclass(frozen=True, slots=True)
 class InstallBase:
-    """Replaces the worker's log with a log base and first batch, because the records it needs were deleted."""
+    """Tells a worker to replace its log with a log base and the batch that follows it.
+
+    The master sends this when it has already deleted records that the worker is missing.
+    """
 
     base: Base
     batch: Batch
@@ -90,7 +93,11 @@ class PreVote:
 
 @dataclass(frozen=True, slots=True)
 class Ping:
-    """A link check with the sender's health report if ``number`` is 0; otherwise a process liveness check."""
+    """A ping between two nodes, or the response to one.
+
+    If ``number`` is 0, the ping tests the link and carries the sender's health report. Other numbers are used to check
+    whether a particular process is still running.
+    """
 
     number: int
     is_answer: bool = False

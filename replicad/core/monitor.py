@@ -64,7 +64,7 @@ _ROLLED_BACK = "this node was rolled back"  # the Hangup reason
 
 
 class _ClockWatch:
-    """Detects wall clock jumps from the offset to the monotonic clock, which changes only if the time is set."""
+    """Detects wall clock jumps by watching the difference between the wall clock and the monotonic clock."""
 
     def __init__(self, *, now: float, wall_ms: int) -> None:
         self._offset_s = wall_ms / 1000 - now
@@ -111,7 +111,7 @@ class _Peer:
     reported_at: float = 0.0
     digests: tuple[str, ...] = ()  # from the latest report, even if it has expired
     sizes: deque[_ReportedSize] = field(default_factory=lambda: deque(maxlen=KEPT_SIZES))  # recent log sizes
-    ahead_s: float | None = None  # the minimum by which the peer's clock is ahead; negative if behind
+    ahead_s: float | None = None  # a lower bound on the peer's clock skew; negative if its clock is behind
 
 
 class Monitor:
@@ -152,9 +152,9 @@ class Monitor:
         return [name for name, peer in self._peers.items() if _digest_of(peer.digests, group) not in (own, None)]
 
     def is_behind(self, node: str, stored_size: int) -> bool:
-        """Return whether ``node`` had more records ``behind_s`` ago than this node has now.
+        """Return whether this node lags ``node`` by more than ``behind_s``, based on the log sizes in recent pings.
 
-        The master's heartbeats also report lag, but they are queued behind the very batches that cause it.
+        The master's heartbeats also report lag, but they arrive late because they are queued behind batches.
         """
         if node not in self._peers:
             return False
@@ -311,7 +311,7 @@ class Monitor:
         return Send(name, replace(self._own_ping(name), asked_ms=self._settings.uptime_ms(self._now), padding=padding))
 
     def _own_ping(self, to: str) -> Ping:
-        """Return the Ping fields for node ``to`` that are common to requests and responses."""
+        """Build a Ping for node ``to``, with only the fields that requests and responses have in common."""
         report = self._own_report()
         closed_only_for_clients = tuple(
             name for name, peer in self._peers.items() if peer.is_closed_for_clients and not peer.is_closed
@@ -338,7 +338,7 @@ class Monitor:
         return tuple(name for name, peer in self._peers.items() if peer.is_down or peer.is_closed)
 
     def _ping_arrived(self, stream: str, ping: Ping) -> list[Effect]:
-        """Store the sender's report, then respond to a ping or, for a response, mark the link as up."""
+        """Store the sender's report. A ping request triggers a response; a response marks the link as up."""
         sender = self._instances.node_of(stream) or stream
         peer = self._peers.get(sender)
         if peer is None:  # the stream belongs to a rejected node
@@ -373,7 +373,11 @@ class Monitor:
     # --- problems ----------------------------------------------------------------------------------
 
     def _update(self, effects: list[Effect], events: list[Event]) -> tuple[list[Effect], list[Event]]:
-        """Add an Observed event if any report changed, and log events for new and resolved problems."""
+        """Refresh the health reports and the list of problems.
+
+        Adds an Observed event to ``events`` if any report changed, and a log event to ``effects`` for each new or
+        resolved problem.
+        """
         reports = {name: self._report_of(ping) for name, ping in self._last_pings().items()}
         reports[self._settings.node] = self._own_report()
         if reports != self.observed.reports:
@@ -424,25 +428,28 @@ class Monitor:
         disk = self._disk
         if disk.state is not DiskState.OK:
             reason = Reason.DISK_SLOW if disk.state is DiskState.SLOW else Reason.DISK_STALLED
-            remedy = f"check the data disk on {node}: journalctl -k, iostat -x 1"
+            remedy = f"check the data disk on {node} with `journalctl -k` and `iostat -x 1`"
             yield Problem(reason.value, f"its disk is {disk.state}: {disk.detail}", remedy)
         if self._has_expired:
-            remedy = "run replicad-cli pki renew and copy the new files to the nodes; also check the clock"
+            remedy = "run `replicad-cli pki renew` and copy the new files to the nodes; also check the clock"
             text = "new connections fail: its node or CA certificate has expired"
             yield Problem(Reason.CERTIFICATE_EXPIRED.value, text, remedy)
         if callers := self.observed.failed_callers(node, settings):
-            remedy = f"open the firewall ports for {node}; to test them, run replicad-cli doctor on {callers[0]}"
+            remedy = f"open the firewall ports for {node}; to test them, run `replicad-cli doctor` on {callers[0]}"
             yield Problem(Reason.NOT_CALLABLE.value, f"it is unreachable from {', '.join(callers)}", remedy)
         callers = [name for name, ping in self._last_pings().items() if node in ping.client_ports_closed]
         if callers:
             text = f"its client port no longer accepts connections from {', '.join(callers)}"
-            remedy = f"check the firewall rules for {node}; if they intentionally block nodes, restart the other nodes"
+            remedy = (
+                f"check the firewall rules for {node}; if the port is blocked intentionally, restart the other nodes"
+            )
             yield Problem(Reason.CLIENT_PORT_CLOSED.value, text, remedy)
         # If no node can reach a peer, the fault lies with that peer, so do not report it here.
         unreachable = [name for name in self._links_down() if self._others_can_call(name)]
         if unreachable:
             remedy = (
-                f"check the firewalls, the MTU and the bandwidth between these hosts; run replicad-cli doctor on {node}"
+                f"check the firewalls, the MTU and the bandwidth between these hosts; "
+                f"run `replicad-cli doctor` on {node}"
             )
             yield Problem(Reason.LINK_DOWN.value, f"no connection to {', '.join(unreachable)}", remedy)
         if text := self._settings_problem():
@@ -455,7 +462,10 @@ class Monitor:
             yield Problem(Reason.CLOCK_DIFFERS.value, text, f"on the host with the wrong time: {SYNCHRONIZE}")
 
     def _others_can_call(self, name: str) -> bool:
-        """Return whether a third node can reach ``name`` or, if there is no third node, whether ``name`` reports."""
+        """Return whether any other peer can reach node ``name``.
+
+        If no other peer has a current report, return whether ``name`` itself has recently sent one.
+        """
         third_nodes = [node for node in self.observed.reports if node not in (name, self._settings.node)]
         if not third_nodes:
             return name in self.observed.reports
@@ -476,7 +486,7 @@ class Monitor:
                 nodes.update(differing)
         if not groups:
             return ""
-        return f"its settings do not match {', '.join(sorted(nodes))}: {', '.join(groups)}"
+        return f"its settings differ from those on {', '.join(sorted(nodes))}: {', '.join(groups)}"
 
     def _clock_problem(self) -> str:
         """Describe the skew if this node's clock disagrees with most peers, or return ""."""
@@ -503,7 +513,10 @@ def _is_outvoted(differing: Collection[str], *, among: Collection[str]) -> bool:
 
 
 def skew_text(ahead_s: float) -> str:
-    """Describe the local clock relative to one that is ``ahead_s`` ahead, for example "2.5 s behind"."""
+    """Describe the local clock's skew, for example "2.5 s behind".
+
+    ``ahead_s`` is the number of seconds by which the other clock is ahead of the local one.
+    """
     return f"{abs(ahead_s):.1f} s {'behind' if ahead_s > 0 else 'ahead of'}"
 
 

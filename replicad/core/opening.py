@@ -130,7 +130,10 @@ class Opening:
         return self._fetcher.handle(event)
 
     def _update_progress(self, now: float) -> None:
-        """Update ``progress_at``. Only a new maximum counts, so a worker that keeps reconnecting is not progress."""
+        """Update ``progress_at`` if any progress measure has reached a new maximum.
+
+        Comparing with the maximum prevents a worker that keeps reconnecting from looking like progress.
+        """
         if self._fetcher.is_truncating:  # the log is shrinking, so the old marks would be out of reach for a long time
             self._high_marks = {}
             self.progress_at = now
@@ -160,11 +163,14 @@ class Opening:
 
     @property
     def _counts_partial(self) -> bool:
-        """Whether the exception for a new cluster and for --accept-data-loss applies."""
+        """Whether recovering voters count toward a majority.
+
+        They do only in a new cluster or with --accept-data-loss, and only after all voters have promised.
+        """
         return self.lead.needs_all and set(self._voters) <= {self._node, *self._promises}
 
     def _counted(self) -> set[str]:
-        """Return the nodes whose promises count, including this node."""
+        """Return the nodes whose promises count toward a majority, including this node."""
         if self._counts_partial:
             return {self._node, *self._promises}
         if self._membership.partial:  # outside the exception, a recovering node cannot become master
@@ -223,7 +229,7 @@ class Opening:
         return _has_all_majorities(lists, confirmed)
 
     def _probe(self, now: float) -> list[Effect]:
-        """Send a new probe if a promise arrived after the last one, since the probe must follow all promises."""
+        """Send a new probe if a promise has arrived since the last probe. A probe confirms only earlier promises."""
         sessions = {name: self._replication.workers[name].session for name in self._promises}
         if all(self._probed_sessions.get(name) == session for name, session in sessions.items()):
             return []
@@ -232,7 +238,7 @@ class Opening:
         return self._replication.send_probe(now)
 
     def _wait_for(self, lists: Collection[VoterList], need: voters_text.Need, have: Collection[str]) -> list[Effect]:
-        """Describe the missing voters in ``detail``, and log it if only a config change can end the wait."""
+        """Set ``detail`` to a description of the missing voters, and log it if a config change is required."""
         settings = self._replication.settings
         partial = [name for name, promise in self._promises.items() if promise.partial and not self.lead.needs_all]
         self.detail = voters_text.shortfall(settings, lists, need, have=have, partial=partial)
@@ -296,7 +302,11 @@ class Opening:
     # --- the first record --------------------------------------------------------------------------
 
     def _begin(self, lists: tuple[VoterList, ...], waived: tuple[VoterList, ...]) -> list[Effect]:
-        """Append the epoch's first record. A majority has promised in each of ``lists``, but not in ``waived``."""
+        """Append the epoch's first record.
+
+        ``lists`` are the voter lists in which a majority has promised. ``waived`` are the lists without a majority,
+        which are ignored because the operator accepted data loss.
+        """
         log = self._log
         replication = self._replication
         size = log.tip  # excluding the epoch's first record
@@ -332,7 +342,7 @@ class Opening:
         return log.history
 
     def _await_first_record(self, now: float) -> list[Effect]:
-        """Open the epoch when a majority of each list has its first record on disk."""
+        """Open the epoch once a majority of each voter list has stored the epoch's first record."""
         log = self._log
         if log.stored_size <= log.epoch_offset or log.membership != self._membership:
             self.detail = "writing the first record to disk"
@@ -354,7 +364,10 @@ class Opening:
         return effects
 
     def _declare_founders_whole(self, now: float) -> list[Effect]:
-        """Declare the recovering workers whose promises were counted as recovered once they store the first record."""
+        """Mark recovering workers as recovered once they have stored the epoch's first record.
+
+        This applies only to the workers whose promises were counted to start the epoch.
+        """
         effects: list[Effect] = []
         for name, founding_session in self._founding_sessions.items():
             worker = self._replication.workers[name]

@@ -57,7 +57,7 @@ class Poll:
     # --- replies -----------------------------------------------------------------------------------
 
     def responded(self, peer: str) -> None:
-        """Record that a peer is responding and accepts this node, even if its reply is too old to keep."""
+        """Record that a peer replied instead of rejecting this node. Call this even for stale replies."""
         self._awaiting_reply_since.pop(peer, None)
         self._rejections.pop(peer, None)
 
@@ -69,7 +69,7 @@ class Poll:
         self._replies[reply.node] = _KeptReply(reply, valid_until)
 
     def forget_replies(self) -> None:
-        """Discard all replies, because a promotion or switchover must rely only on replies that follow the request."""
+        """Discard all replies, so that a promotion or switchover is not decided on outdated information."""
         self._replies.clear()
 
     def fresh_replies(self, now: float) -> Replies:
@@ -88,7 +88,7 @@ class Poll:
         self._rejections[peer] = rejection
 
     def is_unknown_to(self, peer: str) -> bool:
-        """Return whether ``peer`` rejected this node for being absent from its config."""
+        """Return whether ``peer`` rejected this node because the peer's config does not list it."""
         return peer in self._rejections and self._rejections[peer].reason == "unknown"
 
     def rejection_messages(self, *, has_records: bool) -> list[str]:

@@ -100,7 +100,7 @@ class Progress:
 
     @property
     def counted_size(self) -> int:
-        """The size that counts toward write concerns and commits."""
+        """The worker's log size for the purpose of write concerns and commits; 0 while it is recovering."""
         return 0 if self.partial else self.acked_size
 
     @property
@@ -110,12 +110,12 @@ class Progress:
 
     @property
     def is_reachable(self) -> bool:
-        """Whether this worker is replicating and its acknowledgments count."""
+        """Whether this worker is replicating, responsive and not recovering."""
         return self.phase is Phase.REPLICATING and self.health is not Health.UNHEALTHY and not self.partial
 
     @property
     def is_storing(self) -> bool:
-        """Whether this worker acknowledges a new record before a post times out."""
+        """Whether this worker can be expected to store a new record before the post times out."""
         is_stalled = self.lag is Lag.STALLED or self.disk in (DiskState.STALLED, DiskState.FULL)
         # A worker that rejects batches keeps reconnecting, and its fault remains set throughout.
         return self.is_reachable and self.health is Health.HEALTHY and not (self.fault or is_stalled)
@@ -136,7 +136,7 @@ class Progress:
         return Health.DEGRADED if self.health is Health.HEALTHY and self.is_degraded else self.health
 
     def lag_records(self, size: int) -> int | None:
-        """Return how many of ``size`` records the worker is missing, or None until the logs have been compared."""
+        """Return the worker's lag in records, given the master's log ``size``, or None if it is not known yet."""
         is_known = self.acked_size or self.phase is Phase.REPLICATING
         return max(0, size - self.acked_size) if is_known else None
 
@@ -160,7 +160,10 @@ class Progress:
         self.in_flight_bytes = 0
 
     def down(self, reason: str) -> None:
-        """End the session, or record a failed connection attempt. ``acked_size`` stays: the worker keeps its disk."""
+        """End the session, or record a failed connection attempt.
+
+        ``acked_size`` is not reset, because the acknowledged records are still on the worker's disk.
+        """
         if self.phase is Phase.DOWN:  # now unreachable, so its earlier reports are stale
             self.fault = ""
             self.unfit = False
@@ -200,7 +203,7 @@ class Progress:
         """
         promise = self.promise
         if promise is None:
-            raise InvariantError("no Promise before the search")
+            raise InvariantError("cannot compare logs before the worker has sent its Promise")
         self.phase = Phase.PROBING
         if promise.size < log.begin:  # this node has deleted the records that the worker needs next
             return [ReadBase(self.name, self.session)]
@@ -217,7 +220,10 @@ class Progress:
         return self.search.request_roots(log) + self._end_search(log)
 
     def own_root_read(self, size: int, root: bytes, log: LocalLog) -> list[Effect]:
-        """Continue the search with a root from the local disk, which is empty if retention deleted the records."""
+        """Continue the search with a root read from the local disk.
+
+        An empty ``root`` means that retention has deleted the records, in which case the session is closed.
+        """
         if not root:
             return [self.hang_up(DROPPED)]
         if self.search is None:
@@ -257,7 +263,10 @@ class Progress:
         return [LogEvent("warning", "truncation_requested", text, fields), Send(self.name, Truncate(agreed))]
 
     def base_read(self, frame: InstallBase) -> list[Effect]:
-        """Send the log base to a worker that is missing deleted records. The worker discards its entire log."""
+        """Send the log base to a worker that needs records this node has deleted.
+
+        The worker discards its entire log and starts over from the base.
+        """
         self.phase = Phase.TRUNCATING
         self.acked_size = 0
         self.next_offset = frame.batch.end
@@ -272,7 +281,7 @@ class Progress:
         return [log_event, Send(self.name, Refused("fork", self.fault, promised_epoch=0)), Hangup(self.name, "fork")]
 
     def truncated(self, size: int, log: LocalLog) -> list[Effect]:
-        """Start replicating, now that the worker's log is a prefix of the master's with ``size`` records."""
+        """Start replicating from offset ``size``, now that the worker's log is a prefix of the master's."""
         self.phase = Phase.REPLICATING
         self.acked_size = size
         self.next_offset = size

@@ -22,7 +22,10 @@ MAX_LAG_RECORDS = 10_000  # a node further behind than this would delay the fail
 
 
 def campaign_delay_s(settings: CoreSettings, replies: Replies) -> float:
-    """Return how long to wait once a majority has granted the pre-vote. ``replies`` includes this node's own."""
+    """Return how long to wait before campaigning, once a majority has granted the pre-vote.
+
+    ``replies`` must include this node's own reply.
+    """
     this_node = replies[settings.node]
     # A node reports priority 0 if it would not campaign automatically.
     willing = [reply for reply in replies.values() if reply.priority]
@@ -70,9 +73,10 @@ def _another_campaigns(this_node: PreVoteReply, replies: Replies) -> bool:
 
 
 def _yields_after_tie(this_node: PreVoteReply, replies: Replies) -> bool:
-    """Return whether an unreachable node whose name sorts first claimed the same epoch as this node.
+    """Return whether this node should yield to an unreachable rival that campaigned for the same epoch.
 
-    The two nodes cannot compare ranks, but each learns the other's name from a voter that promised the epoch to it.
+    The two nodes cannot compare ranks, so the one whose name sorts first has precedence. Each learns the other's name
+    from the voters' replies.
     """
     rivals = {reply.promised_to for reply in replies.values() if reply.promised_epoch == this_node.promised_epoch}
     took_epoch = not this_node.promised_to  # a worker omits the name when reporting a promise to itself

@@ -38,7 +38,7 @@ class ReadIndex:
         self._waiting.append(_WaitingRead(probe, ticket, now))
 
     def confirm(self, probe: int) -> list[Effect]:
-        """Confirm the reads up to this probe, which a majority has echoed."""
+        """Confirm the reads that are waiting for ``probe`` or an earlier one. A majority must have acknowledged it."""
         effects: list[Effect] = []
         while self._waiting and self._waiting[0].probe <= probe:
             effects.append(Confirmed(self._waiting.popleft().ticket, None))
@@ -46,7 +46,9 @@ class ReadIndex:
 
     def expired(self, now: float, after_s: float) -> list[Effect]:
         """Fail the reads that have waited ``after_s``, so that they do not pile up while there is no majority."""
-        error = Unavailable(f"no majority confirmed within {after_s:g} s that this node is still the master")
+        error = Unavailable(
+            f"timed out after {after_s:g} s waiting for a majority to confirm that this node is still the master"
+        )
         effects: list[Effect] = []
         while self._waiting and now >= self._waiting[0].requested_at + after_s:
             effects.append(Confirmed(self._waiting.popleft().ticket, error))

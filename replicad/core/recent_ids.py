@@ -86,7 +86,7 @@ class RecentIds:
         self._held[ticket] = stored_size
 
     def is_held(self, ticket: int) -> bool:
-        """Return whether the post's duplicate check is still running, in which case it has no offsets yet."""
+        """Return whether the duplicate check for this ticket's post is still running."""
         return ticket in self._held
 
     def release(self, ticket: int) -> None:
@@ -94,7 +94,7 @@ class RecentIds:
         self._held.pop(ticket, None)
 
     def trim(self, *, stored_size: int) -> None:
-        """Evict the oldest IDs over the limit, provided that all pending and future disk lookups will find them."""
+        """Evict the oldest IDs if the cache is over its limit, keeping any that a disk lookup could still miss."""
         excess = len(self._offsets) - self._limit
         if excess <= self._limit // 4:  # evicting in bulk is cheaper
             return

@@ -64,7 +64,7 @@ _UNNUMBERED = 0
 
 @dataclass(slots=True)
 class MasterSession:
-    """The most recent session with a master, retained after it closes until the next one replaces it."""
+    """A worker's most recent session with a master. A closed session is kept until a new one starts."""
 
     stream: str  # the name of the master's stream; "" if it is closed or no master has connected yet
     master: str
@@ -119,10 +119,13 @@ class Replica:
         return [StoreBatch(append, log.commit_size)]
 
     def _check_epoch(self, batch: Batch) -> None:
-        """Raise PeerError unless the master of this session may send a batch with this epoch and signer."""
+        """Raise PeerError if the batch is from a future epoch, or is from this epoch but not signed by its master."""
         session = self.session
         if batch.epoch > session.epoch:
-            raise PeerError("epoch", f"the batch has epoch {batch.epoch}, but the master has epoch {session.epoch}")
+            raise PeerError(
+                "epoch",
+                f"the batch is from epoch {batch.epoch}, which is later than the master's epoch {session.epoch}",
+            )
         # Batches from earlier epochs keep their original master's signature.
         if batch.epoch == session.epoch and batch.signer != session.master:
             raise PeerError(
@@ -197,11 +200,11 @@ class Replica:
         invariant(
             truncate.size >= log.commit_size,
             f"master {master} of epoch {epoch} asked this node to truncate its log to {truncate.size} records,"
-            f" but {log.commit_size} are committed here",
+            f" but {log.commit_size} records are already committed on this node",
         )
         if truncate.size > log.tip:
             raise PeerError(
-                "size", f"the master requested a truncation to {truncate.size} records, but the log has {log.tip}"
+                "size", f"the master requested a truncation to {truncate.size} records, but the log has only {log.tip}"
             )
         if truncate.size == log.tip:  # a master with no batch to send signals agreement this way
             return self._confirm_agreement()
@@ -238,7 +241,7 @@ class Replica:
         return []
 
     def expired(self, event: Expired) -> list[Effect]:
-        """Record how many records have expired locally and may therefore be discarded for a log base (rule 4)."""
+        """Record how many records have expired locally. Installing a log base may discard those records."""
         self._expired_size = event.size
         return []
 
@@ -275,8 +278,13 @@ class Replica:
         missing = f"this node is missing records below offset {base.begin}, which {session.master} has deleted"
         reset = f"`replicad-cli reset --follow {session.master}`"
         if log.commit_size > (self._expired_size or 0):
-            why = f"its own {log.commit_size} records have not all expired according to its retention.keep and clock"
-            raise PeerError("retention", f"{missing}, and {why}: fix the setting or the clock, or run {reset} here")
+            why = (
+                f"its log cannot be replaced because its {log.commit_size} records have not all expired "
+                "according to the local retention.keep and clock"
+            )
+            raise PeerError(
+                "retention", f"{missing}, and {why}: fix the setting or the clock, or run {reset} on this node"
+            )
         # A different history means that committed records may have been lost. The local history comes from the epoch
         # record at `epoch_offset` and counts only if that record is committed. It is "" if the log is empty or predates
         # histories. `base.retain` is the retention record that authorized the deletion, and it holds the history at the
@@ -284,7 +292,7 @@ class Replica:
         is_history_committed = log.epoch_offset < log.commit_size
         if is_history_committed and log.history not in ("", base.retain.history):
             why = "data loss has since been accepted, so this node may hold the only copy of some records"
-            raise PeerError("retention", f"{missing}, and {why}: run {reset} here")
+            raise PeerError("retention", f"{missing}, and {why}: run {reset} on this node")
         session.base = store_base
         self.is_truncating = True
         self._agreed_epoch = 0  # not a valid epoch: the logs do not agree again until the base is stored

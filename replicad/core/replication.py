@@ -27,7 +27,10 @@ class Replication:
     """The sessions with all workers. No Prepare is sent before the master's own promise is on disk."""
 
     def __init__(self, settings: CoreSettings, log: LocalLog, epoch: int, *, can_commit: Callable[[], bool]) -> None:
-        """``can_commit`` returns whether the master can currently commit posts, which heartbeats report to workers."""
+        """Set up the replication state for each worker.
+
+        ``can_commit`` returns whether the master can currently commit posts. Heartbeats pass this on to the workers.
+        """
         self.settings = settings
         self.log = log
         self.epoch = epoch
@@ -198,7 +201,7 @@ class Replication:
         return [effect for worker in self.workers.values() for effect in worker.feed(self.log)]
 
     def batches_read(self, event: BatchesRead) -> list[Effect]:
-        """Forward a disk read's result unless its session has ended. The next two methods do the same."""
+        """Pass batches read from disk to the worker's session, unless the session has ended since the read started."""
         worker = self.workers[event.peer]
         return worker.batches_read(event.batches, self.log) if event.session == worker.session else []
 
@@ -214,7 +217,7 @@ class Replication:
     # --- recovering workers ------------------------------------------------------------------------
 
     def admit(self, now: float) -> list[Effect]:
-        """Declare the workers that have caught up as recovered. Only an active master calls this."""
+        """Mark recovering workers as recovered once they have caught up. Only an active master calls this."""
         effects: list[Effect] = []
         for worker in self.workers.values():
             if worker.partial and worker.phase is Phase.REPLICATING and self._may_be_whole(worker):
@@ -222,7 +225,7 @@ class Replication:
         return effects
 
     def _may_be_whole(self, worker: Progress) -> bool:
-        """Return whether the worker has recovered every record and promise that its lost disk may have had."""
+        """Return whether a recovering worker has regained every record and promise that it may have lost."""
         if worker.acked_size < worker.whole_size:
             return False
         if len(self.voting) == 1 and self.voting[0] is worker:  # with two voters, neither can lead without the other
@@ -231,7 +234,10 @@ class Replication:
         return self.log.commit_size >= worker.whole_size and self.confirmed_probe() >= worker.whole_probe
 
     def declare_whole(self, worker: Progress, now: float) -> list[Effect]:
-        """Notify a worker that it has recovered. It counts only once an Ack shows that it has persisted this."""
+        """Notify a worker that it has recovered.
+
+        The worker counts toward majorities only after it confirms in an Ack that it has persisted the new state.
+        """
         if worker.declared_whole:
             return []
         worker.declared_whole = True

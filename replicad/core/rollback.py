@@ -36,7 +36,8 @@ from replicad.core.messages import Ping
 from replicad.log.limits import MAX_INT64
 from replicad.log.state import Membership, Stamps
 
-# The interval between writes. Allowing for a ping and the peer's own write, a rollback of 6 checks is detected.
+# The number of checks between writes. Allowing time for a ping and for the peer's own write, a rollback is detected if
+# it goes back at least 6 check intervals.
 STORE_CHECKS = 2
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -64,7 +65,7 @@ class RollbackDetector:
         return replace(ping, log_id=membership.log_id, stamp=self._stored.own, receiver=to, receiver_stamp=heard)
 
     def _join_log(self, log_id: int) -> None:
-        """Forget the peers' counters when the log ID changes, because the new log's nodes may reuse their names."""
+        """Forget the peers' counters when the log ID changes, because the same names may now refer to other nodes."""
         if log_id != self._latest.log_id:
             self._latest = replace(self._latest, log_id=log_id, heard={})
 
@@ -108,7 +109,7 @@ class RollbackDetector:
     def _roll_back(self, sender: str, ping: Ping) -> list[Effect]:
         """Terminate the state machine and durably mark this node as recovering."""
         text = (
-            f"its disk was restored to {_time_text(self._stored.own)}, but {sender} saw it running at "
+            f"its disk was restored to its state as of {_time_text(self._stored.own)}, but {sender} saw it running at "
             f"{_time_text(ping.receiver_stamp)}: it cannot vote until it has caught up with a master"
         )
         self._latest = replace(self._latest, rollback=text)
@@ -117,7 +118,7 @@ class RollbackDetector:
         return [log_event, RolledBack(text), *self._store()]
 
     def check(self, membership: Membership, *, is_disk_full: bool) -> list[Effect]:
-        """Return the write that is due at this check, if any."""
+        """Return an effect that persists the rollback counters if a write is due. Called at every periodic check."""
         self._latest = replace(self._latest, rollback=self.rollback(membership))
         self._checks_to_wait = max(0, self._checks_to_wait - 1)
         if self._must_become_partial:
@@ -149,7 +150,7 @@ class RollbackDetector:
 
 
 def _time_text(stamp: int) -> str:
-    """Format a rollback counter as a time, which is accurate unless the node's clock has ever been ahead."""
+    """Format a rollback counter as a timestamp. The result may be too late if the node's clock was ever ahead."""
     if not stamp:
         return "its first start"
     try:

@@ -53,7 +53,10 @@ class CoreSettings:
 
     @property
     def behind_s(self) -> float:
-        """The lag at which a worker stops adding fault tolerance, since posts would wait for it after a failure."""
+        """The lag in seconds at which a worker no longer counts toward the cluster's fault tolerance.
+
+        If another node failed, posts would have to wait for such a worker to catch up.
+        """
         return 2 * self.check_s
 
     @property
@@ -68,7 +71,7 @@ class CoreSettings:
 
     @property
     def elects(self) -> bool:
-        """Whether the nodes replace a failed master automatically. With two voters, neither can open an epoch alone."""
+        """Whether automatic failover is in effect on this node. It requires at least three voters."""
         return self.automatic_failover and self.voters >= 3 and self.node not in self.non_voters
 
     @cached_property
@@ -86,7 +89,10 @@ class CoreSettings:
         return self.priority_of(self.node)
 
     def priority_of(self, node: str) -> int:
-        """Return a node's election priority. Higher is preferred; with 0, it becomes master only on request."""
+        """Return a node's election priority.
+
+        Higher priorities are preferred. A node with priority 0 becomes master only on request.
+        """
         return self.priorities.get(node, 1)
 
     def uptime_ms(self, now: float) -> int:

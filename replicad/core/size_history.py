@@ -15,7 +15,7 @@ class _Mark(NamedTuple):
 
 
 class SizeHistory:
-    """Timestamped samples of the growing log size. A record's age counts from the first sample that includes it."""
+    """Timestamped samples of the log size. A record's age is measured from the first sample that includes it."""
 
     def __init__(self) -> None:
         self._marks: list[_Mark] = []
@@ -34,7 +34,7 @@ class SizeHistory:
         return now - self._marks[index].at if index < len(self._marks) else 0.0
 
     def _merge(self, now: float) -> None:
-        """Thin out old marks. A merged mark keeps the earlier time, so ages are never underestimated."""
+        """Merge old samples to save memory, keeping the earlier timestamp so that ages are never underestimated."""
         kept = self._marks[:1]
         for mark in self._marks[1:]:
             if mark.at - kept[-1].at < (now - mark.at) * PRECISION:

@@ -24,7 +24,7 @@ from replicad.core.settings import CoreSettings
 
 
 class Decision(NamedTuple):
-    """Why the master is stepping down, and its successor. ``to`` is "" if a handover is not possible."""
+    """A decision to step down. ``to`` is the successor, or "" if a switchover is not possible."""
 
     why: str
     to: str
@@ -39,7 +39,7 @@ class StepDownPolicy:
     """Tracks how long each of the master's faults has persisted."""
 
     def __init__(self, stepped_down_at: float) -> None:
-        """``stepped_down_at`` is when this process last stepped down for a fault, in an earlier epoch."""
+        """Create the policy. ``stepped_down_at`` is when this process last stepped down because of a fault."""
         self.stepped_down_at = stepped_down_at
         self._since: dict[str, float] = {}  # by kind: since when the fault has been continuously present
 
@@ -77,7 +77,10 @@ def _find_evidence(settings: CoreSettings, voting: Sequence[Progress], observed:
 
 
 def _cut_off_from(settings: CoreSettings, voting: Sequence[Progress], observed: Observed) -> list[str]:
-    """Return the unreachable voters if they cost the master its majority while another node could form one."""
+    """Return the voters that the master cannot reach, if that is a reason to step down.
+
+    The result is empty if the master can still reach a majority, or if no other node could take over.
+    """
     names = [worker.name for worker in voting]
     reached = observed.reached_by(settings.node, names)
     if 1 + len(reached) >= settings.commit_quorum:

@@ -45,7 +45,10 @@ class OngoingSwitchover:
         return Send(self.to, TimeoutNow(epoch))
 
     def check(self, target: Progress, now: float) -> str:
-        """Check whether the request must be resent. Return why the switchover failed, or "" if it can succeed."""
+        """Return why the switchover has failed, or "" if it can still succeed.
+
+        If the target has reconnected, also clear ``is_requested`` so that TimeoutNow is resent.
+        """
         if self.is_requested and target.phase is Phase.REPLICATING and target.session != self.session:
             self.is_requested = False  # it reconnected as a worker: TimeoutNow was lost or its campaign failed
         # A disconnect after the request is expected, because a node closes its session when it campaigns.
@@ -58,14 +61,14 @@ class OngoingSwitchover:
         return f"{self.to} did not catch up in time"
 
     def ended(self, master: str, why: str) -> SwitchoverEnded:
-        """Return the outcome when the old master's epoch ends. The next epoch is promised to ``master``."""
+        """Return the switchover's result at the end of the epoch. ``master`` has claimed the next epoch."""
         if master == self.to and self.is_requested:
             return SwitchoverEnded(self.ticket, master)
         return SwitchoverEnded(self.ticket, "", Unavailable(f"the switchover was interrupted: {why}"))
 
 
 def best(settings: CoreSettings, voting: Sequence[Progress]) -> str:
-    """Return the worker best suited to be the next master, or "" if none is ready with a priority above 0.
+    """Return the best worker to become master, or "" if every worker is either not ready or has priority 0.
 
     As in an election, the highest priority wins among the workers that are nearly up to date.
     """

@@ -17,7 +17,10 @@ _VERBS = {"respond": "respond", "promise": "promise the new epoch", "store": "st
 
 
 def no_log(silent: Collection[str]) -> str:
-    """Return the message for when all reachable nodes are empty. The voters in ``silent`` may have a log."""
+    """Return the status message to show when no reachable node has a log.
+
+    ``silent`` lists the voters that have not responded, any of which might have one.
+    """
     if silent:
         return f"no reachable node has a log: start {', '.join(silent)} with this node listed under `nodes`"
     return (
@@ -46,9 +49,9 @@ def shortfall(
 ) -> str:
     """Describe the missing voters, or return "" if ``have`` includes a majority of every list.
 
-    If the configured list has no majority, the other lists are omitted, because a longer log may show that they are
-    obsolete. However, if it falls short only because voters are recovering, the other lists are described instead,
-    since they point to the remedy.
+    If the configured list has no majority, the message omits earlier lists, because a longer log may show that they are
+    obsolete. The exception is when the configured list falls short only because some voters are recovering. The message
+    then describes the earlier lists instead, since their voters are the ones that the operator must bring back.
     """
     configured = settings.voter_list
     without_majority = [voters for voters in lists if not has_majority(voters, have)]
@@ -91,7 +94,7 @@ def _list_shortfall(
 
 
 def too_many(lists: Collection[VoterList]) -> str:
-    """Return the error message for more voter lists than an epoch's first record can hold."""
+    """Return the error message to show when too many voter lists are in force to fit in an epoch record."""
     return (
         f"{len(lists)} voter lists may still be in force, but at most {MAX_PRIOR} are allowed besides the "
         "configured one: restore `nodes` from an earlier config and restart"

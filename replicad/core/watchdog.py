@@ -55,7 +55,7 @@ class Watchdog:
         self.check_at = min(self._deadlines(opening).values())
 
     def check(self, opening: Opening | None, now: float, *, detail: str) -> MissedDeadline | None:
-        """Return the earliest deadline if it has passed. ``detail`` is the master's status text."""
+        """Return the earliest missed deadline, or None if there is none. ``detail`` is the master's status text."""
         deadlines = self._deadlines(opening)
         cause = min(deadlines, key=lambda cause: deadlines[cause])
         self.check_at = deadlines[cause]

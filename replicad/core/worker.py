@@ -89,7 +89,7 @@ _CACHE_BYTES = 0  # a worker does not replicate to other nodes
 
 
 class Worker:
-    """The worker state machine. It follows the incoming stream whose Prepare it accepted most recently."""
+    """The worker state machine. It follows the master whose Prepare it accepted most recently."""
 
     def __init__(
         self,
@@ -99,7 +99,10 @@ class Worker:
         keyring: Keyring,
         follow: Follow | None = None,
     ) -> None:
-        """``follow`` is the effect with which this node stepped down as master, or None at process startup."""
+        """Initialize the worker from the stored state.
+
+        ``follow`` is the effect that made this node a worker, or None at process startup.
+        """
         self.settings = settings
         self.state = State.WAITING
         self._detail = follow.detail if follow else "no master has connected yet"
@@ -336,7 +339,7 @@ class Worker:
         ]
 
     def _end_session(self, reason: str, text: str) -> list[Effect]:
-        """Reject the master's last frame, which had no effect, and wait for a new stream."""
+        """Reject the master's last frame, close the session, and wait for a master to reconnect."""
         peer = self._session.stream
         if not peer:
             return []
@@ -406,7 +409,7 @@ class Worker:
         return [self._ack()]
 
     def _ack(self) -> Effect:
-        """Acknowledge the stored size, or 0 while the local log may still differ from the master's."""
+        """Return an Ack with the stored log size. The size is 0 until the log is known to match the master's."""
         size = self.log.stored_size if self._replica.agrees else 0
         ack = Ack(size, self._session.probe, self.log.membership.partial, bool(self.election.unfit))
         return Send(self._session.stream, ack)
@@ -420,7 +423,7 @@ class Worker:
         return [self._ack()]
 
     def _store_failed(self, event: StoreFailed) -> list[Effect]:
-        """Reset the log to match the disk and close the session. The master resends the rest after reconnecting."""
+        """Reset the log to match the disk and close the session. The master will resend the unwritten batches."""
         self.log.reset(event.tree, event.last_epoch, event.epoch_record)
         if not self._session.promise_sent:  # the batch came from an earlier session
             return self._send_promise()
@@ -437,7 +440,7 @@ class Worker:
             return effects + self._end_session(exc.reason, str(exc))
 
     def _base_stored(self, event: BaseStored) -> list[Effect]:
-        """Adopt the new log and, if a session started during the write, send its delayed Promise."""
+        """Switch to the newly stored log base. If a session started during the write, send its Promise now."""
         return self._replica.base_stored(event) + self._send_promise()
 
     # --- becoming the master -----------------------------------------------------------------------
@@ -454,7 +457,7 @@ class Worker:
         return effects
 
     def _timeout_now(self, frame: TimeoutNow) -> list[Effect]:
-        """Campaign at the master's request, which implies that this node has the master's entire log."""
+        """Start a campaign for a switchover. The master requests this only after this node has fully caught up."""
         if frame.epoch != self.epoch:
             return []
         if (error := self.promotion_error(accept_data_loss=False)) is not None:
@@ -483,13 +486,16 @@ class Worker:
         return []
 
     def _set_unfit(self, event: Unfit) -> list[Effect]:
-        """Record whether this node is eligible, and notify the master immediately so it can choose a successor."""
+        """Record whether this node is eligible to become master.
+
+        The current master is notified immediately, because eligibility affects its choice of successor.
+        """
         self.election.unfit = event.reason
         return [self._ack()] if self._session.stream and self._session.promise_sent else []
 
     @property
     def _promise_holder(self) -> str:
-        """The node to report as holding this node's promise, or "" if this node held it and has stepped down."""
+        """The node to which this node promised its current epoch, or "" if it promised the epoch to itself."""
         return "" if self.master == self.settings.node else self.master
 
     def _no_master(self) -> Unavailable:

@@ -29,7 +29,7 @@ def resolve(text: str, *, voters: int) -> int:
 
 
 class Waiting:
-    """Post tickets waiting for ``nodes`` voters to store the log up to ``size``, or for their deadline.
+    """Tracks posts, by ticket, until their write concern is met or their deadline passes.
 
     1. Each ticket is returned once, by either :meth:`reached` or :meth:`expired`.
     2. A ticket that requires many nodes never delays one that requires fewer.
@@ -55,7 +55,10 @@ class Waiting:
         heapq.heappush(self._deadlines, (deadline, ticket))
 
     def reached(self, sizes: Iterable[int]) -> list[int]:
-        """Remove and return the satisfied tickets. ``sizes[n - 1]`` is the size that n voters have on disk."""
+        """Remove and return the tickets whose write concern is met.
+
+        ``sizes[n - 1]`` is the log size that at least n voters have on disk.
+        """
         met = []
         for nodes, size in enumerate(sizes, start=1):
             heap = self._by_nodes.get(nodes)

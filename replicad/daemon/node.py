@@ -197,7 +197,7 @@ class Node:
             self._fatal(exc)
 
     def _warn_without_tokens(self) -> None:
-        """Warn if no tokens are configured, in which case all clients are accepted (or, with TLS, rejected)."""
+        """Warn if no tokens are configured. The node then accepts all clients without TLS, and none with TLS."""
         if not self._gate.access.principals.is_open:
             return
         if self._tls is None:
@@ -271,7 +271,7 @@ class Node:
             self._peers.reconnect_all()
 
     def _update_fitness(self) -> None:
-        """Update the core with the reason, if any, why this node must not become master."""
+        """Tell the state machine whether this node is eligible to become master and, if not, why."""
         if self._ending.done():
             self._runtime.set_unfit("it is stopping")
         else:
@@ -355,7 +355,10 @@ class Node:
         self._services.monitoring.close_port()
 
     async def _hand_over(self) -> bool:
-        """Switch over if this node is master and the others can continue without it. Return False on failure."""
+        """Hand over the master role before shutdown, if this node is the master and a successor is available.
+
+        Returns False only if a switchover was attempted and failed.
+        """
         machine = self._runtime.machine
         successor = machine.successor if isinstance(machine, Master) else ""
         if not successor:
@@ -423,7 +426,7 @@ def _warn_of_short_token(config: Config) -> None:
 
 
 def _summary_of(machine: Machine) -> str:
-    """Summarize the node's role, state and log sizes and, on a master, the replication progress."""
+    """Summarize the node's role, state and log sizes. On a master, also include the replication progress."""
     log = machine.log
     sizes = f"epoch {machine.epoch}, size {log.stored_size}, committed {log.commit_size}"
     summary = f"{role_of(machine)} {machine.state.value}, {sizes}"

@@ -102,7 +102,11 @@ async def _load_and_repair_state(setup: NodeSetup, store: SqliteStore, notifier:
 
 
 async def _check_ports(config: Config) -> None:
-    """Raise BusyError if a listen hostname resolves to loopback, which may be temporary during boot."""
+    """Check for ports that are bound to loopback even though the cluster has nodes on other hosts.
+
+    An explicit loopback address only causes a warning. A hostname that resolves to loopback raises BusyError, because
+    the condition may be temporary during boot.
+    """
     for port in await find_loopback_ports(config):
         if port.is_error:
             raise BusyError(str(port))
@@ -110,7 +114,7 @@ async def _check_ports(config: Config) -> None:
 
 
 def _open_store(config: Config) -> SqliteStore:
-    """Open the data directory. Raises BusyError if it is in use, which causes systemd to restart the node."""
+    """Open the data directory. If it is in use, raise BusyError so that systemd restarts the node."""
     check_one_instance(Path(config.data_dir), config.node)
     try:
         return SqliteStore(

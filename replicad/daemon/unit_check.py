@@ -44,7 +44,7 @@ def check(config: str) -> int | None:
     this_command = [*sys.orig_argv, "--config", str(path)]  # the service has a different working directory
     status = subprocess.run(transient(directives, this_command), check=False).returncode
     if status == ExitCode.FAILED:  # systemd-run itself failed and has printed the reason
-        streams.print_error(f"{unit}: cannot check with the settings of this unit; checking as root instead")
+        streams.print_error(f"{unit}: cannot check the config with this unit's permissions; checking as root instead")
         return None
     if status in _SETUP_FAILED:
         remedy = f'look up status={status} in /usr/share/doc/replicad/README.Debian.gz, "Run in a container"'

@@ -18,7 +18,10 @@ EVERY = "10s"
 
 @contextlib.contextmanager
 def running_archiver(layout: Layout, target: Path, *, say: Callable[[str], None]) -> Iterator[None]:
-    """Add the ``archive`` consumer and archive to ``target`` for the duration of the block. Raises OperatorError."""
+    """Run an archiver that writes to ``target`` for the duration of the block.
+
+    The ``archive`` consumer is created if necessary. Raises OperatorError.
+    """
     directory = layout.directory / "archiver"
     directory.mkdir(exist_ok=True)
     archiver = DevNode("the archiver", role="", address="", directory=directory)  # not a node, but launched like one

@@ -130,7 +130,7 @@ class DevCluster:
         interrupt_fd: int | None = None,
         say: Callable[[str], None] = lambda _: None,
     ) -> bool:
-        """Wait for an active master and, if ``whole`` is set, for all running nodes to count toward its quorums.
+        """Wait until there is an active master. If ``whole`` is set, also wait for all running nodes to recover.
 
         Returns False if ``interrupt_fd`` becomes readable first. Raises OperatorError after ``timeout_s``.
         """

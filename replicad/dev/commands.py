@@ -217,7 +217,9 @@ def _require_stopped(cluster: DevCluster) -> None:
     if running := cluster.running():
         names = ", ".join(f"{name} (pid {pid})" for name, pid in running.items())
         pids = " ".join(map(str, running.values()))
-        raise OperatorError(f"still running in {cluster.layout.directory}: {names}; to stop them: kill {pids}")
+        raise OperatorError(
+            f"nodes are still running in {cluster.layout.directory}: {names}; stop them with `kill {pids}`"
+        )
 
 
 def _serve(
@@ -226,7 +228,7 @@ def _serve(
     """Run all programs until a stop signal arrives, then stop the gateway and archiver. The caller stops the nodes."""
     _say(f"starting {len(cluster.nodes)} nodes in {cluster.layout.directory} ...")
     with contextlib.ExitStack() as helpers:
-        if gateway:  # launching it forks, which must happen before waiting for the nodes starts gRPC threads
+        if gateway:  # Start the gateway first: launching it forks, which is unsafe once gRPC has started its threads.
             url = helpers.enter_context(running_gateway(cluster.layout, say=_say))
             cluster.layout = replace(cluster.layout, http=url)
         is_ready = cluster.start(interrupt_fd=stop_fd, say=_say)
@@ -261,7 +263,10 @@ def _reopen(directory: Path, *, nodes: int | None, base_port: int | None, tls: b
 
 
 def _choose_ports(base_port: int | None, nodes: int, launch: Launch, *, tls: bool) -> _Ports:
-    """Allocate ports starting at ``base_port``. If it is unset, use the defaults, or free ports if any is taken."""
+    """Allocate ports starting at ``base_port``.
+
+    If ``base_port`` is None, use the default ports, falling back to a free range if any of them is in use.
+    """
     if base_port:
         return _ports_from(base_port, nodes, launch, tls=tls)
     ports = _ports_from(launch.base_port, nodes, launch, tls=tls)

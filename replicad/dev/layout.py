@@ -207,7 +207,7 @@ def load(directory: Path) -> Layout:
     directory = directory.resolve()
     if not has_dev_cluster(directory):
         raise OperatorError(
-            f"{directory} contains no cluster; to create one: replicad dev --dir {shlex.quote(str(directory))}"
+            f"{directory} contains no cluster; create one with `replicad dev --dir {shlex.quote(str(directory))}`"
         )
     names = [node.name for node in load_config(directory / FIRST_NODE / "replicad.yaml", env={}).nodes]
     nodes = []

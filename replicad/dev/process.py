@@ -132,7 +132,10 @@ def remove_pid_file(node: DevNode) -> None:
 
 
 def readable(descriptors: Iterable[int], *, timeout_s: float | None) -> set[int]:
-    """Wait for readable descriptors and return them, or an empty set on timeout. A pidfd is readable after exit."""
+    """Wait until at least one descriptor is readable and return the readable ones, or an empty set on timeout.
+
+    A pidfd becomes readable when its process exits.
+    """
     poll = select.poll()  # select() supports only descriptors below 1024
     for descriptor in descriptors:
         poll.register(descriptor, select.POLLIN)
@@ -293,7 +296,10 @@ def _check_ports(node: DevNode) -> None:
 
 @contextlib.contextmanager
 def locked(directory: Path, *, wait: bool = True) -> Iterator[None]:
-    """Lock the directory for the duration of the context. Without ``wait``, raise OperatorError if it is locked."""
+    """Lock the directory for the duration of the block.
+
+    If ``wait`` is false, raise OperatorError instead of waiting for another process to release the lock.
+    """
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
         try:

@@ -188,7 +188,7 @@ class Api:
             timeout_s = post.timeout_ms / 1000 or TIMEOUT_S
             async with self._limits.admitted(request, token, peer, size_bytes, timeout_s=timeout_s):
                 post.payload = await body.read_all(timeout_s=self._tuning.body_s)
-                # A client that chooses an ID will later look it up, so the token's stream must not be prepended.
+                # The client will look the record up by the ID it chose, so do not prefix it with the token's stream.
                 is_id_complete = not is_webhook and (stream or "Idempotency-Key" in request.headers)
                 if is_id_complete:
                     posted = await self._cluster.post(token, post)
@@ -212,9 +212,9 @@ class Api:
     async def _post_for_sender(
         self, token: str, post: pb.PostRequest, *, key: str | None, stream: str
     ) -> pb.PostResponse:
-        """Post to ``stream``, or by default to the token's only stream.
+        """Post a message to ``stream``. If ``stream`` is empty and the token has exactly one stream, use that one.
 
-        Updates ``post.id``, deriving it from ``key`` if there is one.
+        ``post.id`` is updated to the final record ID, which is derived from the event ``key`` if one is specified.
         """
         given_id = post.id
 
@@ -237,7 +237,10 @@ class Api:
             return await post_as(current)
 
     async def _post_under_a_free_id(self, token: str, post: pb.PostRequest) -> pb.PostResponse:
-        """Post, changing ``post.id`` after each ID conflict, which a webhook sender could not resolve itself."""
+        """Post a message, retrying with a new ``post.id`` after each ID conflict.
+
+        The gateway resolves conflicts because a webhook sender cannot choose a different ID.
+        """
         while True:
             try:
                 return await self._cluster.post(token, post)
@@ -281,7 +284,7 @@ class Api:
     async def _send_counted(
         self, request: web.BaseRequest, token: str, peer: str, count: Callable[[], Awaitable[Iterator[str]]]
     ) -> web.StreamResponse:
-        """Run ``count``, an aggregation over many RPCs, and send its JSON. A timeout yields no partial result."""
+        """Run the aggregation ``count`` and send the result as JSON. On timeout, fail without a partial result."""
         deadline = asyncio.get_running_loop().time() + self._tuning.count_s
 
         async def count_and_send() -> web.StreamResponse:
@@ -304,7 +307,7 @@ class Api:
         requests.only_stream(request)
         record_id = requests.percent_decoded(request.rel_url.raw_path.removeprefix(_RECORD))
         if not record_id:
-            raise BadRequest("the ID is empty; use /v1/records/ID")
+            raise BadRequest("missing record ID; use a path of the form /v1/records/ID")
         record_id = requests.id_to_read(request, record_id)
         async with self._limits.admitted(request, token, peer, self._page_bytes):
             record = await record_with_id(record_id, partial(self._cluster.list_records, token))
@@ -422,7 +425,7 @@ class Api:
         return await send(request, json_response('{"status":"ok"}'))
 
     async def _ready(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
-        """Succeed only if the cluster accepts posts."""
+        """Serve the readiness probe, which succeeds only if the cluster accepts posts."""
         if why := self._cluster.why_not_ready:
             raise Unavailable(why, retry_after_s=1)
         return await self._live(request, peer)
@@ -432,7 +435,10 @@ class Api:
 
 
 def _route_of(path: str) -> str:
-    """Return the routing table key: the path with its ID or name removed, such as /v1/consumers//reset."""
+    """Return the routing table key for a path by removing the record ID or consumer name.
+
+    For example, the key for /v1/consumers/NAME/reset is /v1/consumers//reset.
+    """
     if path.startswith(_CONSUMER):
         _name, slash, action = path.removeprefix(_CONSUMER).partition("/")
         return _CONSUMER + slash + action
@@ -480,7 +486,7 @@ def _page_parts(page: pb.ListResponse, explanation: Explanation, parts_of: Recor
 
 
 def _stream_headers(cursor: Search) -> dict[str, str]:
-    """Return the event stream's HTTP headers that depend on the node's first response."""
+    """Return the HTTP headers that describe an event stream, based on the node's first response."""
     headers = explanation_headers(cursor.explanation)
     if cursor.skipped:
         headers[BEGIN] = str(cursor.skipped.offset)

@@ -56,15 +56,16 @@ class Body:
 
     @property
     def size_bytes(self) -> int | None:
-        """The decoded size, or None if it is not known in advance.
+        """The size of the decoded body in bytes, or None if it is not known in advance.
 
-        With ``detect_compression``, read a part first, because compression is detected from the leading bytes.
+        If ``detect_compression`` is set, call :meth:`part` first, because compression is detected from the leading
+        bytes.
         """
         return None if any(layer.coding for layer in self._layers) else self._request.content_length
 
     @property
     def window_bytes(self) -> int:
-        """The memory that the decompressors hold until the body is fully read."""
+        """The number of bytes of memory that the decompressors use until the body is fully read."""
         return sum(layer.window_bytes for layer in self._layers)
 
     async def read_all(self, *, timeout_s: float) -> bytes:
@@ -82,7 +83,7 @@ class Body:
         return b"".join(parts)
 
     async def part(self, *, timeout_s: float) -> bytes:
-        """Read the next part, waiting up to ``timeout_s``. Return b"" at EOF."""
+        """Read the next chunk of the decoded body, waiting up to ``timeout_s``. Return b"" at EOF."""
         try:
             async with asyncio.timeout(timeout_s):
                 return await self._next_part(self._layers)
@@ -90,7 +91,7 @@ class Body:
             raise RequestTimeout(f"no data received for {timeout_s:g} s; retry the request") from exc
 
     async def _next_part(self, layers: list[Decompressor]) -> bytes:
-        """Return the next part as decoded by ``layers``, or b"" at EOF."""
+        """Read the next chunk of the body and decompress it with ``layers``. Return b"" at EOF."""
         if not layers:
             return await self._receive()
         *outer_layers, layer = layers
@@ -143,7 +144,7 @@ def _declared_coding(request: web.BaseRequest) -> Coding | None:
 
 
 def _codings(request: web.BaseRequest, header: str) -> list[str]:
-    """Return the codings listed in all occurrences of ``header``, ignoring values that mean uncompressed."""
+    """Return the codings listed in all occurrences of ``header``, ignoring no-op values such as "identity"."""
     listed = ",".join(request.headers.getall(header, []))
     names = (name.strip(" \t").lower() for name in listed.split(","))
     return [name for name in names if name not in ("", "identity", "none", "utf-8")]  # the last two are common mistakes

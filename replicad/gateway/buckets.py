@@ -26,7 +26,10 @@ _WIDTHS_MS = [1000 * seconds for seconds in (1, 5, 15, 30, 60, 300, 900, 1800, 3
 async def count_in_buckets(
     request: pb.CountRequest, call: Callable[[pb.CountRequest], Awaitable[pb.CountResponse]], *, buckets: int
 ) -> Counts:
-    """Run :func:`count_all` so that the matches span at most ``buckets`` buckets. ``request.by`` must be empty."""
+    """Count matching records over time, choosing a bucket width that yields at most ``buckets`` buckets.
+
+    ``request.by`` must be empty.
+    """
     width = _Width(buckets)
 
     def with_width(part: pb.CountRequest) -> pb.CountRequest:

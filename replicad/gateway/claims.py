@@ -1,4 +1,7 @@
-"""Forward the client address to the nodes, which audit it with reads and denials (docs/operate/audit.md)."""
+"""Forward the HTTP client's address to the nodes.
+
+The nodes include it in their audit records of reads and denied requests (docs/operate/audit.md).
+"""
 
 from __future__ import annotations
 

@@ -34,7 +34,8 @@ CONNECT_TIMEOUT_S = 10.0
 CHECK_INTERVAL_S = 1.0  # health check interval
 STRAGGLER_S = 1.0  # a node counts as unreachable if its status arrives this long after the first response
 
-#: Otherwise gRPC would grow each stream's flow-control window and buffer records that a slow client is not reading.
+#: Keep the flow-control window small. By default, gRPC would grow it and buffer records that a slow client is not
+#: reading.
 _SMALL_WINDOW = (("grpc.http2.bdp_probe", 0), ("grpc.http2.lookahead_bytes", 256 << 10))
 _SERVING = HealthCheckResponse(status=HealthCheckResponse.SERVING).SerializeToString()
 
@@ -42,10 +43,11 @@ _log = get_logger("replicad.gateway")
 
 
 class ClusterClient:
-    """Sends posts to the master, and other RPCs to a single node until that node fails.
+    """Routes the gateway's RPCs to the cluster.
 
-    The node forwards requests to the master as needed. Unverified tokens use separate connections, because a node stops
-    trusting a connection that presents an invalid token.
+    Posts go to the master. All other RPCs go to the same node until it fails, and that node forwards them to the master
+    as needed. Unverified tokens use separate connections, because a node stops trusting a connection that presents an
+    invalid token.
     """
 
     def __init__(self, addresses: Sequence[str], tuning: GatewayTuning, *, ca_file: str) -> None:
@@ -93,7 +95,10 @@ class ClusterClient:
             await asyncio.sleep(CHECK_INTERVAL_S)
 
     async def _check(self, address: str) -> str:
-        """Check a node and update ``_ready`` and the post route. Return an error message, or "" if it responds."""
+        """Run a health check on a node, recording whether it accepts posts and whether it is the master.
+
+        Return "" if the node responds, and an error message otherwise.
+        """
         try:
             for connections in self._verified, self._unverified:
                 await first_ready([connections.to(address)], CONNECT_TIMEOUT_S)
@@ -128,7 +133,10 @@ class ClusterClient:
 
     @property
     def why_not_ready(self) -> str:
-        """The reason that posts with the default write concern cannot commit, or "", as of the last health checks."""
+        """The reason that the gateway is not ready, or "" if it is.
+
+        The gateway is ready if the latest health checks show that a post with the default write concern can commit.
+        """
         if all(self._faults.values()):
             # The replicad_gateway Ansible role matches "no node answers" in the /readyz response.
             return "no node answers; see the gateway's log"
@@ -147,7 +155,10 @@ class ClusterClient:
             await self._login_nodes.retry(attempt, timeout_s)
 
     async def post(self, token: str, request: pb.PostRequest) -> pb.PostResponse:
-        """Post within ``request.timeout_ms`` or ``tuning.call_s``. On error, ``applied`` covers all attempts."""
+        """Post a message, retrying until ``request.timeout_ms`` (by default, ``tuning.call_s``) has elapsed.
+
+        If the post fails, the error's ``applied`` field takes all attempts into account, not just the last one.
+        """
         return await self._groups.post(token, request)
 
     async def post_frame(self, token: str, frame: PostFrame) -> list[PostResult]:
@@ -163,11 +174,11 @@ class ClusterClient:
         return await self._nodes.page(request, token=token)
 
     async def count(self, token: str, request: pb.CountRequest) -> pb.CountResponse:
-        """Return counts for the first part of the requested offset range. Raises ServiceError."""
+        """Send one Count RPC, which may stop before the end of the requested offset range. Raises ServiceError."""
         return await self._nodes.search(rpcs.COUNT, request, token=token)
 
     async def fields(self, token: str, request: pb.FieldsRequest) -> pb.FieldsResponse:
-        """Return the fields found in the last part of the requested offset range. Raises ServiceError."""
+        """Send one Fields RPC, which may examine only the newest records in the range. Raises ServiceError."""
         return await self._nodes.search(rpcs.FIELDS, request, token=token)
 
     async def receipt(self, token: str, request: pb.ReceiptRequest) -> str:
@@ -188,26 +199,29 @@ class ClusterClient:
         return await consumers.send_request(self._nodes, request, token=token)
 
     def tail(self, token: str, cursor: Search) -> RecordBatches:
-        """Yield each record once, in order, plus an empty batch about once per second. Raises ServiceError.
+        """Follow the log, yielding batches of records in order and without duplicates. Raises ServiceError.
 
-        After the first response, the stream fails only if the request is rejected. During an outage, the gateway keeps
-        retrying for as long as the caller stays connected.
+        An empty batch is yielded about once per second as a heartbeat. After the first response, the stream fails only
+        if the request is rejected. During an outage, the gateway keeps retrying for as long as the caller stays
+        connected.
         """
         # Use a dedicated route, so that a stream switching nodes does not redirect posts.
         return _nodes(self._nodes.route.candidates, self._verified, self._tuning).read(cursor, token=token)
 
     async def survey(self, token: str) -> dict[str, StatusResult]:
-        """Return every node's status by address, current node first. Raises ServiceError if none is available.
+        """Return the status of every node, keyed by address and starting with the node currently in use.
 
-        Concurrent requests with the same token share one survey. A node that does not recognize the token delays each
-        response, and would lock out the gateway if too many were pending.
+        Concurrent requests with the same token share one set of RPCs. This is because a node that does not recognize
+        the token delays its responses, and would lock out the gateway if too many were pending.
+
+        Raises ServiceError if no node returns its status.
         """
 
         async def fetch_status(address: str) -> Status:
             if fault := self._faults.get(address):
                 raise Unavailable(fault)
             if not (self._has_tls or is_local(address)):
-                raise Unavailable(f"{address}: not queried; without TLS, the gateway sends tokens only to this host")
+                raise Unavailable(f"{address}: not queried; without TLS, the gateway sends tokens only to localhost")
             connection = self._verified.to(address)
             return status_of(
                 await connection.unary(rpcs.FULL_STATUS.path, b"", token=token, timeout_s=self._status_timeout_s)

@@ -92,7 +92,10 @@ def command(**options: Any) -> Settings:
 
 
 def _with_variables(message: str) -> str:
-    """Append the environment variable for each option in the message, since the systemd unit uses only variables."""
+    """Extend an error message with the environment variable for each option that it mentions.
+
+    This helps users of the systemd unit, which configures the gateway only through environment variables.
+    """
     hints = []
     for parameter in command.params:
         option = parameter.opts[0]
@@ -129,7 +132,7 @@ def _checked_settings(options: SimpleNamespace) -> Settings:
     try:
         payload_bytes = parse_size(options.max_payload)
     except ValueError as exc:
-        raise ValueError(f"--max-payload {options.max_payload!r} is not a size; {exc}") from exc
+        raise ValueError(f"--max-payload {options.max_payload!r} is not a valid size; {exc}") from exc
     if not 1 <= payload_bytes <= MAX_PAYLOAD_BYTES:
         raise ValueError(f"--max-payload {options.max_payload} is out of range; it must be between 1B and 64MiB")
     return Settings(

@@ -50,11 +50,13 @@ _MAGIC = {
 
 
 class Decompressor:
-    """Decodes one compression layer. Call :meth:`read` until ``is_done``, and :meth:`add` when ``needs_input``.
+    """Decodes one layer of compression.
+
+    Call :meth:`read` until ``is_done`` is set. Whenever ``needs_input`` is set, supply more data with :meth:`add`.
 
     Args:
         declared: The coding declared by the sender, if any.
-        detect: Let the leading bytes override ``declared``. Uncompressed content passes through unchanged.
+        detect: Detect the coding from the leading bytes, overriding ``declared``. Uncompressed data passes through.
         max_members: Maximum number of members to accept.
     """
 
@@ -72,7 +74,7 @@ class Decompressor:
 
     @property
     def window_bytes(self) -> int:
-        """The memory used by the zstd window. Other codings use a negligible amount."""
+        """The size of the zstd window in bytes, or 0 for other codings, whose memory use is negligible."""
         return min(self.content_bytes, ZSTD_WINDOW_BYTES) if self.coding is Coding.ZSTD else 0
 
     def add(self, part: bytes) -> None:
@@ -82,7 +84,7 @@ class Decompressor:
         self.needs_input = False
 
     def read(self) -> bytes:
-        """Return less than 2 * STEP_BYTES of output. An empty result does not imply EOF.
+        """Return the next chunk of output, which is smaller than 2 * STEP_BYTES. An empty result does not imply EOF.
 
         Raises:
             BadRequest: The input is corrupt, is incomplete or exceeds a limit.
@@ -136,7 +138,9 @@ class Decompressor:
         """Create a decoder for the next member."""
         self._members += 1
         if self._members > self._max_members:
-            raise BadRequest(f"the body has more than {self._max_members} members; compress it as a single stream")
+            raise BadRequest(
+                f"the body has more than {self._max_members} compressed members; compress it as a single stream"
+            )
         if self.coding is Coding.ZSTD:
             return _ZstdFrame()
         if self.coding is Coding.GZIP:

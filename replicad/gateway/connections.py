@@ -48,7 +48,7 @@ _NO_LOG = logging.Logger("aiohttp", logging.CRITICAL)  # aiohttp would log malfo
 
 
 def client_of(peer: Address, forwarded_for: Sequence[str], proxies: Sequence[Network]) -> Address:
-    """Return the client address that trusted proxies report in X-Forwarded-For, or ``peer`` if it is untrusted."""
+    """Return the client address from X-Forwarded-For if ``peer`` is a trusted proxy, and ``peer`` otherwise."""
     hops = ",".join(forwarded_for).split(",")
     # Each proxy appends its client's address, so walk backward until an address is not a trusted proxy.
     with suppress(ValueError):  # stop at the first hop that is not a valid address
@@ -71,7 +71,7 @@ def _peer_name(address: Address) -> str:
 
 
 def while_connected(request: web.BaseRequest) -> AbstractAsyncContextManager[None]:
-    """Return a context manager that raises RequestTimeout if the client has been gone for DISCONNECT_GRACE_S."""
+    """Return a context manager that raises RequestTimeout DISCONNECT_GRACE_S after the client disconnects."""
     return cast(_HttpConnection, request.protocol).while_connected()
 
 
@@ -81,7 +81,10 @@ def send_timeout_s(request: web.BaseRequest) -> float:
 
 
 class Listener:
-    """Accepts connections up to the limits. A connection counts until it is closed and its request has finished."""
+    """Accepts connections and enforces the connection limits.
+
+    A connection counts toward the limits until it is closed and its last request has finished.
+    """
 
     def __init__(
         self, handler: Handler, tuning: GatewayTuning, *, tls: ssl.SSLContext | None, proxies: Sequence[Network]
@@ -192,7 +195,7 @@ class _HttpConnection(web.RequestHandler):
                 await self._handled.wait()
 
     def begin_request(self) -> None:
-        """Suspend the deadline while a request is handled."""
+        """Suspend the connection's idle timeout while a request is being handled."""
         self._handling = True
         self._handled.clear()
         self._abort_at = math.inf
@@ -243,7 +246,10 @@ class _HttpConnection(web.RequestHandler):
         super().connection_lost(exc)
 
     def data_received(self, data: bytes) -> None:
-        """Feed data to aiohttp, aborting the connection on an oversized head or too many pipelined requests."""
+        """Pass received data to aiohttp.
+
+        Abort the connection if the request head is too large or too many requests are pipelined.
+        """
         is_in_head = self._body is None or self._body.is_eof()
         if data and is_in_head:
             if not self._head_bytes and not self._handling:  # first bytes after an idle period

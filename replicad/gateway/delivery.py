@@ -151,7 +151,7 @@ class Delivery:
         return isinstance(error, RateLimited) and self.records > 0
 
     async def _attempt(self, batch: list[EntryMessage]) -> list[EntryMessage]:
-        """Post a batch once. Return the messages that hit an ID conflict, with substitute IDs assigned."""
+        """Post a batch once. Return the messages that failed with an ID conflict, each with a new ID to try."""
         frame = PostFrame(
             ids=[message.id for message in batch],
             payloads=[message.payload for message in batch],

@@ -1,4 +1,4 @@
-"""Combine a token's concurrent posts into one RPC to amortize per-RPC overhead on the gateway and master."""
+"""Combine concurrent posts that use the same token into one RPC, reducing overhead on the gateway and master."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ class _Lane:
 class PostGroups:
     """Posts individual messages, grouping them under load.
 
-    1. A post is sent immediately if it is the only one in its lane.
+    1. A post is sent immediately if no other post with the same token and options is pending.
     2. Otherwise it joins a group. The group is sent when it is full, when it has stopped growing and all earlier posts
        have completed, or after GATHER_S.
     3. A single invalid message fails the entire RPC. The posts are then resent individually to obtain separate results.

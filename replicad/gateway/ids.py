@@ -50,7 +50,7 @@ class IdKeyFile:
         return SenderIdentity(principal.name, self._key.secret if self._key else None)
 
     def check(self, expected: str) -> None:
-        """Raise Unavailable unless the key matches the ``expected`` fingerprint, where "" means no key."""
+        """Raise Unavailable unless the key has the ``expected`` fingerprint. Pass "" if no key is expected."""
         actual = self._key.fingerprint if self._key else ""
         if actual == expected:
             return

@@ -179,7 +179,7 @@ def _parser(source: Source, request: web.BaseRequest) -> Parser:
 
 
 def error_for_sender(error: ServiceError) -> ServiceError:
-    """Map an error to a status that senders retry, unless the data can never be stored."""
+    """Convert an error to one that makes the sender retry, unless the request could never succeed."""
     if isinstance(error, BadRequest | TooLarge | RateLimited) and not isinstance(error, RequestTimeout):
         return error
     return Unavailable(error.message, retry_after_s=error.retry_after_s)
@@ -221,7 +221,7 @@ async def _transfer(source: Source, body: Body, parse: Parser, delivery: Deliver
 
 
 def _bytes_to_reserve(source: Source, body: Body, pending_bytes: int) -> int:
-    """Return the memory to reserve while waiting for the sender, or 0 if the amount is negligible.
+    """Return the number of bytes to reserve while waiting for more of the body, or 0 if memory use is negligible.
 
     Once a request has buffered a significant amount of data, it reserves its worst-case requirement in one step. With
     incremental reservations, it would have to wait for more memory while already occupying some.

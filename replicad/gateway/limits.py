@@ -71,7 +71,7 @@ class Reservation:
 
 
 class TokenLimits:
-    """Admission control. Usage is tracked by token hash, which requires no RPC."""
+    """Enforces the per-token limits. Usage is tracked by token hash, so no RPC is needed to identify the caller."""
 
     def __init__(self, logins: Logins, payload_bytes: int, tuning: GatewayTuning) -> None:
         token_bytes = max(tuning.token_bodies_bytes, payload_bytes)
@@ -109,7 +109,10 @@ class TokenLimits:
 
     @asynccontextmanager
     async def count(self, token: str, peer: str, *, deadline: float) -> AsyncIterator[None]:
-        """Acquire a count query slot. Raises RateLimited if none is free by ``deadline`` (event loop time)."""
+        """Wait for a free slot in which to run a count query.
+
+        Raises RateLimited if none is available by ``deadline``, which is in event loop time.
+        """
         token_hash = hash_of(token)
         with closing(self._token_counts.share(token_hash)) as of_token, closing(self._counts.share("")) as of_all:
             try:
@@ -128,7 +131,10 @@ class TokenLimits:
         total_limit = self._tuning.streams
         token_limit = self._tuning.token_streams
         if self._streams.total >= total_limit or self._streams.of(token_hash) >= token_limit:
-            text = f"too many streams: the limits are {token_limit} per token and {total_limit} in total; close one"
+            text = (
+                f"too many streams: the limits are {token_limit} per token and {total_limit} in total;"
+                " close an event stream and try again"
+            )
             raise _limit_exceeded("streams", text, token_hash, peer)
         return _held(self._streams, token_hash)
 

@@ -54,9 +54,10 @@ class _CachedPrincipal(NamedTuple):
 
 
 class Logins:
-    """Caches the hashes of verified tokens. The cache grants no access, since nodes check the token on every RPC.
+    """Verifies tokens with a node and caches the results by token hash.
 
-    Verification is per address. Otherwise, a locked-out attacker could guess cached tokens without being throttled.
+    The cache itself grants no access, since nodes check the token on every RPC. A token is verified separately for each
+    client address. Otherwise, a locked-out attacker could guess cached tokens without being throttled.
     """
 
     def __init__(self, cluster: ClusterClient, tuning: GatewayTuning) -> None:
@@ -94,7 +95,7 @@ class Logins:
             await self._guard.failed(peer, LoginRejected("wrong"))
             raise Unauthorized(WRONG_TOKEN) from exc
         except Forbidden as exc:
-            if exc.variant == ErrorVariant.LIMITED:  # the streams may have changed, and a retry needs the new ones
+            if exc.variant == ErrorVariant.LIMITED:  # evict it: the token's streams may have changed
                 self._principals.pop(token_hash, None)
             raise
 

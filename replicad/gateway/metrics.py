@@ -1,4 +1,7 @@
-"""Gateway metrics and logging of rejected requests, since many senders silently discard rejected events."""
+"""Gateway metrics and logging of rejected requests.
+
+Many senders silently discard rejected events, so the gateway must make rejections visible.
+"""
 
 from __future__ import annotations
 
@@ -72,7 +75,10 @@ class GatewayMeter:
         self.certificate_expires_s: float | None = None
 
     def count_stored(self, source: str, principal: str, *, records: int, duplicates: int) -> None:
-        """Count committed records, including ``duplicates`` already in the log. ``principal`` is "" if unknown."""
+        """Update the metrics for committed records.
+
+        ``records`` includes the ``duplicates``, which were already in the log. ``principal`` is "" if unknown.
+        """
         self._records[f"{source},new"] += records - duplicates
         self._records[f"{source},duplicate"] += duplicates
         if principal and records:

@@ -19,7 +19,7 @@ _log = get_logger("replicad.gateway")
 
 
 class MethodNotAllowed(BadRequest):
-    """The path exists, but only for the ``allowed`` methods."""
+    """The path exists but does not support the request's HTTP method. ``allowed`` lists the supported methods."""
 
     code = 405
     name = "METHOD_NOT_ALLOWED"

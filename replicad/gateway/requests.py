@@ -123,14 +123,17 @@ def stream_to_post(request: web.BaseRequest) -> str:
     if not streams:
         return ""
     if len(streams) > 1:
-        raise BadRequest("stream is repeated; a record can belong to only one stream")
+        raise BadRequest("the stream parameter is repeated; a record can belong to only one stream")
     if fault := stream_fault(streams[0]):
         raise BadRequest(f"stream: {fault}")
     return streams[0]
 
 
 def id_to_read(request: web.BaseRequest, record_id: str) -> str:
-    """Prefix the ID with the ``stream`` parameter. The caller must check for repeated parameters."""
+    """Return the ID to look up, prefixed with the ``stream`` parameter if there is one.
+
+    The caller must check for repeated parameters.
+    """
     stream = SYSTEM_STREAM if request.query.get("stream") == SYSTEM_STREAM else stream_to_post(request)
     return id_in_stream(record_id, stream=stream)
 
@@ -189,7 +192,7 @@ def _fill_from_headers(post: pb.PostRequest, http_headers: Iterable[tuple[str, s
 
 
 def _webhook_key(request: web.BaseRequest, id_selectors: Sequence[str]) -> str | None:
-    """Return the event key selected by ``id=``, or None if there are no selectors or a header is missing."""
+    """Build the event key from the ``id=`` parameters. Return None if there are none or a header is missing."""
     for selector in id_selectors:
         if selector != "body" and not selector.startswith("header:"):
             raise BadRequest(f"invalid id {selector[:32]!r}; use id=header:NAME or id=body")
@@ -207,7 +210,7 @@ def _header_value(request: web.BaseRequest, name: str) -> str:
     if not _HEADER_NAME.fullmatch(name):
         raise BadRequest(f"{name[:32]!r} is not a valid HTTP header name; expected a name such as X-GitHub-Event")
     if name.lower() in _SECRET_HEADERS:
-        raise BadRequest(f"the {name} header is secret and could never be erased from the log; choose another header")
+        raise BadRequest(f"the {name} header contains secrets, which cannot be erased from the log; choose another one")
     text = ", ".join(request.headers.getall(name, ())).strip(" \t")
     # Redact before truncating, because a truncated token would not be recognized.
     return short_text(without_tokens(text.encode(errors="replace")).decode())
@@ -224,7 +227,7 @@ def batch_parser(request: web.BaseRequest) -> Parser:
     )
     array_pointer = _pointer("each", options["each"]) if options.get("each") else ()
     if "file" in options and not 0 < len(options["file"].encode()) <= FILE_NAME_BYTES:
-        raise BadRequest(f"file is empty or exceeds {FILE_NAME_BYTES} bytes; specify a unique file name")
+        raise BadRequest(f"the file name is empty or exceeds {FILE_NAME_BYTES} bytes; set file= to a unique name")
     if "\ufffd" in options.get("file", ""):  # U+FFFD replaces invalid bytes, so distinct names could collide
         raise BadRequest("the file name is not UTF-8; rename the file")
     return partial(parse_batch, selection=selection, array_pointer=array_pointer, file=options.get("file", ""))
@@ -302,11 +305,15 @@ def wants_fields(request: web.BaseRequest) -> bool:
 
 
 def _columns(options: Mapping[str, str], exact_names: list[str]) -> list[str]:
-    """Return the unique column names from ``fields``, then from ``field``, whose names may contain commas."""
+    """Return the requested CSV column names, without duplicates.
+
+    Names from the comma-separated ``fields`` parameter come first. They are followed by ``exact_names``, the values of
+    the repeatable ``field`` parameter, which may contain commas.
+    """
     listed = options["fields"].split(",") if "fields" in options else []
     names = [name.strip() for name in listed] + exact_names
     if names and options.get("format") != "csv":
-        raise BadRequest("fields applies only to CSV; add format=csv or omit fields")
+        raise BadRequest("the fields parameter applies only to CSV; add format=csv or remove the parameter")
     if not all(names) or len(names) > MAX_COLUMNS:
         raise BadRequest(
             f"invalid fields {','.join(names)[:32]!r}; expected 1 to {MAX_COLUMNS} names, as in verb,user.name"
@@ -401,7 +408,7 @@ def policy_cosigners(request: web.BaseRequest) -> int:
 
 
 def consumer_request(request: web.BaseRequest, name: str | None, action: str) -> Request:
-    """Build the request for one of CONSUMER_ACTIONS. An empty action lists one consumer or all of them."""
+    """Build the request for one of CONSUMER_ACTIONS, or a request to list consumers if ``action`` is empty."""
     options, _ = _options(request.query.items(), CONSUMER_ACTIONS[action] if action else ())
     name = "" if name is None else checked_name(percent_decoded(name))
     warn_after_ms = _number(options, "warn_after_ms", least=1)
@@ -437,7 +444,7 @@ def consumer_request(request: web.BaseRequest, name: str | None, action: str) ->
 
 
 def _cosigners(options: Mapping[str, str]) -> int:
-    """Return the required number of cosigners, or 0 for a majority. ``all_voters`` waits briefly for the rest."""
+    """Return the ``cosigners`` parameter, or 0 (meaning a majority) if it is absent."""
     return _number(options, "cosigners", least=1, most=MAX_VOTERS) or 0
 
 
@@ -470,25 +477,25 @@ def percent_decoded(text: str) -> str:
         sent_bytes = text.encode(errors="surrogateescape")
         return unquote(sent_bytes.decode(), errors="strict")
     except UnicodeError as exc:
-        raise BadRequest(f"{text[:32]!r} is not UTF-8; percent-encode its UTF-8 bytes") from exc
+        raise BadRequest(f"{text[:32]!r} is not UTF-8; encode the text as UTF-8 before percent-encoding it") from exc
 
 
 def _options(
     pairs: Iterable[tuple[str, str]], known: Sequence[str], repeatable: str | None = None
 ) -> tuple[dict[str, str], list[str]]:
-    """Return the ``known`` options by name, and all values of the ``repeatable`` option."""
+    """Validate name-value pairs. Return a dict of the ``known`` options and a list of the ``repeatable`` values."""
     options = {}
     values = []
     for name, value in pairs:
         if re.search("[\ud800-\udfff]", value):  # surrogates stand for bytes that aiohttp could not decode
-            raise BadRequest(f"{name[:32]!r} is not UTF-8; percent-encode its UTF-8 bytes")
+            raise BadRequest(f"the value of {name[:32]!r} is not UTF-8; encode it as UTF-8, then percent-encode it")
         if name == repeatable:
             values.append(value)
         elif name in known and name not in options:
             options[name] = value
         else:
             names = ", ".join(filter(None, (*known, repeatable)))
-            raise BadRequest(f"{name[:32]!r} is unknown or repeated; valid options: {names or 'none'}")
+            raise BadRequest(f"option {name[:32]!r} is unknown or repeated; valid options: {names or 'none'}")
     return options, values
 
 
@@ -557,4 +564,4 @@ def _time(options: Mapping[str, str], name: str) -> datetime | None:
     try:
         return parse_filter_time(options[name], now=datetime.now(UTC)) if name in options else None
     except ValueError as exc:
-        raise BadRequest(f"{name} {options[name][:32]!r} is not a time; {exc}") from exc
+        raise BadRequest(f"{name} {options[name][:32]!r} is not a valid time; {exc}") from exc

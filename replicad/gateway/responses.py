@@ -61,7 +61,10 @@ async def send(request: web.BaseRequest, response: web.StreamResponse) -> web.St
 
 
 async def write(request: web.BaseRequest, response: web.StreamResponse, data: bytes | None) -> bool:
-    """Send a chunk, or EOF if ``data`` is None. If the client is gone or stalled, abort and return False."""
+    """Send a chunk, or finish the response if ``data`` is None.
+
+    If the client has disconnected or stopped reading, abort the connection and return False.
+    """
     transport = request.transport
     if transport is None or transport.is_closing():
         return False

@@ -34,7 +34,7 @@ from replicad.wire.json_text import record_parts, time_text
 from replicad.wire.public import record_of
 from replicad.wire.records import Record
 
-MAX_VALUE_CHARS = 4_000_000  # total across a count's rows; below the library's limit because counts run concurrently
+MAX_VALUE_CHARS = 4_000_000  # total for all rows; below the client library's limit, as queries run concurrently
 HEADER_BYTES = 1400  # limit for each of the query and hint headers; nginx rejects response heads over 4 KiB
 
 RecordFormat = Callable[[Record], Iterator[str]]  # serializes a record as JSON fragments
@@ -74,7 +74,7 @@ async def fields_parts(cluster: ClusterClient, token: str, request: pb.FieldsReq
 
 
 async def page_explanation(request: pb.ListRequest, page: pb.ListResponse, read_page: ReadPage) -> Explanation:
-    """Return a page's explanation, including hints for the offset range that was searched."""
+    """Return the query explanation for a page of results, including hints for the offset range that was searched."""
     explanation = with_stale_hint(explanation_of(page.explanation), page)
     if request.newest_first:
         is_first = not request.HasField("before_offset")
@@ -98,22 +98,25 @@ async def page_explanation(request: pb.ListRequest, page: pb.ListResponse, read_
 
 
 def events_of(page: pb.ListResponse) -> Iterator[Event]:
-    """Yield the records as the node's query evaluates them. Parsing can be slow, so callers should pause after each."""
+    """Parse a page's records into events, using the same event time fields as the node.
+
+    Parsing can be slow, so callers should yield to the event loop after each event.
+    """
     time_fields = time_fields_with(page.explanation.event_time_fields)
     for record in page.records:
         yield Event(record_of(record), time_fields)
 
 
 def record_format(explanation: Explanation | None, *, with_fields: bool) -> RecordFormat:
-    """Return the record serializer for a response with this explanation."""
+    """Return a function that serializes a record as JSON, including its parsed fields if ``with_fields`` is set."""
     return partial(_parts_with_fields, explanation=explanation) if with_fields else record_parts
 
 
 def _parts_with_fields(record: Record, explanation: Explanation | None) -> Iterator[str]:
     """Serialize a record with an extra ``fields`` member that lists its searchable [name, values] pairs.
 
-    Because the output includes the payload, the response chunk size also limits how much is parsed before other
-    requests can run.
+    Other requests can run only between response chunks. The output includes the payload, so the chunk size also limits
+    how much payload is parsed without a pause.
     """
     event = Event(record, time_fields_with(explanation.event_time_fields if explanation else ()))
     fields = dict(event.fields)

@@ -88,7 +88,7 @@ async def serve(settings: Settings, hangup: EarlySighup, tuning: GatewayTuning) 
 
 
 def _make_collections_rare() -> None:
-    """Tune the garbage collector, which in-flight requests would otherwise trigger every few requests."""
+    """Make garbage collection less frequent. With the default settings, it would run every few requests."""
     gc.freeze()  # exclude objects allocated during startup from future collections
     # Number of new objects that triggers a collection. The default in Python 3.11 is 700.
     gc.set_threshold(20_000)

@@ -10,7 +10,10 @@ Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """Validated options. ``tls_cert`` and ``tls_key`` are both set or both "". Without ``ca``, all nodes are local."""
+    """Validated command-line options.
+
+    ``tls_cert`` and ``tls_key`` are either both set or both empty. ``ca`` can be empty only if all nodes are local.
+    """
 
     addresses: tuple[str, ...]  # HOST:PORT of each node
     ca: str  # path to the CA bundle used to verify the nodes

@@ -1,7 +1,7 @@
 """Build the response to GET /v1/status.
 
-In addition to the cluster's verdict, the response reports an ID key mismatch, because a gateway whose key differs from
-the other gateways' would store retried events twice.
+In addition to the cluster's verdict, the response reports an ID key mismatch. This matters because gateways with
+different keys would store a retried event twice.
 """
 
 from __future__ import annotations
@@ -59,7 +59,10 @@ _NODE_FIELDS = (
 
 
 def status_fields(responses: Mapping[str, StatusResult], id_key: IdKeyFile) -> dict[str, object]:
-    """Build openapi.yaml's Status object from node responses keyed by address. At least one must be a Status."""
+    """Build the Status object defined in openapi.yaml.
+
+    ``responses`` maps each node's address to its status or error. At least one node must have returned a status.
+    """
     first = next(response for response in responses.values() if isinstance(response, Status))
     rows = rows_of(responses)
     verdict = _verdict(rows, id_key)

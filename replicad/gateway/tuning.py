@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from replicad.config.tuning import Tuning
 
-TIMEOUT_S = 20.0  # per wait within a request; covers several elections but is below the common 30 s client timeout
+TIMEOUT_S = 20.0  # for each wait in a request; allows several elections within a typical 30 s client timeout
 CONNECTIONS = 1000  # each runs at most one RPC, and a node allows 1024 concurrent RPCs per connection
 ADDRESS_CONNECTIONS = 250  # per address; trusted proxies are exempt
 BUFFER_BYTES = 16 << 10  # aiohttp pauses reading a body once twice this amount is buffered

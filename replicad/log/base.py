@@ -74,7 +74,7 @@ def parse_retention_record(payload: bytes) -> RetentionRecord:
 
 
 class Base(NamedTuple):
-    """The state that replaces deleted records. The first retained batch's signed root covers ``edge``."""
+    """The state that replaces deleted records. ``edge`` is verified against the first retained batch's signed root."""
 
     retain: RetentionRecord
     edge: tuple[bytes, ...]  # tree edge at the start offset; see :func:`replicad.log.tree.edge_of`
@@ -88,7 +88,7 @@ class Base(NamedTuple):
         return tree_from_edge(self.begin, self.edge)
 
     def tiles(self) -> list[Tile]:
-        """Return the edge tiles that must be stored, which excludes level 0."""
+        """Return the tiles on the right edge of the tree, omitting level 0 because its partial tile is not stored."""
         return [
             Tile(level, edge_start(self.begin, level) // TILE_WIDTH, hashes)
             for level, hashes in enumerate(self.edge)
@@ -115,7 +115,9 @@ def check_base(base: Base, first: Batch, *, cluster: str, keyring: Keyring) -> t
     Returns the batch's Append and the resulting tree. Raises PeerError.
     """
     if first.epoch != base.retain.epoch:
-        raise PeerError("epoch", f"the log base has epoch {base.retain.epoch}, but its first batch has {first.epoch}")
+        raise PeerError(
+            "epoch", f"the log base has epoch {base.retain.epoch}, but the first retained batch has epoch {first.epoch}"
+        )
     return check_batch(first, tree=base.tree(), last_epoch=first.epoch, cluster=cluster, keyring=keyring)
 
 

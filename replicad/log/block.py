@@ -33,8 +33,8 @@ from replicad.log.record import (
     payload_digest,
 )
 
-#: Stored blocks never span a multiple of this offset. A value of 128 would shrink the log by 3 to 20%, but make each
-#: search match up to twice as expensive.
+#: Stored blocks never cross an offset that is a multiple of this value. Raising it to 128 would shrink the log by 3 to
+#: 20%, but make each search match up to twice as expensive.
 BLOCK_RECORDS = 64
 #: A block is closed once its headers and payloads reach this size, which keeps single-record reads cheap.
 BLOCK_BYTES = 64 << 10
@@ -141,7 +141,10 @@ class EncodedBlock:
         return self.first_offset + self.count
 
     def borders(self) -> list[int]:
-        """Return the start position in ``content`` of each value, column by column, and finally of the runs."""
+        """Return the byte position in ``content`` of every ID, header list and payload, in that order.
+
+        The list ends with the position of the run-length-encoded :class:`Arrival` values.
+        """
         values = _COLUMNS * self.count
         lengths_bytes = _LENGTH_BYTES * values
         if not 0 < lengths_bytes <= len(self.content):
@@ -151,7 +154,7 @@ class EncodedBlock:
             raise ValueError("the block contains an ID that is too long")
         borders = list(accumulate(lengths, initial=lengths_bytes))
         if borders[-1] > len(self.content):
-            raise ValueError(f"truncated block: {len(self.content)} bytes, expected at least {borders[-1]}")
+            raise ValueError(f"truncated block: expected at least {borders[-1]} bytes, got {len(self.content)}")
         return borders
 
     def ids(self) -> list[bytes]:
@@ -159,7 +162,10 @@ class EncodedBlock:
         return [self.content[start:stop] for start, stop in pairwise(self.borders()[: self.count + 1])]
 
     def only(self, indexes: Sequence[int]) -> EncodedBlock:
-        """Return a copy with all IDs, headers and payloads blanked except at ``indexes``, which must be sorted."""
+        """Return a copy that keeps IDs, headers and payloads only for the records at ``indexes``.
+
+        ``indexes`` must be sorted. The other records' values are replaced with empty byte strings.
+        """
         content = memoryview(self.content)
         borders = self.borders()
         lengths = [0] * (_COLUMNS * self.count)
@@ -186,7 +192,7 @@ class EncodedBlock:
             at = author_at + author_length
             arrivals += [Arrival(version, epoch, time_ms, content[author_at:at])] * count
         if len(arrivals) != self.count or at != len(content):
-            raise ValueError(f"the block's run lengths do not match its {self.count} records")
+            raise ValueError(f"the block's run-length-encoded metadata does not match its {self.count} records")
         return arrivals
 
     def decode(self, offsets: range | None = None) -> Block:

@@ -46,7 +46,7 @@ def decode_records(body: bytes) -> Records:
     if salts:  # protobuf omits empty fields
         length += field_bytes(len(salts))
     if len(body) != length:
-        raise malformed(f"the batch body is {len(body)} bytes long, but its records need {length}")
+        raise malformed(f"the batch body is {len(body)} bytes long, but its records encode to {length} bytes")
     return Records(leaves, salts, payloads, headers)
 
 

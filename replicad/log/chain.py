@@ -10,7 +10,7 @@ from replicad.log.tree import Tree
 
 
 class BatchChain:
-    """Tracks the end of a log as batches pass :func:`replicad.log.check.check_batch`.
+    """Verifies consecutive batches with :func:`replicad.log.check.check_batch` and tracks the end of the log.
 
     A failed call leaves the state unchanged, so the caller can retry with another copy of the batch.
 

@@ -65,7 +65,7 @@ def check_batch(
     if after.root() != batch.root:
         raise PeerError(
             "root",
-            f"the signed root does not match the records up to the end of the batch at offset {batch.first_offset}",
+            f"the signed root of the batch at offset {batch.first_offset} does not match the computed Merkle root",
         )
     return Append(batch, ids, tiles, records, lists), after
 

@@ -139,7 +139,10 @@ class Consistency(NamedTuple):
 
 
 def parse_consistency(text: str) -> Consistency:
-    """Parse :attr:`Consistency.text` or a plain note, for which old_size == size. Raises VerificationError."""
+    """Parse the format produced by :attr:`Consistency.text`. Raises VerificationError.
+
+    A plain signed note is also accepted, in which case ``old_size`` is the checkpoint's size and the proof is empty.
+    """
     if not text.startswith("old "):
         checkpoint = parse_checkpoint(text)
         return Consistency(checkpoint.size, (), checkpoint)
@@ -206,7 +209,10 @@ def checked_text(data: str | bytes, what: str) -> str:
 
 
 def parse_number(text: str, what: str) -> int:
-    """Parse an unsigned decimal with no leading zeros. ``what`` names the field in any VerificationError."""
+    """Parse an unsigned decimal number with no leading zeros.
+
+    Raises VerificationError, using ``what`` as the field name in the message.
+    """
     if not re.fullmatch("0|[1-9][0-9]{0,18}", text) or int(text) > MAX_INT64:
         raise VerificationError("format", f"the {what} {text[:40]!r} is not a number")
     return int(text)

@@ -79,7 +79,7 @@ def _signature_error(batch: Batch, statement: bytes, keys: Sequence[TrustedKey])
     text = (
         f"{signer}'s signature on the batch at offset {first} matches no key valid at that offset ({known});"
         f" if {signer} has a new key, add its public key to this node's config and reload this node;"
-        " if it lost its old key, add the old public key to its former_keys"
+        f" if {signer} lost its old key, add the old public key to its former_keys"
     )
     return PeerError("signature", text)
 

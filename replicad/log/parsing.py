@@ -39,7 +39,7 @@ def parse(kind: type[M], data: bytes) -> M:
     try:
         return kind.FromString(data)
     except (DecodeError, ValueError) as exc:  # the pure Python runtime raises ValueError for invalid UTF-8
-        raise ParseError(f"{len(data)} bytes are not a valid {kind.DESCRIPTOR.name} message") from exc
+        raise ParseError(f"the data ({len(data)} bytes) is not a valid {kind.DESCRIPTOR.name} message") from exc
 
 
 def parse_peer(kind: type[M], data: bytes) -> M:
@@ -66,9 +66,9 @@ def parse_request(kind: type[M], data: bytes, *, fields: int = REQUEST_FIELDS, s
 
 
 def _fields_left(kind: Any, data: memoryview, left: int) -> int:
-    """Count a message's fields recursively against the budget ``left`` and return the remainder.
+    """Subtract the number of fields in a message, including nested ones, from ``left`` and return the result.
 
-    ``kind`` is the message descriptor. Counting stops as soon as the budget is negative. Raises ParseError.
+    ``kind`` is the message descriptor. Counting stops as soon as the result is negative. Raises ParseError.
     """
     known = kind.fields_by_number
     for number, content in fields_in(data, kind.name):
@@ -81,7 +81,10 @@ def _fields_left(kind: Any, data: memoryview, left: int) -> int:
 
 
 def fields_in(data: memoryview, name: str) -> Iterator[tuple[int, memoryview | None]]:
-    """Yield each field's number and, if length-delimited, its content. Raises ParseError, mentioning ``name``."""
+    """Yield (field number, content) for each field. The content is None unless the field is length-delimited.
+
+    Raises ParseError, using ``name`` as the message type in the error text.
+    """
     at = 0
     try:
         while at < len(data):
@@ -100,7 +103,7 @@ def fields_in(data: memoryview, name: str) -> Iterator[tuple[int, memoryview | N
                 raise IndexError(at)
             yield (tag >> 3) & _FIELD_NUMBER_MASK, content
     except LookupError as exc:  # truncated field or unknown wire type
-        raise ParseError(f"{len(data)} bytes are not a valid {name} message") from exc
+        raise ParseError(f"the data ({len(data)} bytes) is not a valid {name} message") from exc
 
 
 def varint_at(data: bytes | memoryview, at: int) -> tuple[int, int]:

@@ -171,7 +171,7 @@ def _node_of(key: Verifier) -> str:
 
 
 def policy_text(origin: str, cluster: str, voters: Mapping[str, Sequence[Verifier]], *, cosigners: int) -> str:
-    """Generate a policy that requires ``cosigners`` of the voters, each of which may use any of its keys."""
+    """Generate a policy that requires cosignatures from ``cosigners`` voters. A voter may sign with any of its keys."""
     lines = [f"log {make_verifier(origin, key.public_key).line}" for keys in voters.values() for key in keys]
     members = []
     for node, keys in voters.items():
@@ -272,7 +272,11 @@ class _Parser:
 
 
 def _parse_key(word: str, kind: bytes, others: Iterable[Verifier]) -> Verifier:
-    """Parse a key, rejecting duplicates under any name and keys that implementations handle inconsistently."""
+    """Parse a policy key.
+
+    The key is rejected if it duplicates one in ``others``, even under a different name, or if implementations could
+    disagree about its validity.
+    """
     key = parse_vkey(word, kind)
     if key.line != word:  # some versions of Python accept excess padding
         raise KeyFileError("the key is not canonical base64")

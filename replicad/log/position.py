@@ -88,5 +88,5 @@ def parse_position(record_id: str, payload: bytes) -> Position:
     has_types = all(type(known[key]) is kind for key, kind in (_REQUIRED | _OPTIONAL).items() if key in known)
     is_in_range = all(0 <= value <= MAX_INT64 for value in state if isinstance(value, int))
     if not (has_types and is_in_range):
-        raise ValueError(f"{record_id} has an invalid field")
+        raise ValueError(f"position record {record_id} has an invalid field")
     return state

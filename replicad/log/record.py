@@ -95,7 +95,7 @@ def parse_leaf(leaf: bytes) -> Leaf:
         raise ValueError(f"leaf version {version} is not supported: expected 1 or 2")
     end_of_id = LEAF_HEAD.size + id_len
     if len(leaf) != end_of_id + author_len:
-        raise ValueError(f"leaf is {len(leaf)} bytes long but declares {end_of_id + author_len}")
+        raise ValueError(f"leaf is {len(leaf)} bytes long but declares a length of {end_of_id + author_len}")
     return Leaf(
         version,
         epoch,
@@ -115,7 +115,7 @@ def payload_digest(salt: bytes, payload: bytes) -> bytes:
 
 
 def headers_digest(version: int, salt: bytes, headers: bytes) -> bytes:
-    """Return a leaf's digest of the encoded headers. Since version 2, it is salted to prevent guessing."""
+    """Return the digest of the encoded headers. Version 2 leaves salt it so that the headers cannot be guessed."""
     if not headers:
         return NO_HEADERS_DIGEST
     return sha256(headers if version == 1 else salt + headers).digest()

@@ -32,7 +32,11 @@ class Comparison(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class FrameResult:
-    """The outcome of a frame. Each message is in exactly one run or error, unless ``error`` applies to all of them."""
+    """The result of posting a frame of messages.
+
+    If ``error`` is set, it applies to all messages. Otherwise, each message appears exactly once in either ``runs`` or
+    ``errors``.
+    """
 
     sequence: int = 0  # the client's frame number, set by the transport
     runs: Sequence[Run] = ()

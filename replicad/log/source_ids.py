@@ -28,7 +28,10 @@ _ENCODED_SOURCE_ID = re.compile(_SOURCE_ID.pattern.encode())
 
 
 def name_of(key: str, *, stream: str = "") -> str:
-    """Return the NAME for a key. Colons are escaped so that the key cannot select a stream."""
+    """Encode a source's event ID (``key``) as the NAME part of a record ID.
+
+    Colons are escaped so that the event ID cannot be mistaken for a stream prefix.
+    """
     if stream:
         return id_in_stream(name_of(key.removeprefix(f"{stream}:")), stream=stream)
     key = key[:KEY_CHARS]
@@ -36,7 +39,10 @@ def name_of(key: str, *, stream: str = "") -> str:
 
 
 def names_for(key: str, streams: Streams = ALL_STREAMS) -> list[str]:
-    """Return the NAMEs in ``streams`` that a key may refer to; ``order:7`` can also mean key 7 in stream ``order``."""
+    """Return the possible NAME parts of the record ID for a source's event ID (``key``), limited to ``streams``.
+
+    There can be two, because ``order:7`` may be either the whole event ID or event ``7`` in the ``order`` stream.
+    """
     names = [name_of(key)]
     if stream := stream_of(key):
         names.append(name_of(key, stream=stream))
@@ -44,18 +50,18 @@ def names_for(key: str, streams: Streams = ALL_STREAMS) -> list[str]:
 
 
 def is_cut(key: str) -> bool:
-    """Return whether the key's NAME may be truncated and therefore shared with other keys."""
+    """Return whether an event ID may be truncated when encoded, in which case it could match other events too."""
     return len(name_of(key)) == KEY_CHARS
 
 
 def has_key(record_id: str, *, key: str) -> bool:
-    """Return whether ``record_id`` could belong to a source event with this key."""
+    """Return whether ``record_id`` could have been derived from the source event ID ``key``."""
     parts = _SOURCE_ID.fullmatch(record_id)
     return parts is not None and parts["name"] in names_for(key)
 
 
 def names_in(record_ids: Sequence[bytes]) -> dict[int, bytes]:
-    """Return the NAME of each ID that is in source format, keyed by its index in ``record_ids``."""
+    """Extract NAME from each ID of the form ``NAME~HASH``. The result is keyed by index in ``record_ids``."""
     if b"~" not in b"".join(record_ids):  # fast path: no need to inspect each ID
         return {}
     matches = map(_ENCODED_SOURCE_ID.fullmatch, record_ids)
@@ -63,7 +69,7 @@ def names_in(record_ids: Sequence[bytes]) -> dict[int, bytes]:
 
 
 def stored_as_text(key: str, record_ids: Sequence[str], *, has_more: bool = False) -> str:
-    """Build the error message for a requested ID that matches only the key of the given records."""
+    """Build the error message for a lookup that used a source's event ID instead of the full record ID."""
     others = " and others" if has_more or len(record_ids) > NAMED_IDS else ""
     doubt = f"based on the first {KEY_CHARS} characters, " if is_cut(key) else ""
     return f"no record has this exact ID: {doubt}{STORED_AS} {', '.join(record_ids[:NAMED_IDS])}{others}"

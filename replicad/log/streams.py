@@ -67,7 +67,10 @@ def stream_in_environment(env: Mapping[str, str]) -> str:
 
 
 def patterns_for(stream: str) -> Iterator[str]:
-    """Yield every pattern that covers a stream or pattern: ``a.b.c`` yields itself, ``a.b.*`` and ``a.*``."""
+    """Yield every pattern that matches a stream or includes a narrower pattern.
+
+    For example, ``a.b.c`` yields ``a.b.c``, ``a.b.*`` and ``a.*``.
+    """
     yield stream
     parent = stream
     while parent := parent.rpartition(".")[0]:
@@ -111,7 +114,10 @@ class Streams:
 
     @property
     def id_prefixes(self) -> tuple[str, ...]:
-        """Each pattern's ID prefix, such as "billing:" or "tenant.". The latter can match IDs outside any stream."""
+        """The ID prefix for each pattern, such as "billing:" for ``billing`` or "tenant." for ``tenant.*``.
+
+        A wildcard's prefix can also match IDs that do not belong to any stream.
+        """
         return tuple(pattern[:-1] if pattern.endswith("*") else f"{pattern}:" for pattern in self.patterns)
 
     def includes(self, stream: str) -> bool:

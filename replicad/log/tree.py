@@ -193,7 +193,7 @@ def edge_of(hashes: Hashes, size: int) -> list[bytes]:
 def tree_from_edge(size: int, edge: Sequence[bytes]) -> Tree:
     """Rebuild a tree from the result of :func:`edge_of`. Raises ValueError if the edge does not match ``size``."""
     if list(map(len, edge)) != [HASH_BYTES * edge_length(size, level) for level in range(tile_levels(size))]:
-        raise ValueError(f"the edge does not match a tree of {size} leaves")
+        raise ValueError(f"the Merkle tree edge does not match a tree of {size} leaves")
     return Tree.restore(size, [single_hashes(tile) for tile in edge])
 
 
@@ -249,7 +249,10 @@ def _root_of(hashes: Hashes, start: int, stop: int) -> bytes:
 
 
 def _split(start: int, stop: int) -> int:
-    """Return where a subtree's right child starts: after the largest power of two below the leaf count."""
+    """Return the index of the first leaf in a subtree's right child.
+
+    The left child's size is the largest power of two that is less than the subtree's leaf count.
+    """
     return start + (1 << ((stop - start - 1).bit_length() - 1))
 
 
@@ -303,7 +306,10 @@ def consistency_proof(hashes: Hashes, old_size: int, size: int) -> list[bytes]:
 
 
 def _proof_subtrees(old_size: int, size: int) -> list[_Span]:
-    """Return the leaf range of each hash in a consistency proof, omitting the old root, which the verifier has."""
+    """Return the leaf range of each hash in a consistency proof.
+
+    The old root is omitted because the verifier already knows it.
+    """
     if old_size == size:
         return []
     return [span for span in _consistency_subtrees(old_size, size) if span != (0, old_size)]
@@ -334,11 +340,12 @@ def proof_nodes(proof: Sequence[bytes], *, old_size: int, size: int) -> dict[_Sp
 
 
 def consistency_from_nodes(nodes: Mapping[_Span, bytes], old_size: int, size: int) -> list[bytes]:
-    """Assemble a consistency proof from the :func:`proof_nodes` of one proof from ``old_size`` and one from ``size``.
+    """Assemble a consistency proof from ``old_size`` to ``size`` using the hashes of two other proofs.
 
-    Both proofs must lead to trees larger than ``size``, though not necessarily the same tree. The old tree ends within
-    one of the new tree's complete subtrees. The first proof supplies the hashes inside that subtree, and the second
-    supplies the other subtrees.
+    ``nodes`` combines the :func:`proof_nodes` of a proof starting at ``old_size`` and a proof starting at ``size``.
+    Both must lead to trees larger than ``size``, though not necessarily the same tree. The old tree ends within one of
+    the new tree's complete subtrees. The first proof supplies the hashes inside that subtree, and the second supplies
+    the other subtrees.
     """
     return consistency_proof(lambda level, index: nodes[index << level, (index + 1) << level], old_size, size)
 

@@ -78,7 +78,7 @@ def parse_lists(payload: bytes) -> EpochLists | None:
     waived = _voter_lists(fields.get("waived", []), "waived")
     history = fields.get("history", "")
     if not isinstance(history, str) or not re.fullmatch("([0-9a-f]{16})?", history):
-        raise ValueError("history is not 16 hex digits")
+        raise ValueError("`history` must consist of 16 hex digits")
     lists = EpochLists(voters, prior, waived, history)
     others = [*lists.prior, *lists.waived]
     if len(others) > MAX_PRIOR:
@@ -93,7 +93,7 @@ def parse_lists(payload: bytes) -> EpochLists | None:
 def _voter_lists(lists: object, key: str) -> tuple[VoterList, ...]:
     """Validate the ``prior`` or ``waived`` JSON field. Raises ValueError."""
     if not isinstance(lists, list) or len(lists) > MAX_PRIOR:
-        raise ValueError(f"{key} is not a list of at most {MAX_PRIOR} lists")
+        raise ValueError(f"`{key}` must be an array of at most {MAX_PRIOR} voter lists")
     return tuple(_voter_list(names) for names in lists)
 
 

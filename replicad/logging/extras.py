@@ -32,7 +32,10 @@ _STANDARD_ATTRIBUTES = {*vars(logging.LogRecord("", 0, "", 0, "", (), None)), "m
 
 
 def message_of(record: logging.LogRecord, handler: logging.Handler, empty: LogMessage) -> LogMessage:
-    """Return ``empty`` with the formatted record as payload. Raises if formatting fails even without extras."""
+    """Return a copy of the message ``empty`` with the formatted log record as its payload.
+
+    If the record cannot be formatted even without its extras, the formatter's exception propagates.
+    """
     extras = {key: value for key, value in vars(record).items() if key not in _STANDARD_ATTRIBUTES}
     if not extras:
         return empty._replace(payload=_encodable(handler.format(record)))
@@ -72,7 +75,7 @@ def _renderings(record: logging.LogRecord, handler: logging.Handler, extras: Map
 
 
 def _is_last_worth_keeping(renderings: Sequence[Rendering]) -> bool:
-    """Return whether the last rendering is still worth its spool space, given that a shorter one exists."""
+    """Return whether to keep the last rendering in the list as a fallback, now that a shorter one has been found."""
     chars = len(renderings[-1].text)
     if chars > MAX_CHARS:
         return False
@@ -81,7 +84,7 @@ def _is_last_worth_keeping(renderings: Sequence[Rendering]) -> bool:
 
 
 def _omissions(extras: Mapping[str, object]) -> Iterator[list[str]]:
-    """Yield growing lists of keys to omit, from none to all, largest values first."""
+    """Yield successively longer lists of extras to omit, starting with none and adding the largest first."""
     yield []
     largest_first = sorted(extras, key=lambda key: _chars_of(extras[key]), reverse=True)
     count = 0
@@ -117,7 +120,7 @@ def _with_renderings(message: LogMessage, renderings: Sequence[Rendering]) -> Lo
 
 
 def _chars_of(value: object) -> float:
-    """Return the value's JSON length, or infinity if it is not serializable, so that it is omitted first."""
+    """Return the length of the value as JSON. Unserializable values count as infinite, so they are omitted first."""
     try:
         return len(_json_of(value))
     except Exception:
@@ -143,7 +146,10 @@ def with_fewer_extras(message: LogMessage) -> LogMessage | None:
 
 
 def deliver(message: LogMessage, attempt: Callable[[LogMessage], None], *, too_large: type[Exception]) -> None:
-    """Call ``attempt``, retrying with fewer extras on ``too_large``. Re-raises once no extras remain."""
+    """Call ``attempt(message)``, retrying with fewer extras whenever it raises ``too_large``.
+
+    The exception propagates once there are no extras left to remove.
+    """
     while True:
         try:
             return attempt(message)
@@ -155,7 +161,10 @@ def deliver(message: LogMessage, attempt: Callable[[LogMessage], None], *, too_l
 
 
 def _joined(message: LogMessage, event_json: str, members: list[str], *, max_chars: int) -> LogMessage:
-    """Build the payload from the event plus as many members as fit in ``max_chars``, preferring smaller ones."""
+    """Return the message with a payload that combines ``event_json`` with the JSON-encoded extras in ``members``.
+
+    If the extras exceed ``max_chars`` in total, the largest are omitted.
+    """
     fitting = set()
     for member in sorted(members, key=len):
         max_chars -= len(member)

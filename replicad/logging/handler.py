@@ -255,7 +255,10 @@ class AuditHandler(logging.Handler):
                 self._report(entry.record)
 
     def _write_in_this_thread(self, directory: Path, message: LogMessage) -> None:
-        """Spool the message for the next process. Used at interpreter shutdown, when no other thread can run."""
+        """Write the message to the spool directly, leaving it for a later process to post.
+
+        This is used at interpreter shutdown, when background threads can no longer run.
+        """
         if self._disk_hangs:
             raise SpoolError(f"a log record was dropped: a write to {directory} is stalled")
         with closing(Spool(directory, self._max_bytes)) as spool:
@@ -284,7 +287,7 @@ class AuditHandler(logging.Handler):
         super().close()
 
     def _stop_in_background(self, closed: threads.Flag) -> None:
-        """Finish a close() whose caller cannot block. :meth:`_exit` waits for ``closed`` instead."""
+        """Stop the handler on behalf of a close() call that cannot block, then set ``closed`` for :meth:`_exit`."""
         self._stop(self._limits.close_timeout_s)
         self._closings.remove(closed)
         closed.set()
@@ -391,7 +394,10 @@ class AuditHandler(logging.Handler):
             self._count_dropped(entry)
 
     def _drop(self, entry: _Entry, why: str) -> None:
-        """Count and report a dropped record. Raises internally because ``handleError`` needs an active exception."""
+        """Count and report a dropped record.
+
+        The error is raised and immediately caught because ``handleError`` reports the active exception.
+        """
         try:
             raise SpoolError(f"a log record was dropped: {why}")
         except SpoolError:
@@ -437,7 +443,11 @@ class _Entry:
 
 @atexit.register
 def _close_handlers() -> None:
-    """Close all handlers. logging.shutdown() misses handlers that remain in use after logging.config closed them."""
+    """Close all audit handlers at exit.
+
+    logging.shutdown() is not sufficient, because it skips handlers that logging.config has closed, even if they are
+    still in use.
+    """
     for handler in list(_handlers):
         handler._exit()
 

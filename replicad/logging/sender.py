@@ -147,8 +147,9 @@ class Sender:
         return sum(map(len, lines))
 
     def _post(self, messages: Sequence[LogMessage], *, are_substitutes: bool = False) -> None:
-        """Post the messages, adjusting and reposting any that are too large, have a taken ID or need a stream.
+        """Post the messages, correcting and reposting rejected ones where possible.
 
+        An oversized message loses some extras, a conflicting ID is replaced, and a missing stream prefix is added.
         ``are_substitutes`` means that the IDs have already been replaced, which is done at most once.
         """
         results = list(chain.from_iterable(self._client.post_many(map(LogMessage.to_post, messages))))

@@ -97,7 +97,7 @@ class SpoolFile:
 
     @classmethod
     def take_over(cls, path: Path) -> Self | None:
-        """Lock and return the file if its process has exited.
+        """Lock and return the spool file if the process that created it has exited, otherwise return None.
 
         Files owned by other users are skipped, because their entries must not be posted with our credentials.
         """
@@ -136,7 +136,7 @@ class SpoolFile:
             raise
 
     def unsent(self, at_most_bytes: int) -> bytes:
-        """Return the bytes that follow the sent entries."""
+        """Read up to ``at_most_bytes`` bytes, starting at the first unsent entry."""
         return os.pread(self._file.fileno(), at_most_bytes, self.sent_bytes)
 
     def next_lines(self) -> list[bytes]:
@@ -200,7 +200,7 @@ class Spool:
             return self._file.next_lines() if self._file else []
 
     def mark_sent(self, size_bytes: int) -> None:
-        """Mark the next ``size_bytes`` as sent, and reclaim the space if that is cheap."""
+        """Mark the next ``size_bytes`` bytes as sent, and truncate or compact the file when worthwhile."""
         with self._lock:
             if (file := self._file) is None:
                 return
@@ -227,7 +227,7 @@ class Spool:
         old.delete()
 
     def close(self) -> None:
-        """Release the file for another process to send, or delete it if it is empty."""
+        """Close the spool file so that another process can post its entries. An empty file is deleted."""
         with self._lock:
             file = self._file
             self._file = None

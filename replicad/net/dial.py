@@ -155,7 +155,7 @@ class Dial:
         return channel
 
     async def _raise_reason(self, channel: aio.Channel) -> None:
-        """Raise ConnectionError explaining why the channel is not connected. Return if it has since connected."""
+        """Raise ConnectionError with the reason that the channel failed to connect, unless it has since connected."""
         probe: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(rpcs.HEALTH_CHECK.path)
         try:
             await never_free(probe(b"", timeout=_PROBE_S))  # gRPC exposes the reason only through a failed RPC
@@ -262,7 +262,7 @@ def _query_resolver(host: str, lookup: Future[list[str]]) -> None:
 
 
 def clear_lookups() -> None:
-    """Discard all lookups and cached results. Needed after a fork, which the lookup threads do not survive."""
+    """Discard all lookups and cached results. Called in a forked child, where the lookup threads no longer exist."""
     _lookups.clear()
     _cached_addresses.clear()
 

@@ -65,7 +65,10 @@ _DEFAULT_RULES = CooldownRules()
 
 
 class FairScheduler:
-    """Manages all callers' time slices on one event loop. ``on_long_wait`` is called with a throttled caller's name."""
+    """Manages the time slices of all callers on one event loop.
+
+    ``on_long_wait`` is called with the caller's name whenever a request has been delayed for a long time.
+    """
 
     def __init__(
         self, on_long_wait: Callable[[str], None] = lambda _: None, *, rules: CooldownRules = _DEFAULT_RULES
@@ -168,12 +171,12 @@ class TimeSlice:
         self._cooldown_ends_at = now + owed_s + ratio * work_s
 
     def post_arrived(self, *, open_calls: int) -> None:
-        """Record a new post RPC from a caller that already has ``open_calls`` open."""
+        """Record the start of a post RPC. ``open_calls`` is the number that the caller already has in progress."""
         if open_calls >= self._rules.flood_posts:
             self._post_flood_until = time.monotonic() + self._rules.active_s
 
     def rejected(self) -> None:
-        """Charge the caller for a request that exceeded its limits, which delays its other requests."""
+        """Extend the caller's cooldown after a request was rejected for exceeding the caller's limits."""
         now = time.monotonic()
         if self._cooldown_ends_at < now + self._rules.max_rejection_cooldown_s:
             self._cooldown_ends_at = max(self._cooldown_ends_at, now) + self._rules.rejection_s
@@ -232,7 +235,10 @@ class FairThreads:
         self._waiting: dict[str, dict[Future[Any], Callable[[], object]]] = {}
 
     def run(self, caller: str, function: Callable[[], T]) -> asyncio.Future[T]:
-        """Schedule ``function`` and return its future. Canceling it before it starts discards it immediately."""
+        """Schedule ``function`` and return a future for its result.
+
+        If the future is canceled before the function starts, the function is removed from the queue immediately.
+        """
         future: Future[T] = Future()
         with self._lock:
             if caller not in self._waiting:

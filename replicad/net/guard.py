@@ -110,7 +110,7 @@ class Guard:
             self.trusted.popitem(last=False)
 
     async def failed(self, peer: str, rejection: LoginRejected) -> None:
-        """Log a failure and wait until the response may be sent."""
+        """Log a failed authentication, then sleep for the delay that applies to the peer's address."""
         self.rejected[rejection.reason] += 1
         self.trusted.pop(peer, None)
         address = host_of(peer)
@@ -153,9 +153,10 @@ class Guard:
 
 @lru_cache(maxsize=ADDRESSES)
 def host_of(peer: str) -> str:
-    """Return a gRPC peer's IP address or, for IPv6, its /64 network, which usually belongs to one customer.
+    """Return the address under which a gRPC peer's authentication failures are counted.
 
-    For a non-IP peer, return its scheme, such as "unix".
+    For IPv4, this is the IP address. For IPv6, it is the /64 network, which usually belongs to a single customer. For
+    any other peer, it is the scheme, such as "unix".
     """
     address = ip_of(peer)
     if ":" in address and address != "::1":
@@ -165,7 +166,7 @@ def host_of(peer: str) -> str:
 
 @lru_cache(maxsize=ADDRESSES)
 def ip_of(peer: str) -> str:
-    """Return a gRPC peer's full IP address, or its scheme if it has none."""
+    """Return a gRPC peer's full IP address. For a non-IP peer, return the scheme, such as "unix"."""
     kind, _, rest = peer.partition(":")
     if kind not in ("ipv4", "ipv6"):
         return kind

@@ -74,7 +74,8 @@ def bind_error(host: str, port: int) -> int:
 def is_held(host: str, port: int) -> bool:
     """Return whether a port is in use even though nothing is listening on it.
 
-    Linux assigns ports 32768 to 60999 to outgoing connections, which usually release them soon.
+    This can happen because Linux uses ports 32768 to 60999 for outgoing connections. Such a port is usually released
+    soon.
     """
     if bind_error(host, port) != errno.EADDRINUSE:
         return False

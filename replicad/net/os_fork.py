@@ -38,7 +38,10 @@ class _GrpcState:
     """This process's gRPC state, which forked children inherit."""
 
     def __init__(self) -> None:
-        """Load gRPC with fork support disabled, then restore the environment, which gRPC reads only once."""
+        """Load gRPC with fork support disabled.
+
+        gRPC reads the setting from the environment only once, so the environment is restored afterwards.
+        """
         setting = os.environ.get(FORK_SUPPORT)
         # If the user has enabled gRPC's fork handlers, gRPC must not run in this process at all.
         self.needs_helper = setting is not None and setting.lower() in ("1", "true", "t", "yes", "y")

@@ -21,9 +21,10 @@ class Memory:
 
 
 class Quota:
-    """Limits each principal's requests to ``limit_bytes`` of memory in total, unless a single request needs more.
+    """Limits the total memory used by each principal's requests to ``limit_bytes``.
 
-    Waiting requests are served in FIFO order and never wait for another principal.
+    A request that needs more than the limit can proceed once the principal has no other memory reserved. Waiting
+    requests are served in FIFO order and never wait for another principal.
     """
 
     def __init__(self, limit_bytes: int) -> None:
@@ -67,6 +68,6 @@ class Share:
             self._memory.changed.set()
 
     def close(self) -> None:
-        """Release everything that the share holds."""
+        """Release all memory reserved by this request."""
         self.give(self.held_bytes)
         self._closed = True

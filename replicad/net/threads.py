@@ -66,7 +66,10 @@ def start(work: Callable[[], object]) -> bool:
 
 
 def release_hub() -> None:
-    """Destroy the hub that gevent creates for any thread that uses sockets, so that its descriptors do not leak."""
+    """Destroy this thread's gevent hub, if any, to avoid leaking its file descriptors.
+
+    gevent creates a hub for every thread that uses sockets.
+    """
     if (hub := _gevent_hub()) is not None:
         hub.destroy(destroy_loop=True)
 

@@ -22,7 +22,7 @@ class KnownCorruption:
     """Tracks corruption until it is repaired, logging each fault once. Sets ``noticed`` on every new fault."""
 
     def __init__(self, *, log: Logger, changed: Callable[[], None]) -> None:
-        """``changed`` is called when ``text`` changes."""
+        """Start with no known corruption. ``changed`` is called whenever :attr:`text` changes."""
         self._log = log
         self._changed = changed
         self._faults: dict[int, str] = {}  # the description of each fault, by offset

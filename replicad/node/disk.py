@@ -220,7 +220,10 @@ class Disk:
                 self._stall.busy_since = None
 
     def _group(self, first: _Append) -> tuple[list[_Append], _Call | None]:
-        """Return ``first`` with the appends queued behind it, plus the non-append write that followed, if any."""
+        """Dequeue consecutive appends, starting with ``first``, to be written in one transaction.
+
+        Returns the appends and, if the group was ended by a different kind of write, that write.
+        """
         group = [first]
         size = len(first.append.batch.body)
         while size < GROUP_BYTES:
@@ -235,7 +238,7 @@ class Disk:
         return group, None
 
     def _append(self, group: list[_Append]) -> None:
-        """Write the appends in one transaction, skipping failed generations, and report the result."""
+        """Write the appends in one transaction and report the result. Appends queued behind a failure are skipped."""
         live = [write for write in group if write.generation > self._dropped_generation]
         if not live:
             return

@@ -18,7 +18,7 @@ class ForkMark:
     """The fork marker. ``problem`` is set while this node's committed records differ from the cluster's."""
 
     def __init__(self, data_dir: Path | None) -> None:
-        """If ``data_dir`` is None, the marker is not persisted."""
+        """Load the marker from ``data_dir``. If ``data_dir`` is None, the marker is kept only in memory."""
         self._path = data_dir / FORK_NAME if data_dir else None
         self.problem: Problem | None = None
         if self._path and os.path.exists(self._path):  # noqa: PTH110 - never raises
@@ -31,7 +31,7 @@ class ForkMark:
             Reason.FORK.value,
             f"fork: its committed records conflict with {other}",
             "do not delete anything; inspect both logs with `replicad-cli list --level local` and choose one to keep: "
-            "replicad-cli reset --help",
+            "see `replicad-cli reset --help`",
         )
         return self.problem
 

@@ -1,4 +1,4 @@
-"""The interface through which the runtime's components use it, which avoids a circular import of runtime.py."""
+"""The interface that the runtime exposes to its components, defined separately to avoid a circular import."""
 
 from __future__ import annotations
 

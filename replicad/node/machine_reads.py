@@ -57,7 +57,8 @@ class MachineReads:
     def read_batches(self, effect: ReadBatches) -> None:
         """Start reading batches, subject to the catch-up rate limit on a master."""
         if self._catch_up is not None and isinstance(self._host.machine, Master):
-            # The size is unknown until the read completes and is charged then, so one byte of credit is enough.
+            # A read is charged only after it completes and its size is known, so one byte of credit is enough to start
+            # it.
             wait_s = self._catch_up.wait_s(1, self._loop.time())
             if wait_s:
                 self._read_later(min(wait_s, self._retry_s), effect)  # a reload may raise the rate
@@ -103,7 +104,11 @@ class MachineReads:
                 host.stop_with_error(exc)
 
     def _read_again(self, machine: Machine, effect: Read, fault: CorruptionError) -> None:
-        """Retry a read that hit corruption: while its stream is open, or up to REPAIR_WAIT_S for a post."""
+        """Schedule a retry of a read that encountered corruption.
+
+        A read for a replication stream is retried for as long as the stream is open. A read for a post is retried for
+        up to REPAIR_WAIT_S, after which the post fails.
+        """
         now = self._loop.time()
         if isinstance(effect, PeerRead):
             link = self._host.links.get(effect.peer)

@@ -72,7 +72,7 @@ def missing_keys(config: Config, data_dir: Path | None = None) -> list[Missing]:
 
 
 def require_keys(config: Config, file: str | Path) -> None:
-    """Raise ConfigError with the lines to add if ``file`` is missing a key that signed the node's log."""
+    """Raise ConfigError if the config is missing a key that signed the log. The error shows the lines to add."""
     if missing := missing_keys(config):
         raise ConfigError([f"{file}: {key}" for key in missing])
 
@@ -88,7 +88,7 @@ def _read_known_keys(path: Path) -> list[Verifier]:
 
 
 def _signed_by(batch: Batch, statement: bytes, keys: Sequence[Verifier]) -> str:
-    """Return the public line of the key that signed the batch; "" if it is not in ``keys``."""
+    """Return the public key that verifies the batch, in config syntax, or "" if it is not in ``keys``."""
     for key in keys:
         if key.name == batch.signer and key.verify(batch.signature, statement):
             return key.line

@@ -12,7 +12,7 @@ from replicad.process.logger import Logger
 
 
 class LocalProblems:
-    """Tracks these problems and logs when they appear and are resolved."""
+    """Tracks forks and file descriptor exhaustion, and logs when each problem appears and is resolved."""
 
     def __init__(self, fork: ForkMark, disk: Disk, *, log: Logger) -> None:
         self.fork = fork
@@ -23,7 +23,7 @@ class LocalProblems:
     def set_no_files(self, error: str) -> None:
         """Report that the process is out of file descriptors, or pass "" to clear the problem.
 
-        A master does not step down for this, or clients could force a failover by opening many connections.
+        This never makes a master step down, because clients could then force a failover by opening many connections.
         """
         remedy = "raise LimitNOFILE= in the unit, or limit connections in a firewall"
         problem = Problem(Reason.NO_FILE_DESCRIPTORS.value, f"new connections are delayed: {error}", remedy)

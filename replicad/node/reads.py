@@ -60,7 +60,10 @@ def _read(store: Store, effect: Read) -> Event:
 
 
 def read_base(store: Store) -> InstallBase:
-    """Return the log base and first batch of a log that starts above 0. Raises CorruptionError, OffsetExpired."""
+    """Return the log base and the first retained batch. The log's start offset must be greater than 0.
+
+    Raises CorruptionError or OffsetExpired.
+    """
     if (base := store.base()) is None:
         raise CorruptionError("the log base is missing")
     store.check_unedited(range(base.begin, base.begin + 1))

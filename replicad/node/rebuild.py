@@ -36,12 +36,15 @@ FetchOfLog = Callable[[str, int, int, int], Awaitable[Sequence[Batch]]]
 #: Return the node's log base and the batch that follows it.
 BaseOf = Callable[[str, int], Awaitable[InstallBase]]
 
-_ALONE = "there is no other node; keep this log and restore a backup, which will be missing any newer records"
+_ALONE = "there is no other node; keep this log and restore from a backup (newer records will be missing)"
 
 
 @dataclass(frozen=True, slots=True)
 class Rebuilt:
-    """The result of a rebuild. ``kept`` and ``fetched`` count the records from the old file and from other nodes."""
+    """The result of a rebuild.
+
+    ``kept`` is the number of records copied from the old file, and ``fetched`` is the number copied from other nodes.
+    """
 
     node: str
     size: int
@@ -131,7 +134,11 @@ class _Rebuild:
         return True
 
     async def _take_other_base(self, reasons: list[str], *, drop_older: bool) -> bool:
-        """Adopt the oldest base among the peers that deleted the next records, or add a remedy to ``reasons``."""
+        """Restart the new log from a peer's log base, and return whether that succeeded.
+
+        This is needed when the peers have deleted the next records to copy. The oldest base is tried first. If using it
+        would discard intact records and ``drop_older`` is not set, a remedy is appended to ``reasons`` instead.
+        """
         for name in sorted(self._start_offsets, key=lambda node: self._start_offsets[node]):
             with suppress(ServiceError, PeerError):
                 offered = await self._base_of(name, self._log_id)

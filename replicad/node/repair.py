@@ -57,11 +57,16 @@ async def fetch_copy(
 def _verified(
     batches: Sequence[Batch], gap: Gap, tree: Tree, config: Config, keyring: Keyring
 ) -> tuple[list[Append], Tree]:
-    """Verify the batches and return them with the resulting tree. Raises PeerError unless they fill the gap."""
+    """Verify the batches and return them along with the extended Merkle tree.
+
+    Raises PeerError if they are invalid or do not fill the gap exactly.
+    """
     chain = BatchChain(cluster=config.cluster, keyring=keyring, tree=tree, last_epoch=gap.last_epoch)
     appends = [chain.add(batch) for batch in batches]
     if chain.tree.size != gap.end:
-        raise PeerError("gap", f"its committed batches end at offset {chain.tree.size}, not at {gap.end}")
+        raise PeerError(
+            "gap", f"the fetched batches end at offset {chain.tree.size}, but the corrupt range ends at {gap.end}"
+        )
     return appends, chain.tree
 
 
@@ -107,7 +112,7 @@ async def repair_and_load(
         try:
             gap = await asyncio.to_thread(store.gap_at, offset)
             if gap.start >= gap.end:
-                raise CorruptionError("the batches are out of order")
+                raise CorruptionError("the stored batches are out of order")
             tree = await asyncio.to_thread(store.tree_at, gap.start)
         except CorruptionError as exc:  # the file structure is corrupt
             raise with_remedy(CorruptionError(f"{fault}; {exc}")) from exc

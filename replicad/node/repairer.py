@@ -63,9 +63,9 @@ class Repairer:
         return await self._read(lambda: self._tree_after(gap))  # not repaired yet, so the scrub skips the gap
 
     def _tree_after(self, gap: Gap) -> Tree | None:
-        """Return the first readable tree at a batch boundary after the gap, or None if there is none.
+        """Return the Merkle tree at the first batch boundary after the gap where it can be read, or None.
 
-        A tree's last tile is computed from the records, so it must not cover any corrupt ones.
+        The tree's last tile is computed from the records, so that tile must not include any corrupt records.
         """
         size = gap.end
         while True:
@@ -106,7 +106,8 @@ class Repairer:
                 fault = await self._write(repair.write)
             else:
                 fault = CorruptionError(
-                    "a rebuilt bucket is corrupt again; stop the node and run `replicad-cli rebuild`"
+                    "an ID index bucket is still corrupt after being rebuilt; "
+                    "stop the node and run `replicad-cli rebuild`"
                 )
             if fault is not None:
                 self._log.warning("not_repaired", f"the ID index is corrupt and not repaired yet: {fault}")

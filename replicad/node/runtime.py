@@ -107,7 +107,7 @@ def role_of(machine: Machine) -> str:
 
 
 def has_master(machine: Machine, now: float) -> bool:
-    """Return whether this node may be acknowledging records, as an active master or as a (possibly slow) worker."""
+    """Return whether this node is the active master or is replicating from a master, even if it is lagging."""
     if isinstance(machine, Worker):
         return machine.is_replicating(now)
     return machine.state not in (State.OPENING, State.DEPOSED)
@@ -138,13 +138,16 @@ class _Handover:
         self.held: deque[Event] = deque(maxlen=HELD_EVENTS)  # events that arrived during the role change
 
     def standing_events(self) -> list[Event]:
-        """Return the events delivered to earlier state machines that still apply."""
+        """Return the events that still apply after a role change and must be replayed to the new state machine."""
         if self.expired is None:
             return [self.unfit]
         return [self.unfit, self.expired]
 
     def forget_streams(self) -> None:
-        """Discard stale stream events from a canceled role change, but keep requests, which still need a response."""
+        """Discard the stream events left over from a canceled role change.
+
+        Promotion and switchover requests are kept, because they still need a response.
+        """
         requests = [event for event in self.take_held() if isinstance(event, Promote | Switchover)]
         self.held.extend(requests)
 
@@ -329,7 +332,7 @@ class Runtime:
             self._queue_changed.set()
 
     def _wake_at(self) -> float:
-        """Return when the monitor or the machine needs the next Tick."""
+        """Return when the monitor or the state machine needs the next Tick."""
         due = self.monitor.wake_at()
         return due if self.is_changing_role else min(due, self.machine.wake_at())
 
@@ -362,7 +365,10 @@ class Runtime:
         return self.machine is machine and not self.is_changing_role
 
     def _end_machine(self, effect: RolledBack) -> None:
-        """Let the state machine fail its pending requests, then pause until the monitor starts the next one."""
+        """Terminate the state machine after a rollback, failing its pending requests.
+
+        No state machine runs until the monitor starts a new one.
+        """
         self._step(effect)
         self.is_changing_role = True
         self._role_change = None  # a pending role change would load a state in which this node can still vote
@@ -416,19 +422,19 @@ class Runtime:
             self.stop_with_error(exc)
 
     def set_unfit(self, reason: str) -> None:
-        """Set why this node is ineligible to become master, or "" if it is eligible."""
+        """Report why this node is ineligible to become master. Pass "" if it is eligible."""
         event = Unfit(reason, no_space=bool(self.no_space))
         if event != self._handover.unfit:
             self._handover.unfit = event
             self.feed(event)
 
     def set_expired(self, size: int) -> None:
-        """Set the size below which all records have expired according to the local config and clock."""
+        """Report that all records below offset ``size`` have expired according to the local config and clock."""
         self._handover.expired = Expired(size)
         self.feed(self._handover.expired)
 
     async def switchover(self, to: str, timeout_s: float) -> str:
-        """Transfer the master role to ``to``, or to the best worker if it is "", and return the new master's name.
+        """Transfer the master role and return the new master's name. If ``to`` is "", the best worker is chosen.
 
         Raises ServiceError if this node remains the master.
         """
@@ -454,7 +460,7 @@ class Runtime:
     def set_no_files(self, error: str) -> None:
         """Report that the process is out of file descriptors, or pass "" to clear the problem.
 
-        A master does not step down for this, or clients could force a failover by opening many connections.
+        This never makes a master step down, because clients could then force a failover by opening many connections.
         """
         self._problems.set_no_files(error)
 
@@ -509,7 +515,10 @@ class Runtime:
             self.feed(Withdraw(tickets))
 
     async def wait_for_posts(self, is_ready: Callable[[Posts], bool]) -> None:
-        """Wait until ``is_ready`` holds for the master's pending posts, or new posts would be rejected immediately."""
+        """Wait until the master's pending posts satisfy ``is_ready``.
+
+        Returns early if the node is read-only, is changing roles or is not the master.
+        """
         while isinstance(self.machine, Master) and not self.is_changing_role:
             if self.machine.state is State.READ_ONLY or is_ready(self.machine.posts):
                 return
@@ -526,12 +535,14 @@ class Runtime:
             async with asyncio.timeout(timeout_s):
                 await self._pending.request(lambda ticket: self.feed(Confirm(ticket)))
         except TimeoutError:
-            raise Unavailable(f"no majority confirmed within {timeout_s:g} s that this node is the master") from None
+            raise Unavailable(
+                f"timed out after {timeout_s:g} s waiting for a majority to confirm that this node is still the master"
+            ) from None
 
     # --- readers --------------------------------------------------------------------------------------------------
 
     async def read(self, function: Callable[[], T], principal: str = "") -> T:
-        """Read from the store in a thread. Raises Unavailable on corruption, since peers may have intact copies."""
+        """Read from the store in a thread. Raises Unavailable on corruption, so that the client tries another node."""
         try:
             return await self.disk.read(function, principal)
         except CorruptionError as exc:
@@ -551,7 +562,7 @@ class Runtime:
 
     @property
     def commit_on_disk(self) -> int:
-        """The commit size visible to readers without an extra write. It may lag by one batch."""
+        """The commit size stored on disk. It may lag the in-memory value by one batch."""
         return self._commit.size
 
     async def commit_to_disk(self) -> None:

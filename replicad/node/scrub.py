@@ -100,7 +100,10 @@ class Scrubber:
             self._retry_at = 0.0  # repair new corruption immediately
 
     async def _run_and_record_corruption(self, work: Coroutine[object, object, object]) -> None:
-        """Await ``work`` and record any structural corruption, which can hide the end of a corrupt range."""
+        """Await a scrub or repair, recording any CorruptionError instead of propagating it.
+
+        Such an error can occur when the file structure is corrupt and the end of a corrupt range cannot be found.
+        """
         try:
             await work
         except CorruptionError as exc:
@@ -170,7 +173,7 @@ class Scrubber:
         )
 
     async def _scrub_step(self, tree: Tree, until: int) -> ScrubStep:
-        """Run one scrub step. Raises CorruptionError if it needs a corrupt bucket that cannot be rebuilt yet."""
+        """Run one scrub step. Raises CorruptionError if a required ID index bucket is corrupt and cannot be rebuilt."""
         step = partial(self._store.scrub_step, tree, until=until, max_bytes=STEP_BYTES)
         try:
             return await self._read(step)

@@ -65,7 +65,7 @@ EVENTS: dict[str, EventKind] = {
     ),
     "giving_way": EventKind(
         "0d46d1a10a594b70bb0ee10351222d05",
-        "The master is handing over or stepping down because of a fault that does not affect another node.",
+        "The master is handing over or stepping down because it has a fault and a healthy node can take over.",
     ),
     "disk_slow": EventKind(
         "f1651df2178d454eae7064c96ef2fae5",
@@ -119,7 +119,7 @@ EVENTS: dict[str, EventKind] = {
     ),
     "problem_ended": EventKind(
         "089c1b4827c9443d929c620cfba9430c",
-        "The problem previously logged as event REASON has been resolved.",
+        "A problem has been resolved. REASON is the name of the event that reported it.",
         repeats=True,
     ),
     "worker_behind": EventKind(
@@ -255,7 +255,7 @@ EVENTS: dict[str, EventKind] = {
     ),
     "cannot_become_master": EventKind(
         "5639316dae594f8dbfb16ae5c72c46d3",
-        "This node should have become master, but its log is corrupt or its disk is full.",
+        "This node was asked to become master, but its log is corrupt or its disk is full.",
     ),
     "disk_full": EventKind(
         "56ac83eb2b0e452aa70d212dcb083abf",

@@ -28,7 +28,7 @@ def text_of(metrics: Sequence[Metric], values: Values) -> bytes:
     """
     registry = CollectorRegistry()
     registry.register(_Snapshot(metrics, values))
-    _ProcessMetrics(registry=registry)  # registers itself
+    _ProcessMetrics(registry=registry)  # the constructor adds it to the registry
     return generate_latest(registry)
 
 

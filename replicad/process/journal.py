@@ -36,14 +36,17 @@ def is_journal(stream: TextIO, env: Mapping[str, str] = os.environ) -> bool:
 
 @cache
 def _socket() -> socket.socket:
-    """Return the process's socket. It stays open so that logging still works when file descriptors run out."""
+    """Return the shared journal socket. It stays open so that logging still works when file descriptors run out."""
     sender = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
     sender.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, SEND_BUFFER_BYTES)
     return sender
 
 
 def send_entry(fields: Iterable[str]) -> bool:
-    """Send NAME=value fields as one entry. Return False if journald is unreachable or the entry exceeds a datagram."""
+    """Send NAME=value fields as one journal entry.
+
+    Returns False if journald is unreachable or the entry is too large for a datagram.
+    """
     entry = bytearray()
     for field in fields:
         name, _, value = field.encode(errors="backslashreplace").partition(b"=")

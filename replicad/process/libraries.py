@@ -12,5 +12,5 @@ from importlib.util import find_spec
 def missing_gateway_library() -> str:
     """Return an error message if a gateway dependency is missing, or an empty string otherwise."""
     if find_spec("aiohttp") is None:
-        return "aiohttp is missing; run: pip install 'replicad[gateway]'"
+        return "aiohttp is missing; install it with `pip install 'replicad[gateway]'`"
     return ""

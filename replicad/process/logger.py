@@ -111,7 +111,7 @@ def set_up_logging(
 
 @dataclass(slots=True)
 class _Bucket:
-    """A token bucket that gains one line every REFILL_S, up to the burst size."""
+    """A token bucket that allows one more log line every REFILL_S seconds, up to the burst size."""
 
     lines: float  # currently available
     refilled_at: float
@@ -160,7 +160,7 @@ _REPEATS = RepeatLimit()  # process-wide, so that its state survives when a relo
 
 
 class _LineHandler(logging.StreamHandler[TextIO]):
-    """Writes lines to the stream, or structured entries where possible if the stream is the journal.
+    """Writes log lines to a stream. If the stream is connected to the journal, prefers structured entries.
 
     If the reader of a pipe or socket stalls, lines are dropped and counted, because writing would block the event loop.
     """
@@ -224,7 +224,7 @@ class _Formatter(logging.Formatter):
     """Collects a record's fields and formats them as one line with ``render``."""
 
     def __init__(self, render: Callable[[Mapping[str, Value]], str], *, for_journal: bool) -> None:
-        """``for_journal`` omits the time and level, which the journal records separately."""
+        """Create a formatter. ``for_journal`` omits the time and level, which the journal records separately."""
         super().__init__()
         self._render = render
         self._for_journal = for_journal

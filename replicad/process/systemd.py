@@ -92,9 +92,13 @@ class Supervision:
     def __init__(
         self, notifier: Notifier, *, describe: Callable[[], str], stalled_s: Callable[[], float], hung_write_s: float
     ) -> None:
-        """``describe`` returns the status line, and ``stalled_s`` returns how long the current write has been running.
+        """Set up the notifications without sending any.
 
-        Timeouts are no longer extended once that duration reaches ``hung_write_s``.
+        Args:
+            notifier: Sends the messages to systemd.
+            describe: Returns the status line.
+            stalled_s: Returns how long the current disk write has been running.
+            hung_write_s: The duration after which a write is considered hung and timeouts are no longer extended.
         """
         self._hung_write_s = hung_write_s
         self._notifier = notifier
@@ -131,7 +135,10 @@ class Supervision:
             self._notifier.ready()
 
     def reloading(self) -> None:
-        """Signal the start of a reload. Skipped until the node is ready, because a reload ends with READY=1."""
+        """Signal the start of a reload.
+
+        This is skipped during startup, because the READY=1 that ends a reload would signal readiness too early.
+        """
         if self.is_ready and not self._stopping:
             self._notifier.reloading()
 

@@ -69,7 +69,7 @@ def parse_network(text: str) -> Network | None:
 
 
 class AddressSet:
-    """The complete addresses of one IP version that occur in a payload's folded readings."""
+    """The set of IPv4 or IPv6 addresses found in any reading (decoded form) of a payload."""
 
     def __init__(self, readings: Iterable[bytes], version: int) -> None:
         addresses = chain.from_iterable(map(_ipv4_in if version == 4 else _ipv6_in, readings))
@@ -86,7 +86,10 @@ class AddressSet:
 
 
 def _least_from(address: bytes, run: bytes) -> bytes:
-    """Return the smallest address in the run that is at least ``address``, or b"" if there is none."""
+    """Return the smallest address that is greater than or equal to ``address``, or b"" if there is none.
+
+    ``run`` is a sorted concatenation of packed addresses.
+    """
     size = len(address)
     start = size * bisect_left(range(0, len(run), size), address, key=lambda at: run[at : at + size])
     return run[start : start + size]

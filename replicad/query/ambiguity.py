@@ -48,7 +48,7 @@ _VALUE_ENDS = ("TEXT", "QUOTED", "RPAR", "RSQB")
 
 
 def ambiguous(token: Token, problem: str, *, index: int = 0) -> BadRequest:
-    """Build an error that points at ``index`` in the token and explains how to search for it literally."""
+    """Build an error for the character at ``index`` in the token, with advice on matching the token literally."""
     if token.kind == "FIELD":
         literal = "To search for text, quote it; in a field name, escape the character with \\"
     elif len(token.pieces) > 1:  # quoting would disable the wildcards
@@ -74,7 +74,7 @@ def check_token(token: Token, previous: Token | None, query: str) -> None:
 
 
 def check_field(name: Token, value: Token) -> None:
-    """Reject a FIELD token that may really be the start of a search term. ``value`` is the next token."""
+    """Reject a FIELD token if its colon may be part of a search term, as in a URL. ``value`` is the next token."""
     whole = Token("TEXT", name.source + value.source, name.start) if value.kind == "TEXT" else name
     if name.source[0] in "0123456789":
         check_network(whole)
@@ -149,10 +149,10 @@ def check_quoted_text(token: Token) -> None:
 
 
 def check_words_after_value(field: Token, value: Token, words: Sequence[Token], *, is_negated: bool) -> None:
-    """Reject bare words after an unquoted value if they appear to continue a pattern or the value is negated.
+    """Reject a query such as ``f:*a b*`` or ``NOT f:a b``, where ``b`` was probably meant as part of the value.
 
-    In other cases, a value cut short by a space matches nothing and the empty result carries a hint. Under NOT, it
-    would match the wrong records instead.
+    Plain ``f:a b`` is allowed: if the value was cut short by mistake, the result is empty and includes a hint. Under
+    NOT, the same mistake would match the wrong records instead.
     """
     begins_pattern = value.masked.startswith("*") and not value.masked.endswith("*")
     if is_negated or begins_pattern or any("*" in word.masked for word in words):
@@ -211,7 +211,7 @@ def _check_neighbors(previous: Token, token: Token) -> None:
 
 
 def _check_escapes(token: Token) -> None:
-    """Reject a backslash before an ordinary character, as in a Windows path, because it would be silently dropped."""
+    """Reject a backslash before a letter or digit, as in a Windows path. The backslash would otherwise be ignored."""
     for escape in ESCAPE.finditer(token.source):
         begins_name = token.kind == "FIELD" and escape.start() == 0 and escape[1].isdigit()
         if escape[1].isalnum() and not begins_name:

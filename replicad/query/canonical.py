@@ -69,7 +69,11 @@ def _operand(condition: Condition) -> str:
 
 
 def _alternatives(parts: Sequence[Condition]) -> str:
-    """Join conditions with OR. Text terms mixed with others are parenthesized because ``f:a OR b`` is rejected."""
+    """Join conditions with OR.
+
+    When full-text terms are mixed with other conditions, they are parenthesized because the parser rejects ``f:a OR
+    b``.
+    """
     if all(isinstance(part, HasText) for part in parts):
         return " OR ".join(map(_operand, parts))
     return " OR ".join(f"({_operand(part)})" if isinstance(part, HasText) else _operand(part) for part in parts)

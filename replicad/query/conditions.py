@@ -54,13 +54,13 @@ class HasField:
         return bool(event.values(self.field)) or any(map(self.covers, event.fields))
 
     def covers(self, name: str) -> bool:
-        """Return whether a record that contains the named field matches."""
+        """Return whether ``name`` is this condition's field or a field nested under it."""
         return name == self.field or (name.startswith(f"{self.field}.") and not is_builtin_field(name))
 
 
 @dataclass(frozen=True, slots=True)
 class HasId:
-    """Matches the record with this ID, or source events with this key (:mod:`replicad.log.source_ids`)."""
+    """Matches the record with this ID, and log shipper events stored as ``ID~...`` (:mod:`replicad.log.source_ids`)."""
 
     id: str
 

@@ -62,7 +62,7 @@ def readings_of(payload: bytes) -> Iterator[bytes]:
 
 
 def may_have_escapes(payload: bytes) -> bool:
-    """Return False only if neither the payload nor any substring of it contains an escape."""
+    """Return whether the payload may contain an escape sequence. False also applies to all of its substrings."""
     if b"\\" in payload:
         return True
     return any(escape.first_byte in payload and any(matches_in(escape.pattern, payload)) for escape in _ESCAPES)

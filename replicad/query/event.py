@@ -112,7 +112,7 @@ class Event:
 
     @property
     def payload(self) -> Payload:
-        """The payload for full-text conditions, or an empty payload if it is still encrypted."""
+        """The payload that full-text conditions search. It is empty if the record is still encrypted."""
         if self._payload is None:
             self._payload = Payload(self._readable_payload())
         return self._payload
@@ -209,7 +209,7 @@ def _first_time_ms(fields: Fields, time_fields: Sequence[str]) -> int | None:
 
 
 def _payload_fields(payload: bytes) -> tuple[Fields, bool]:
-    """Return the payload's fields, and False if it appears to contain more that could not be extracted."""
+    """Return the payload's fields and a flag that is False if some fields may not have been extracted."""
     start = _BEFORE_OBJECT.match(payload, 0, MAX_JSON_BYTES)
     if start is None:
         return {}, not _has_other_json(payload)
@@ -236,7 +236,10 @@ def _payload_fields(payload: bytes) -> tuple[Fields, bool]:
 
 
 def _has_other_json(payload: bytes) -> bool:
-    """Return whether a non-object payload appears to contain an object: in an array, in text, or as UTF-16."""
+    """Return whether the payload appears to contain JSON whose fields cannot be extracted.
+
+    This detects objects that are inside an array, embedded in text or encoded as UTF-16.
+    """
     return payload.startswith(_UTF_16_STARTS) or _INNER_OBJECT.search(payload, 0, MAX_JSON_BYTES) is not None
 
 

@@ -45,7 +45,10 @@ _NETWORK = re.compile(r"(?:\d\.\d+|:[\da-fA-F]*)/\d{1,3}$")
 
 
 def condition_of(match: Filter) -> Condition:
-    """Compile the filter, except for its streams, which a search applies first. Raises BadRequest."""
+    """Compile the filter into a condition tree. Raises BadRequest.
+
+    The stream filter is not included, because a search applies it separately beforehand.
+    """
     parts: list[Condition] = []
     if match.id:
         parts.append(HasId(match.id))
@@ -86,7 +89,7 @@ def stream_hints(condition: Condition, streams: Streams) -> list[Hint]:
 
 
 def _targets_other_streams(streams: Streams, leaf: Leaf, *, is_negated: bool) -> bool:
-    """Return whether a leaf targets a stream, an ID or system records that may be outside ``streams``."""
+    """Return whether a leaf condition may refer to records outside ``streams``, including system records."""
     excludes_system = not streams.includes(SYSTEM_STREAM)
     if leaf == NOT_SYSTEM:
         return is_negated and excludes_system
@@ -137,7 +140,10 @@ def _text_condition(text: str) -> HasText:
 
 
 def _targets_prefix(test: ValueTest, prefix: str) -> bool:
-    """Return whether the test targets the prefix, either literally or by a pattern such as ``node*`` for "node:"."""
+    """Return whether the predicate explicitly looks for values that start with ``prefix``.
+
+    For example, both the value ``node:a`` and the pattern ``node*`` target the prefix "node:".
+    """
     if isinstance(test, Pattern):
         start = test.pieces[0]
         if (start and prefix.startswith(start)) or test.accepts(prefix):

@@ -55,7 +55,7 @@ def query_hints(query: str) -> tuple[Hint, ...]:
 @lru_cache(maxsize=64)  # the request for each page repeats the query
 def _parsed(query: str) -> _Parsed:
     if len(query) > MAX_QUERY_CHARS:
-        raise invalid_query(MAX_QUERY_CHARS, f"more than {MAX_QUERY_CHARS} characters; split the query")
+        raise invalid_query(MAX_QUERY_CHARS, f"the query has more than {MAX_QUERY_CHARS} characters; split the query")
     walk = _Walk()
     condition = walk.alternatives(syntax_tree(query), field=None, level=0)
     return _Parsed(condition, tuple(dict.fromkeys(walk.hints)))
@@ -70,7 +70,7 @@ class _Walk:
         self._negations = 0  # the number of negations enclosing the current node
 
     def alternatives(self, node: Node, field: Token | None, level: int) -> Condition:
-        """Compile an ``any`` node."""
+        """Compile a node of the ``any`` grammar rule: one or more alternatives joined by OR."""
         parts = []
         for alternative in node.children:
             parts.append(all_of(self._clause(clause, field, level) for clause in alternative.children))
@@ -112,7 +112,7 @@ class _Walk:
             return self.alternatives(node.children[0], field, _next_level(level, token))
         self._leaves += 1
         if self._leaves > MAX_CONDITIONS:
-            raise invalid_query(token.start, f"more than {MAX_CONDITIONS} conditions; split the query")
+            raise invalid_query(token.start, f"the query has more than {MAX_CONDITIONS} conditions; split the query")
         if field and (hint := quoted_value_hint(token, prefix=excerpt(field.source))):
             self.hints.append(hint)
         return _leaf(node, field)
@@ -212,11 +212,15 @@ def _without_not(clause: Node) -> Node:
 
 
 def _check_or(operator: Token, *, left: Node, right: Node, field: Token | None) -> None:
-    """Reject ``f:a OR b``, and ``a b OR c``, whose precedence differs between query languages."""
+    """Reject ambiguous uses of OR.
+
+    In ``f:a OR b``, the field may have been meant to apply to ``b``. In ``a b OR c``, the precedence differs between
+    query languages.
+    """
     if _without_and(left):
-        raise invalid_query(operator.start, "a b OR c needs parentheses; write (a b) OR c, or a (b OR c)")
+        raise invalid_query(operator.start, "`a b OR c` is ambiguous; write (a b) OR c, or a (b OR c)")
     if _without_and(right):
-        raise invalid_query(operator.start, "a OR b c needs parentheses; write (a OR b) c, or a OR (b c)")
+        raise invalid_query(operator.start, "`a OR b c` is ambiguous; write (a OR b) c, or a OR (b c)")
     before = _with_colon_as_text(_without_not(left.children[-1]), field)
     after = _with_colon_as_text(right.children[0], field)
     term = after.tokens[0]
@@ -225,4 +229,4 @@ def _check_or(operator: Token, *, left: Node, right: Node, field: Token | None) 
         value = excerpt(before.children[0].tokens[0].source)
         text = excerpt(term.source)
         remedy = f"write {prefix}({value} OR {text}), or ... OR ({text}) to search in the payload"
-        raise invalid_query(term.start, f"the field does not apply after OR; {remedy}")
+        raise invalid_query(term.start, f"the field name does not apply to the term after OR; {remedy}")

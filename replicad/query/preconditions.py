@@ -58,12 +58,18 @@ class _AnyAddress(_Kind):
 
 
 def need_of_value(field: str) -> Need:
-    """Require a value in the field itself. Objects do not qualify, as ``user:anna`` does not match ``user.name``."""
+    """Return the precondition that the field itself has a value.
+
+    A value in a nested field does not satisfy it, because ``user:anna`` does not match ``user.name``.
+    """
     return HasValue(field, _AnyValue())
 
 
 def needs_of(condition: Condition) -> list[Need]:
-    """Return preconditions that every matching record satisfies. For each leaf, the weakest comes first."""
+    """Return the preconditions that every matching record satisfies.
+
+    The preconditions of each field condition are ordered from weakest to strongest.
+    """
     match condition:
         case HasField():
             return [condition]

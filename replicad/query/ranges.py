@@ -59,7 +59,7 @@ def at_time(field: str, time: Token) -> Condition:
     condition = range_condition(field, low=time, high=time, is_inclusive=True)
     if not is_date(time.text) and not re.search(r"\.\d{3}", time.text):
         remedy = f"write {field}:>={excerpt(time.source)}, {field}:[FROM TO UNTIL], or a date for a whole day"
-        raise invalid_query(time.start, f"this would match only one millisecond; {remedy}")
+        raise invalid_query(time.start, f"an exact time would match only one millisecond; {remedy}")
     return condition
 
 
@@ -73,7 +73,10 @@ def _number(bound: Token) -> Decimal:
 
 
 def _border_ns(field: str, bound: Token, *, is_after: bool) -> int:
-    """Return the first nanosecond of a day or instant or, with ``is_after``, the first nanosecond after it."""
+    """Convert a date or time bound to Unix nanoseconds.
+
+    Returns the start of that day or instant. With ``is_after``, returns the first nanosecond after it instead.
+    """
     far_time = _FAR_TIME.fullmatch(bound.text)
     start_ns = int(far_time[1]) * NS_PER_MS if far_time else time_ns(bound.text)
     if start_ns is None:

@@ -14,7 +14,7 @@ AFTER_STEP = ContextVar[Callable[[], None] | None]("after_step", default=None)
 
 
 def end_step() -> None:
-    """Mark a point at which long-running work may pause, or raise an exception if it has been canceled."""
+    """Give the node a chance to pause a long-running search. May raise an exception if the search was canceled."""
     if after_step := AFTER_STEP.get():
         after_step()
 

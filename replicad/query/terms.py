@@ -66,7 +66,10 @@ def _unquoted_value_condition(field: str, term: Token) -> Condition:
 
 
 def quoted_value_hint(term: Token, *, prefix: str) -> Hint | None:
-    """Return a hint if quoting disables a pattern or network match. ``prefix`` is the field name with its colon."""
+    """Return a hint if a value looks like a pattern or network but is matched literally because it is quoted.
+
+    ``prefix`` is the field name with its colon.
+    """
     if not term.is_quoted:
         return None
     pieces = term.unquoted.pieces
@@ -87,7 +90,7 @@ def quoted_value_hint(term: Token, *, prefix: str) -> Hint | None:
 
 
 def field_condition(field: str, token: Token) -> Condition:
-    """Return a condition that the field exists. Raises BadRequest if that is true of every record."""
+    """Return a condition that tests whether the field exists. Raises BadRequest for a field that always exists."""
     if field == EVENT_TIME:
         raise invalid_query(
             token.start, f"all records have {field}; write {UNDATED}:false to find events with their own timestamp"

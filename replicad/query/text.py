@@ -56,13 +56,13 @@ class Payload:
         self._addresses: dict[int, AddressSet] = {}
 
     def readings(self) -> list[bytes]:
-        """Return the folded readings."""
+        """Return the raw and unescaped forms of the payload, case-folded and normalized."""
         if not self._readings:
             self._readings = list(map(fold, readings_of(self.content)))
         return self._readings
 
     def has_phrase(self, phrase: bytes) -> bool:
-        """Return whether the phrase occurs in the word line of any reading."""
+        """Return whether the words of the phrase occur consecutively in any reading (decoded form) of the payload."""
         lines = self._word_lines
         for index, reading in enumerate(self.readings()):
             # Word lines are expensive to build, so first check that the reading contains the longest word.
@@ -73,11 +73,11 @@ class Payload:
         return False
 
     def has_match(self, pattern: re.Pattern[bytes]) -> bool:
-        """Return whether the pattern matches somewhere in a folded reading."""
+        """Return whether the pattern matches anywhere in one of the payload's :meth:`readings`."""
         return any(any(matches_in(pattern, reading)) for reading in self.readings())
 
     def has_address_in(self, network: Network) -> bool:
-        """Return whether any reading contains an address in the network."""
+        """Return whether the payload, raw or unescaped, contains an address in the network."""
         if network.version not in self._addresses:
             self._addresses[network.version] = AddressSet(self.readings(), network.version)
         return self._addresses[network.version].has_any_in(network)
@@ -110,7 +110,10 @@ class TextTest(ABC):
         """Return terms that every matching payload contains, for lookup in the index."""
 
     def needles(self) -> list[bytes]:
-        """Return substrings that occur in ``content.lower()`` of every matching plain payload (see ``is_plain``)."""
+        """Return substrings that a lowercased payload must contain in order to match.
+
+        This applies only to payloads that satisfy ``is_plain``.
+        """
         return [term.word for term in self.terms()]
 
 
@@ -139,7 +142,7 @@ class Words(TextTest):
 
     @cached_property
     def phrase(self) -> bytes:
-        """The substring that a matching payload's word line must contain."""
+        """The search words, normalized and space-delimited as by ``word_line``."""
         line = word_line(fold_text(self.text))
         return line.rstrip() if self.is_prefix else line
 
@@ -167,7 +170,7 @@ class Words(TextTest):
 
 @dataclass(frozen=True)
 class IpAddress(TextTest):
-    """Matches a complete IP address within ``network``. ``text`` is the network or its single address."""
+    """Matches a payload that contains an IP address in ``network``. ``text`` is the address or network searched for."""
 
     text: str
     network: Network
@@ -203,7 +206,7 @@ class IpAddress(TextTest):
         return [b" %b " % b" ".join(numbers)] if numbers else []
 
     def _fixed_numbers(self) -> list[bytes]:
-        """Return the octets or groups common to every representation of every address in the network."""
+        """Return the IPv4 octets or IPv6 groups that appear in every address in the network, however it is written."""
         packed = self.network.network_address.packed
         if self.network.version == 4:
             return [b"%d" % octet for octet in packed[: self.network.prefixlen // 8]]
@@ -249,7 +252,7 @@ class MailAddress(TextTest):
 
 @dataclass(frozen=True)
 class Contains(TextTest):
-    """Matches if a reading contains the pieces in order, with arbitrary text around them."""
+    """Matches a payload that contains all of ``pieces`` in order, with any text before, between and after them."""
 
     pieces: tuple[str, ...] = ()  # the default overrides the abstract property
 
@@ -287,7 +290,10 @@ class Contains(TextTest):
 
     @cached_property
     def _leading_number(self) -> re.Pattern[bytes] | None:
-        """Anchors a pattern such as ``10.1.*`` so that it cannot match inside 110.1.2.3, 9.10.1.2 or a time of day."""
+        """A regex for the dotted number at the start of the pattern, or None if there is no such number.
+
+        It prevents ``10.1.*`` from matching inside 110.1.2.3, 9.10.1.2 or a time of day.
+        """
         first_piece = fold_text(self.pieces[0])
         if not _DOTTED_NUMBER.fullmatch(first_piece):
             return None
@@ -306,7 +312,8 @@ def literal_test(text: str) -> TextTest:
     if member := _NESTED_JSON_MEMBER.fullmatch(text):
         field = ".".join(text[: member.start("value")].split('"')[1::2])
         raise ValueError(
-            f"this would miss objects whose keys are in a different order; use the query {field}:{member['value']}"
+            "a text search for nested JSON would miss objects whose keys are in a different order;"
+            f" use the query {field}:{member['value']}"
         )
     return Words(text)
 
@@ -354,7 +361,7 @@ def _trimmed(folded: bytes) -> bytes:
 
 
 def _literal_pattern(part: bytes, *, is_prefix: bool) -> re.Pattern[bytes]:
-    """Build a pattern that matches ``part`` with its separators and cannot start or end inside an ASCII word."""
+    """Build a regex that matches ``part``, including its punctuation, only at ASCII word boundaries."""
     longer_words = [rb"[a-z0-9]"] if part[:1].isalnum() else []
     end = rb"(?![a-z0-9])" if part[-1:].isalnum() and not is_prefix else b""
     start, *others = _SINGLE_SPACE.split(part, MAX_LOOSE_SPACES) if len(part) <= MAX_LOOSE_BYTES else [part]

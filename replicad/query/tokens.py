@@ -41,7 +41,10 @@ class Token:
 
     @property
     def masked(self) -> str:
-        """The source with each escape replaced by two backslashes, leaving only characters that may be special."""
+        """The source with each escape sequence replaced by two backslashes.
+
+        This hides escaped characters from syntax checks without changing any character positions.
+        """
         return ESCAPE.sub(r"\\\\", self.source)
 
     @property

@@ -106,7 +106,7 @@ class TimeRange(ValueTest):
 
 @dataclass(frozen=True)
 class InNetwork(ValueTest):
-    """Matches an address in the network, in any notation and with any port, or the literal string ``text``."""
+    """Matches a value that equals ``text`` or is an address in the network, regardless of notation and port."""
 
     text: str
     network: Network

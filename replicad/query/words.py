@@ -60,7 +60,10 @@ _PIECE_SLACK_BYTES = 4096
 
 
 def words_of(payload: bytes) -> bytes:
-    r"""Return the space-delimited words of all readings. For example, ``a\nb`` yields a, nb and b."""
+    r"""Return the words of the raw and unescaped payload, separated by spaces.
+
+    For example, ``a\nb`` yields the words a, nb and b.
+    """
     if is_plain(payload):
         return b" %b " % payload.translate(_ASCII)
     lines = (word_line(fold(reading)) for reading in readings_of(payload))
@@ -68,7 +71,7 @@ def words_of(payload: bytes) -> bytes:
 
 
 def is_plain(payload: bytes) -> bool:
-    """Return whether there is nothing to decode or normalize, so that ``payload.lower()`` is the only folded reading.
+    """Return whether the payload is ASCII without escape sequences, so that lowercasing is enough to normalize it.
 
     If a concatenation of payloads is plain, so is each individual payload.
     """
@@ -106,12 +109,12 @@ def fold_text(text: str) -> bytes:
 
 
 def fold(reading: bytes) -> bytes:
-    """Case-fold the reading and normalize it to NFC, preserving separators."""
+    """Case-fold the text and normalize it to NFC, preserving separators."""
     return b"".join(map(_fold_piece, _pieces(reading)))
 
 
 def word_line(folded: bytes) -> bytes:
-    """Return the words of a folded reading, with one space before, between and after them."""
+    """Return the words of case-folded text, joined by single spaces and with a space at each end."""
     line = bytearray(b" ")
     for piece in _pieces(folded):
         spaced = _separate_words(piece)
@@ -155,7 +158,7 @@ def _fold_piece(piece: bytes) -> bytes:
 
 
 def _with_barriers(text: str) -> str:
-    """Insert a barrier wherever normalization must restart."""
+    """Insert _BARRIER wherever Unicode normalization must not combine adjacent characters."""
     text = _LONG_RUN.sub(lambda run: _BARRIER.join(_PART_OF_RUN.findall(run[0])), text)
     if "\N{COMBINING LONG SOLIDUS OVERLAY}" in text:  # at the start of a value, it would combine with the "="
         return _AFTER_RELATION.sub(_BARRIER, text)
@@ -174,7 +177,10 @@ def _special_folds() -> dict[int, str]:
 
 @cache
 def _special_stretch() -> re.Pattern[str]:
-    """Match a character that may need special folding, plus trailing text to reduce the number of matches."""
+    """Return a regex for a character that may need special case folding.
+
+    Each match includes up to 15 following characters, which reduces the number of substitutions.
+    """
     basic = "".join(chr(code) for code in _special_folds() if code <= 0xFFFF)
     return re.compile(rf"[{basic}\U00010000-\U000e0fff].{{0,15}}", re.DOTALL)  # ``re`` is slow on non-BMP sets
 
@@ -197,7 +203,7 @@ def _fold_character(character: str) -> str:
 
 
 def _separate_words(piece: bytes) -> bytes:
-    """Replace separators with spaces, and add spaces around each character of an unspaced script."""
+    """Replace separators with spaces. In scripts written without spaces, make each character a separate word."""
     spaced = piece.translate(_ASCII)
     if spaced.isascii():
         return spaced
@@ -208,7 +214,7 @@ def _separate_words(piece: bytes) -> bytes:
 
 @cache
 def _separating_signs() -> re.Pattern[str]:
-    """Match a run of symbols and marks, excluding combining marks that belong to the preceding word."""
+    """Return a regex for a run of symbols and marks, excluding combining marks that belong to the preceding word."""
     characters = _varied_characters()
     marks = ""
     for is_mark, run in groupby(characters, key=lambda character: unicodedata.category(character) in ("Mn", "Mc")):
@@ -224,5 +230,5 @@ def _varied_characters() -> str:
 
 @cache
 def _unspaced_character() -> re.Pattern[str]:
-    """Match one character of an unspaced script, including its combining marks."""
+    """Return a regex for one character, with its combining marks, from a script written without spaces."""
     return re.compile(f"([{_UNSPACED_SCRIPTS}]{_SIGN}*)")

@@ -74,7 +74,7 @@ class Identity:
         return int(self.expires_s * 1000)
 
     def valid_until_s(self, pem: bytes, *, now_s: float) -> float:
-        """Return when a peer's certificate chain expires, or 0 if this CA bundle does not verify it now."""
+        """Return the Unix time at which a peer's certificate chain expires, or 0 if it is not currently trusted."""
         try:
             chain = parse_certificates(pem)
         except ValueError:
@@ -116,21 +116,21 @@ def load(files: Files, *, name: str, now_s: float, env: Mapping[str, str] = os.e
     """
     faults: list[str] = []
     path: list[x509.Certificate] = []
-    remedy = f"create one: replicad-cli pki issue node {name} --host HOST, or have your CA issue one"
+    remedy = f"create a certificate with `replicad-cli pki issue node {name} --host HOST`, or have your CA issue one"
     certificate_pem, key_pem, chain = _read_key_pair("tls.", files, remedy, faults, env)
     ca_pem, cas = _read_certificates(
-        "tls.ca", files.ca, "copy the CA's certificate there (ca.crt from replicad-cli pki init)", faults
+        "tls.ca", files.ca, "copy the CA certificate (ca.crt from `replicad-cli pki init`) to this path", faults
     )
     place = f"tls.certificate: {files.certificate}"
     if chain and name not in dns_names(chain[0]):
         its_names = ", ".join(sorted(dns_names(chain[0]))) or "none"
-        faults.append(f"{place}: is not valid for {name} (DNS names: {its_names}); {remedy}")
+        faults.append(f"{place}: certificate is not valid for {name} (DNS names: {its_names}); {remedy}")
     if chain and cas:
         path = path_of(chain, cas, now_s=now_s)
         if not path:
             issuer = chain[0].issuer.rfc4514_string()
             faults.append(
-                f"{place}: is not signed by any CA in the bundle: its issuer is {issuer!a};"
+                f"{place}: certificate is not signed by any CA in the bundle: its issuer is {issuer!a};"
                 " add that CA to the bundle, or use a certificate issued by a CA in the bundle"
             )
     date_faults = [f"{place}: {fault}" for fault in _validity_errors(path, now_s)]
@@ -158,7 +158,7 @@ def load_client(ca: str, certificate: str, key: str, *, now_s: float) -> ClientP
     key_pem = b""
     ca_pem, cas = _read_certificates("ca", ca, "get ca.crt from the cluster's administrator", faults)
     if certificate or key:
-        remedy = "create one: replicad-cli pki issue client NAME"
+        remedy = "create a certificate with `replicad-cli pki issue client NAME`"
         _, key_pem, chain = _read_key_pair("", Files(certificate, key, ca), remedy, faults, os.environ)
         faults += [f"certificate: {certificate}: {fault}" for fault in _validity_errors(chain[:1], now_s)]
         certificate_pem = _handshake_chain(chain, cas, now_s)
@@ -279,10 +279,12 @@ def path_of(
 ) -> list[x509.Certificate]:
     """Return a path from ``chain[0]`` to one of ``cas``, or an empty list if there is none (RFC 5280, section 6.1).
 
-    ``chain[1:]`` contains intermediates in any order. Names, signatures and basicConstraints are verified. Dates only
-    rank the paths: the one that is valid at ``now_s`` and expires last wins, so the caller must still check them.
-    cryptography's own verifier rejects Ed25519 chains, and OpenSSL's tries only one of several intermediates with the
-    same name, so that a cross-signed one can hide the path.
+    ``chain[1:]`` contains intermediates in any order. Names, signatures and basicConstraints are verified, but the
+    caller must check the validity dates. If there are several paths, this function prefers the one that is valid at
+    ``now_s`` and expires last.
+
+    Existing verifiers are unsuitable. The one in ``cryptography`` rejects Ed25519 chains. OpenSSL tries only one of
+    several intermediates with the same name, so it can miss a valid path if an intermediate is cross-signed.
     """
     anchors = list(cas)
 
@@ -308,7 +310,10 @@ def path_of(
 
 
 def handshake_bundle(pem: bytes, *, now_s: float) -> bytes:
-    """Return the part of a CA bundle to pass to gRPC. Raises ValueError if a certificate is corrupt."""
+    """Prepare a CA bundle for gRPC by removing CAs that are superseded or not currently valid.
+
+    Raises ValueError if a certificate is corrupt.
+    """
     cas = parse_certificates(pem)
     current = _current(cas, now_s)
     # If no CA is valid, keep them all so that the handshake error reports the expiry.
@@ -361,7 +366,7 @@ def _validity_errors(path: Iterable[x509.Certificate], now_s: float) -> Iterator
     for certificate in path:
         subject = certificate.subject.rfc4514_string()
         if now_s > not_after_s(certificate):
-            yield f"{subject!a} expired on {day(not_after_s(certificate))}; renew it: replicad-cli pki renew"
+            yield f"{subject!a} expired on {day(not_after_s(certificate))}; renew it with `replicad-cli pki renew`"
         elif now_s < not_before_s(certificate):
             start = day(not_before_s(certificate))
             yield f"{subject!a} is not valid before {start}; if this host's clock is behind, set it with timedatectl"
@@ -410,18 +415,18 @@ def _key_faults(certificate_file: str, certificate: x509.Certificate, key_pem: b
     try:
         private = load_pem_private_key(key_pem, password=None)
     except TypeError:
-        yield "is encrypted, and the daemon cannot prompt for a passphrase; decrypt it (openssl pkey)"
+        yield "key is encrypted, and the daemon cannot prompt for a passphrase; decrypt it with `openssl pkey`"
     except (ValueError, UnsupportedAlgorithm, InternalError):  # InternalError: a 32-byte X448 key
-        yield f"is corrupt or not a PEM private key; restore the key for {certificate_file}"
+        yield f"file is corrupt or not a PEM private key; restore the key for {certificate_file}"
     else:
         if not same_key(certificate, private.public_key()):
-            yield f"does not match the certificate in {certificate_file}; use the key that it was issued for"
+            yield f"key does not match the certificate in {certificate_file}; use that certificate's private key"
         elif not _has_supported_key(certificate):
-            yield "is of a type that gRPC cannot use; issue a certificate for an RSA, ECDSA P-256 or ECDSA P-384 key"
+            yield "key type is not supported by gRPC; issue a certificate for an RSA, ECDSA P-256 or ECDSA P-384 key"
 
 
 def _has_supported_key(certificate: x509.Certificate) -> bool:
-    """Return whether gRPC can use the key. It loads Ed25519 and P-521 keys, but then fails every handshake."""
+    """Return whether gRPC supports the key type. gRPC loads Ed25519 and P-521 keys but then fails every handshake."""
     key = certificate.public_key()
     if isinstance(key, ec.EllipticCurvePublicKey):
         return isinstance(key.curve, ec.SECP256R1 | ec.SECP384R1)
@@ -443,9 +448,9 @@ def _read_certificates(
     except KeyFileError as exc:
         faults.append(f"{setting}: {exc}")
     except ValueError:
-        faults.append(f"{setting}: {path}: contains a corrupt or incomplete certificate; copy the file again")
+        faults.append(f"{setting}: {path}: file contains a corrupt or incomplete certificate; copy the file again")
     else:
         if not certificates:
-            faults.append(f"{setting}: {path}: contains no PEM certificate (BEGIN CERTIFICATE); check the path")
+            faults.append(f"{setting}: {path}: file contains no PEM certificate (BEGIN CERTIFICATE); check the path")
         return pem, certificates
     return b"", ()

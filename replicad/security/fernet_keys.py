@@ -52,7 +52,7 @@ def checked(candidates: Iterable[tuple[str, str]]) -> tuple[str, ...]:
     keys: dict[str, None] = {}  # an ordered set
     for where, key in candidates:
         if not isinstance(key, str) or _KEY.fullmatch(key) is None:
-            raise KeyFileError(f"{where} is not a Fernet key (44 characters of base64url); create one: {MAKE}")
+            raise KeyFileError(f"{where} is not a Fernet key (44 characters of base64url); create one with `{MAKE}`")
         keys[key] = None
     if len(keys) > MAX_KEYS:
         raise KeyFileError(f"too many Fernet keys ({len(keys)}, maximum {MAX_KEYS}); remove the oldest")
@@ -65,17 +65,17 @@ def from_file(path: str | Path, *, env: Mapping[str, str] = os.environ) -> tuple
     Raises KeyFileError if the file is invalid or accessible by group or others.
     """
     path = Path(path)
-    content = key_files.read_private(path, env=env, if_missing=f"create one: {MAKE} --out {path}")
+    content = key_files.read_private(path, env=env, if_missing=f"create one with `{MAKE} --out {path}`")
     lines = content.decode("latin-1").splitlines()  # latin-1 accepts any bytes
     stripped = [(number, line.partition("#")[0].strip()) for number, line in enumerate(lines, start=1)]
     keys = checked((f"{path}: line {number}", line) for number, line in stripped if line)
     if not keys:
-        raise KeyFileError(f"{path}: contains no key; create one: {MAKE}")
+        raise KeyFileError(f"{path}: file contains no key; create one with `{MAKE}`")
     return keys
 
 
 def from_text(text: str, where: str) -> tuple[str, ...]:
-    """Parse comma-separated keys, newest first. Raises KeyFileError, citing ``where`` as the source."""
+    """Parse comma-separated keys, newest first. ``where`` identifies their source in any KeyFileError."""
     parts = [part.strip() for part in text.split(",")]
     if len(parts) == 1:
         return checked([(where, parts[0])])

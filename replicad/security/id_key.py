@@ -54,5 +54,5 @@ def load_id_key(path: Path) -> IdKey:
     """
     digits = read_private(path, if_missing=_REMEDY).strip()
     if not re.fullmatch(b"[0-9a-f]{64}", digits):
-        raise KeyFileError(f"{path}: is not an ID key (64 lowercase hex digits); {_REMEDY}")
+        raise KeyFileError(f"{path}: file is not an ID key (64 lowercase hex digits); {_REMEDY}")
     return IdKey(bytes.fromhex(digits.decode()))

@@ -23,7 +23,7 @@ def write_private(
     except FileExistsError as exc:
         raise KeyFileError(f"{path} already exists and was not overwritten; use another path, or {if_exists}") from exc
     except FileNotFoundError as exc:
-        raise KeyFileError(f"{path}: its directory does not exist; create it: mkdir -p {path.parent}") from exc
+        raise KeyFileError(f"{path}: parent directory does not exist; create it with `mkdir -p {path.parent}`") from exc
     except OSError as exc:
         remedy = "use another path, or run this as the owner of the directory"
         raise KeyFileError(unwritable(path, exc, remedy=remedy)) from exc
@@ -44,8 +44,8 @@ def read_private(
         forbidden_access &= ~stat.S_IRGRP
     if forbidden_access:
         raise KeyFileError(
-            f"{path}: is accessible by group or others (mode {stat.S_IMODE(status.st_mode):04o});"
-            f" chmod 600 {path}, and create a new key if it may have been exposed"
+            f"{path}: file is accessible by group or others (mode {stat.S_IMODE(status.st_mode):04o});"
+            f" run `chmod 600 {path}`, and create a new key if this one may have been exposed"
         )
     return content
 
@@ -70,9 +70,9 @@ def read_file(path: Path, what: str, *, at_most: int, if_missing: str, if_denied
     except OSError as exc:
         raise KeyFileError(f"{path}: {unreadable(path, exc, remedy=if_denied)}") from exc
     if not stat.S_ISREG(status.st_mode):
-        raise KeyFileError(f"{path}: is not a regular file; use the path of the file itself")
+        raise KeyFileError(f"{path}: not a regular file; specify the path of a regular file")
     if len(content) > at_most:
-        raise KeyFileError(f"{path}: is larger than {at_most} bytes; check the path, or {if_missing}")
+        raise KeyFileError(f"{path}: file exceeds the maximum size of {at_most} bytes; check the path, or {if_missing}")
     return status, content
 
 

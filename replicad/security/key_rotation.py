@@ -28,7 +28,7 @@ _OLD_SUFFIX = ".old-"
 
 @dataclass(frozen=True, slots=True)
 class KeyFiles:
-    """The key file of node ``name`` at ``path``, and its sibling files. Methods raise KeyFileError."""
+    """Manages a node's current, next and former key files. Methods raise KeyFileError on failure."""
 
     name: str
     path: Path
@@ -83,7 +83,7 @@ class KeyFiles:
                 os.link(self.path, old, follow_symlinks=True)
                 sync_directory(self.path.parent)
             elif self.old_signer(old).verifier != current.verifier:
-                raise KeyFileError(f"{old} contains a key that does not match its name; move the file away and retry")
+                raise KeyFileError(f"the key in {old} does not match the ID in the file name; move the file and retry")
             self.next_path.replace(self.path)
             sync_directory(self.path.parent)
         except OSError as exc:

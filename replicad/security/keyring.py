@@ -1,6 +1,7 @@
-"""Build the keyring for verifying batches, and the policy for verifying checkpoints, from the configured keys.
+"""Build a keyring or a policy from the public keys in the config.
 
-The keyring contains every key that may have signed a batch, including retired keys.
+The keyring verifies batches, so it contains every key that may have signed one, including retired keys. The policy
+verifies checkpoints.
 """
 
 from __future__ import annotations
@@ -73,7 +74,10 @@ def policy_of(config: Config, origin: str, *, voters: VoterList = (), cosigners:
 
 
 def historical_policy_of(config: Config, origin: str) -> str:
-    """Like :func:`policy_of`, but include retired keys and former voters. Use it only to explain a rejection."""
+    """Like :func:`policy_of`, but include retired keys and former voters.
+
+    Use this policy only to explain why a checkpoint was rejected, never to accept one.
+    """
     keys: dict[str, list[Verifier]] = {}
     for key in map(parse_vkey, public_lines(config)):
         keys.setdefault(key.name, []).append(key)

@@ -138,15 +138,15 @@ class Authority:
         except FileNotFoundError as exc:
             raise _no_ca_error(directory) from exc
         except OSError as exc:
-            raise OperatorError(f"{exc.filename}: cannot be read ({exc.strerror}); run this as its owner") from exc
+            raise OperatorError(f"cannot read {exc.filename} ({exc.strerror}); run this as the file's owner") from exc
         try:
             key = load_pem_private_key(pem, password=None)
             [newest] = certificates.parse_certificates(pem)
             bundle = certificates.parse_certificates(bundle_pem)
         except (ValueError, TypeError) as exc:
-            raise OperatorError(f"{key_file} or its ca.crt is corrupt; restore both from a backup") from exc
+            raise OperatorError(f"{key_file} or ca.crt is corrupt; restore both files from a backup") from exc
         if not isinstance(key, ec.EllipticCurvePrivateKey) or not certificates.same_key(newest, key.public_key()):
-            raise OperatorError(f"{key_file}: its key and certificate do not match; restore it from a backup")
+            raise OperatorError(f"{key_file}: the key and certificate do not match; restore the file from a backup")
         older = [ca for ca in bundle if ca != newest]
         authority = cls(directory, key, [newest, *older])
         if newest not in bundle:  # a CA renewal was interrupted between writing the two files
@@ -163,7 +163,7 @@ class Authority:
         if len(self.bundle) > 1 and not force:
             raise OperatorError(
                 f"{self.directory}/ca.crt already contains {len(self.bundle)} CAs: renew the old CA's certificates and"
-                " copy them to their hosts, then run replicad-cli pki renew ca --drop-old"
+                " copy them to their hosts, then run `replicad-cli pki renew ca --drop-old`"
             )
         name, _, _random_suffix = _common_name(self.bundle[0]).rpartition(" ")
         name = name or "replicad CA"
@@ -180,7 +180,7 @@ class Authority:
         stale = [entry.name for entry in self.entries() if entry.kind != CA and not entry.current]
         if stale and not force:
             raise OperatorError(
-                f"certificates from an old CA remain for {', '.join(stale)}: renew them with replicad-cli pki renew,"
+                f"certificates from an old CA remain for {', '.join(stale)}: renew them with `replicad-cli pki renew`,"
                 " copy them to their hosts, then retry"
             )
         dropped = len(self.bundle) - 1
@@ -225,8 +225,9 @@ class Authority:
             if is_same and old.expires_s > now.timestamp() and old.current:
                 return old, False
             raise OperatorError(
-                f"{old.file} exists: {old.kind}, names {', '.join(old.names)}, expires"
-                f" {certificates.day(old.expires_s)}; renew it with pki renew {name}, or replace it with --force"
+                f"{old.file} already exists: {old.kind} certificate for {', '.join(old.names)}, valid until"
+                f" {certificates.day(old.expires_s)}; renew it with `replicad-cli pki renew {name}`, or pass --force"
+                " to replace it"
             )
         # A key without a certificate was left by an interrupted run, so reuse it instead of overwriting it.
         return self._write_certificate(name, kind, names, days=days, now=now, keep_key=old is None), True
@@ -249,7 +250,7 @@ class Authority:
         try:
             certificate = certificates.parse_certificates(file.read_bytes())[0]
         except (OSError, ValueError, IndexError) as exc:
-            raise OperatorError(f"{file}: is corrupt or not a certificate; move the file away") from exc
+            raise OperatorError(f"{file}: file is corrupt or not a certificate; move it out of the directory") from exc
         current = certificates.path_of([certificate], self.bundle[:1]) != []
         return StoredCertificate(name, _kind(certificate), certificate, file, current)
 
@@ -290,7 +291,7 @@ class Authority:
         ca_end = datetime.fromtimestamp(certificates.not_after_s(ca), UTC)
         if now >= ca_end:
             raise OperatorError(
-                f"the CA expired on {certificates.day(ca_end.timestamp())}; run replicad-cli pki renew ca"
+                f"the CA expired on {certificates.day(ca_end.timestamp())}; run `replicad-cli pki renew ca`"
             )
         ca_key_id = ca.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
         builder = (
@@ -307,7 +308,10 @@ class Authority:
 
 
 def _new_ca(name: str, *, days: int, now: datetime) -> tuple[ec.EllipticCurvePrivateKey, x509.Certificate]:
-    """Create a key and a self-signed certificate. The name is made unique because issuers are looked up by name."""
+    """Create a CA key and a self-signed certificate.
+
+    A random suffix makes the CA's name unique, because TLS libraries look up issuers by name.
+    """
     key = ec.generate_private_key(ec.SECP256R1())
     unique = f"{name} {os.urandom(4).hex()}"
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, unique)])
@@ -334,7 +338,7 @@ def _builder(subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePrivate
 
 
 def _key_usage(*granted: str) -> x509.KeyUsage:
-    """Return a KeyUsage extension that grants only these usages. Its constructor requires every flag."""
+    """Return a KeyUsage extension in which the ``granted`` flags are set and all others are cleared."""
     names = (
         "digital_signature",
         "content_commitment",
@@ -375,7 +379,7 @@ def _check_ca_name(name: str) -> None:
 
 
 def _check_leaf_name(name: str) -> None:
-    """Raise BadName for an invalid node, server or client name. "ca" would overwrite the CA's files."""
+    """Raise BadName for an invalid node, server or client name. The name "ca" is reserved for the CA's own files."""
     if not is_name(name) or name == CA:
         raise BadName(
             f"{name!a} is not a valid name; use 1 to 64 characters from a-z 0-9 . _ -, starting with a letter or digit"
@@ -430,7 +434,7 @@ def _locked(directory: Path) -> Iterator[None]:
 
 
 def _no_ca_error(directory: Path) -> OperatorError:
-    return OperatorError(f"{directory} contains no CA; create one: replicad-cli pki init --dir {directory}")
+    return OperatorError(f"{directory} contains no CA; create one with `replicad-cli pki init --dir {directory}`")
 
 
 def _replace(path: Path, content: bytes, mode: int) -> None:

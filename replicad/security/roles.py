@@ -158,7 +158,10 @@ _SHOWN_PATTERNS = 4  # keeps errors short, since one frame of posts can produce 
 
 
 def outside_of_streams(principal: Principal, what: str) -> Forbidden:
-    """Return the error for a request outside a principal's streams. ``what`` must derive only from the request."""
+    """Return the error for a request that accesses a stream the principal is not allowed to use.
+
+    ``what`` is sent to the caller, so it must be based only on the request and not on the log's content.
+    """
     patterns = principal.streams.patterns
     noun = "stream" if principal.streams.only_name else "streams"
     names = ", ".join(patterns[:_SHOWN_PATTERNS])
@@ -168,7 +171,7 @@ def outside_of_streams(principal: Principal, what: str) -> Forbidden:
 
 
 def forbidden_id_error(principal: Principal) -> Forbidden:
-    """Return the error for an ID outside a stream-limited principal's streams."""
+    """Return the error for an ID that does not belong to any of the principal's allowed streams."""
     example = principal.streams.patterns[0].replace("*", "NAME")
     why = f"the ID is not in an allowed stream; specify the stream, or use an ID such as {example}:ID"
     return outside_of_streams(principal, why)
@@ -181,13 +184,13 @@ def authorize_id(principal: Principal, record_id: str) -> None:
 
 
 def authorized_streams(principal: Principal, requested: Streams) -> Streams:
-    """Return the streams that a read covers: those requested, or by default all of the principal's streams.
+    """Return the streams to read: the requested ones, or by default all that the principal can access.
 
     Raises Forbidden if any requested stream is not allowed, because a partial result would look complete.
     """
     for pattern in requested.patterns:
         if not principal.streams.includes(pattern):
             raise outside_of_streams(
-                principal, f"{pattern} is not included; request an allowed stream, or use another token"
+                principal, f"access to {pattern} is denied; request an allowed stream, or use another token"
             )
     return requested if requested.is_limited else principal.streams

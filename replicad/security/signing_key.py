@@ -86,7 +86,7 @@ def load_signer(path: str | Path, name: str | None, *, env: Mapping[str, str] = 
     """
     path = Path(path)
     create_command = f"replicad-cli keys generate {name or 'NODE'}"
-    pem = read_private(path, env=env, if_missing=f"create one: {create_command}, or correct `key` in the config")
+    pem = read_private(path, env=env, if_missing=f"create one with `{create_command}`, or correct `key` in the config")
     private = _parse_private(path, pem, create_command)
     return Signer(_name_in(path, pem) if name is None else name, private)
 
@@ -96,7 +96,7 @@ def _name_in(path: Path, pem: bytes) -> str:
     try:
         return parse_vkey(pem.partition(b"\n")[0].decode()).name
     except (KeyFileError, UnicodeDecodeError) as exc:  # release 0.2 and openssl do not write this line
-        raise KeyFileError(f"{path}: does not contain the node's name; add --node NAME") from exc
+        raise KeyFileError(f"{path}: file does not contain the node's name; add --node NAME") from exc
 
 
 def check_matches(signer: Signer, public_keys: Sequence[str]) -> None:
@@ -118,10 +118,10 @@ def read_on_reload(signer: Signer, path: str | Path, public_keys: Sequence[str])
         public_keys: The public keys that the new config allows for the node.
 
     Returns:
-        The key from the file and None, or ``signer`` and the error if the file's key is unreadable or not allowed.
+        ``(key, None)`` if the key in the file is readable and allowed, and ``(signer, error)`` otherwise.
 
     Raises:
-        KeyFileError: Neither key can be used.
+        KeyFileError: Neither the key in the file nor the current key can be used.
     """
     try:
         signer_in_file = load_signer(path, signer.name)
@@ -139,16 +139,16 @@ def _matches(signer: Signer, public_keys: Sequence[str]) -> bool:
 
 def _parse_private(path: Path, pem: bytes, create_command: str) -> Ed25519PrivateKey:
     """Parse a private key. Raises KeyFileError; ``path`` and ``create_command`` are used only in the message."""
-    remedy = f"move it away and create a new key: {create_command}"
+    remedy = f"move the file away and create a new key with `{create_command}`"
     try:
         private = load_pem_private_key(pem, password=None)
     except TypeError as exc:
         raise KeyFileError(
-            f"{path}: is encrypted, and the daemon cannot prompt for a passphrase;"
-            f" decrypt it (openssl pkey), or {remedy}"
+            f"{path}: key is encrypted, and the daemon cannot prompt for a passphrase;"
+            f" decrypt it with `openssl pkey`, or {remedy}"
         ) from exc
     except (ValueError, UnsupportedAlgorithm, InternalError) as exc:  # InternalError: a 32-byte X448 key
-        raise KeyFileError(f"{path}: is corrupt or not a PEM private key (PKCS8); {remedy}") from exc
+        raise KeyFileError(f"{path}: file is corrupt or not a PEM private key (PKCS8); {remedy}") from exc
     if not isinstance(private, Ed25519PrivateKey):
-        raise KeyFileError(f"{path}: is not an Ed25519 key; {remedy}")
+        raise KeyFileError(f"{path}: file is not an Ed25519 key; {remedy}")
     return private

@@ -29,7 +29,7 @@ from replicad.security.key_files import read_file
 
 MODE = 0o640  # root writes it, the daemon's group reads it
 _FORBIDDEN = stat.S_IWGRP | stat.S_IRWXO
-_CREATE = "create it: replicad-cli tokens create NAME --role ROLE --file FILE"
+_CREATE = "create it with `replicad-cli tokens create NAME --role ROLE --file FILE`"
 _HEAD = """\
 # Authorized principals, with their roles and token hashes. Edit this file with `replicad-cli tokens create` and
 # `revoke`, or by hand, then reload the daemon.
@@ -75,10 +75,15 @@ def _check_permissions(path: Path, status: os.stat_result) -> None:
     """Raise ConfigError if the file is world-readable, or writable by anyone but root and the current user."""
     if access_of_others(path, status) & _FORBIDDEN:
         mode = f"{stat.S_IMODE(status.st_mode):04o}"
-        raise ConfigError([f"{path}: is group-writable or accessible by others (mode {mode}); chmod 640 {path}"])
+        raise ConfigError(
+            [f"{path}: file is group-writable or accessible by others (mode {mode}); run `chmod 640 {path}`"]
+        )
     if status.st_uid not in (ROOT_UID, os.geteuid()):
         raise ConfigError(
-            [f"{path}: is owned by user {status.st_uid}, who could grant access to others; chown root {path}"]
+            [
+                f"{path}: file is owned by user {status.st_uid}, who could grant access to others;"
+                f" run `chown root {path}`"
+            ]
         )
 
 
@@ -95,7 +100,7 @@ def add(path: Path, principal: Principal) -> None:
 def remove(path: Path, name: str, *, keep_newest: bool = False) -> int:
     """Remove the entries named ``name`` and return the number removed.
 
-    ``keep_newest`` preserves the last entry, which completes a token rotation.
+    With ``keep_newest``, the last matching entry is kept. Use this to complete a token rotation.
     """
     with _locked(path):
         text = _read(path)
@@ -142,7 +147,7 @@ def _keep_edit_or_rewrite(path: Path, edited: str, expected: tuple[Principal, ..
     items = "".join(_entry_text(principal, _INDENT) for principal in expected)
     fresh = _HEAD + (items or _NO_ENTRIES)
     if _parse(path, fresh, []) != expected:
-        raise OperatorError(f"{path}: cannot be changed automatically; edit the file")
+        raise OperatorError(f"{path}: file cannot be changed automatically; edit it by hand")
     return fresh
 
 
@@ -189,7 +194,7 @@ def _item_column(text: str) -> int:
 
 
 def _last_line(node: yaml.Node) -> int:
-    """Return the last line of the node's own content, without the comments after it."""
+    """Return the number of the last line of a YAML node, excluding any trailing comments."""
     if isinstance(node, yaml.MappingNode):
         return max(_last_line(part) for pair in node.value for part in pair)
     if isinstance(node, yaml.SequenceNode) and not node.flow_style:
@@ -200,15 +205,17 @@ def _last_line(node: yaml.Node) -> int:
 
 @contextlib.contextmanager
 def _locked(path: Path) -> Iterator[None]:
-    """Lock a sibling file rather than ``path``, which is replaced on every edit."""
+    """Lock the tokens file for editing. A separate lock file is needed because every edit replaces ``path``."""
     lock = path.with_name(f".{path.name}.lock")
     try:
         descriptor = take_lock(lock)
     except FileNotFoundError as exc:
-        raise OperatorError(f"{path}: its directory does not exist; create it: mkdir -p {path.parent}") from exc
+        raise OperatorError(
+            f"{path}: parent directory does not exist; create it with `mkdir -p {path.parent}`"
+        ) from exc
     except OSError as exc:
         raise OperatorError(
-            f"{path}: cannot be changed ({exc.strerror}: {lock}); run this as the file's owner"
+            f"{path}: file cannot be changed ({exc.strerror}: {lock}); run this as the file's owner"
         ) from exc
     try:
         yield

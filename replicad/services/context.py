@@ -116,9 +116,9 @@ class NodeContext:
     async def append_committed(self, messages: Messages, author: str) -> None:
         """Append system records on the master and wait for them to commit. Raises ServiceError.
 
-        IdConflict (the ID exists with different content) is raised only if all other messages were committed. The audit
-        service ignores that error, since retrying cannot help, and treats all its events as delivered. If one message's
-        conflict masked another's timeout, the timed-out event would never be resent and could be lost.
+        If several messages fail, any other error takes precedence over IdConflict. This matters because the audit
+        service ignores IdConflict and treats all of its events as delivered. If a conflict masked a timeout, the event
+        that timed out would never be resent and could be lost.
         """
         results = asyncio.Queue[FrameResult]()  # unlike a future, accepts the result even if this task is canceled
         self.runtime.submit(

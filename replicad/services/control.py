@@ -80,7 +80,8 @@ class ControlService(Service):
         timeout_s = _timeout_s(request.timeout_ms)
         if not await runtime.sizes.wait_until(self._has_campaign_ended, timeout_s):
             raise Unavailable(
-                f"{name} is not active after {timeout_s:g} s, but may still become master: {runtime.machine.detail}"
+                f"the promotion of {name} did not finish within {timeout_s:g} s, but it may still become master:"
+                f" {runtime.machine.detail}"
             )
 
     def _has_campaign_ended(self) -> bool:
@@ -95,7 +96,7 @@ class ControlService(Service):
         return has_given_up or _leads(machine)
 
     async def _switchover(self, call: Call) -> bytes:
-        """Handle Switchover: hand over to another node. The master chooses one if the request does not name it."""
+        """Handle Switchover: transfer the master role to the requested node, or to one that the master chooses."""
         request = parse_request(pb.SwitchoverRequest, call.request)
         operator = call.principal.name
         config = self._node.config

@@ -41,7 +41,7 @@ _OBSTACLES = {
     Obstacle.DISK_STALLED: "the master's disk is stalled",
     Obstacle.MIN_NODES: "the master can reach fewer voters than min_nodes",
     Obstacle.NO_MAJORITY: "the master has no majority",
-    Obstacle.WRITE_CONCERN: "the master has fewer voters than write_concern.default",
+    Obstacle.WRITE_CONCERN: "too few voters are available to satisfy write_concern.default",
 }
 
 
@@ -64,7 +64,7 @@ def why_no_posts(runtime: Runtime) -> str:
 
 
 def why_not_in_sync(runtime: Runtime) -> str:
-    """Return why this node cannot cover for another node during a restart, or "" if it can."""
+    """Return the reason that this node is not in sync, or "" if it is. Used before restarting another node."""
     machine = runtime.machine
     if runtime.monitor.observed.has_expired(machine.settings.node):
         return "the node's certificate has expired"
@@ -96,7 +96,7 @@ class HealthService(Service):
         return {"accepts_posts": not self.why_not_serving(POSTS)}
 
     def why_not_serving(self, service: str) -> str:
-        """Return why ``service``, one of SERVICES, is NOT_SERVING, or "" if it is SERVING."""
+        """Return the reason that the health check for ``service`` fails, or "" if it passes."""
         runtime = self._node.runtime
         if self._node.is_stopping:
             return "the node is stopping"
@@ -115,7 +115,7 @@ class HealthService(Service):
         return _STATUS(status=status).SerializeToString()
 
     async def check(self, call: Call) -> bytes:
-        """Handle Check."""
+        """Handle Check: return the current status of the requested service."""
         service = parse_request(pb.HealthCheckRequest, call.request).service
         if service not in SERVICES:
             raise NotFound(f"unknown service {service[:64]!r}")

@@ -1,11 +1,11 @@
 """The Outcome RPC, which reports whether a message ID is in the log and at which offset.
 
 Clients use it when the response to a post was lost, so a negative result must be reliable. Any node can confirm that a
-record exists, but NOT_FOUND is returned only by a master that a majority has just confirmed, because such a master has
-every acknowledged record.
+record exists. NOT_FOUND, however, is returned only by a master that has just confirmed its leadership with a majority,
+because such a master has every acknowledged record.
 
-The gateway stores a log shipper's event under an ID that is merely prefixed with the sender's ID, called the *key*
-(:mod:`replicad.log.source_ids`). If a caller passes such a key, the error lists the matching record IDs.
+For events from log shippers, the sender's own event ID (the *key*) is only a prefix of the record ID; see
+:mod:`replicad.log.source_ids`. If a caller passes a key instead of an ID, the error lists the matching record IDs.
 """
 
 from __future__ import annotations
@@ -103,9 +103,10 @@ class OutcomeService(Service):
         return offsets.get(message_id)
 
     async def _ids_with_key(self, key: str, call: Call) -> list[str]:
-        """Return some of the record IDs with this key, oldest first.
+        """Return up to ``_KEY_RECORDS`` record IDs that were derived from this event key, oldest first.
 
-        Callers without the ``reader`` role see only their own records. Raises NotFound if there are too many to check.
+        Callers without the ``reader`` role see only their own records. Raises NotFound if the limit is reached without
+        finding a record that the caller may see.
         """
         runtime = self._runtime
         principal = call.principal.name
@@ -129,7 +130,8 @@ class OutcomeService(Service):
                 call.trace.returned(1, [range(offset, offset + 1)], only_system=False)
         if not record_ids and len(offsets) == _KEY_RECORDS:
             raise NotFound(
-                f"no record has this exact ID, and {STORED_AS} too many records to search for yours",
+                f"no record has this exact ID: {STORED_AS} a record with a longer ID,"
+                " but there are too many records with that prefix to search",
                 variant=ErrorVariant.SOURCE_EVENT_ID,
             )
         return record_ids

@@ -109,7 +109,7 @@ class RepairService(Service):
         """Handle Base: return the log base."""
         self._check_same_log(parse_request(pb.BaseRequest, call.request))
         if not self._store.begin:
-            raise BadRequest("this node's log starts at offset 0")
+            raise BadRequest("no log base is available: this node's log starts at offset 0")
         return encode_master_frame(await self._runtime.read(lambda: read_base(self._store)))
 
     def _check_same_log(self, request: pb.BatchesRequest | pb.BaseRequest) -> None:
@@ -119,7 +119,7 @@ class RepairService(Service):
             raise BadRequest(f"this node belongs to cluster {cluster!r}, not to {request.cluster[:64]!r}")
         log_id = self._runtime.log.membership.log_id
         if request.HasField("log_id") and request.log_id != log_id:
-            raise BadRequest(f"this node has log {log_id:016x}, not {request.log_id:016x}")
+            raise BadRequest(f"log ID mismatch: this node has log {log_id:016x}, not {request.log_id:016x}")
 
 
 class RepairClient:

@@ -76,9 +76,9 @@ class ReplicationService(Service):
             yield problems.not_listed(self._node.config.node)
 
     def _waits_to_be_listed(self) -> bool:
-        """Return whether this is a new node that a peer does not list yet.
+        """Return whether this is a new node that has not yet been added to every peer's config.
 
-        A node that already has records does not qualify, because it may have been removed instead.
+        A node that already has records does not qualify, because it may have been removed from the cluster instead.
         """
         machine = self._node.runtime.machine
         if not isinstance(machine, Worker) or machine.state is not State.WAITING or machine.log.stored_size:

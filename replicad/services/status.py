@@ -207,7 +207,7 @@ class StatusService(Service):
 
 
 def _hide_others(status: pb.StatusResponse, principal: Principal) -> None:
-    """Redact status fields that would reveal others' records or consumers to a stream-limited principal."""
+    """Redact the status for a stream-limited principal, hiding details of other principals' records and consumers."""
     consumers = consumers_for(principal, status.consumers)
     del status.consumers[:]
     status.consumers.extend(consumers)

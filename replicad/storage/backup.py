@@ -133,7 +133,7 @@ def back_up(
 def check_missing(target: Path) -> None:
     """Raise DataDirectoryError if the file exists."""
     if os.path.lexists(target):
-        raise DataDirectoryError(f"{target} already exists; specify a different file name or a directory")
+        raise DataDirectoryError(f"{target} already exists; specify a directory or a different file name")
 
 
 @contextmanager
@@ -153,7 +153,10 @@ def new_backup(target: Path, *, cluster: str, node: str, note: str) -> Iterator[
 
 
 def _wait_for_records(reader: LogReader, checkpoint: Checkpoint) -> bool:
-    """Wait for the node to catch up to the checkpoint. Return False on timeout or if it is for a different log."""
+    """Wait for the node to catch up to the checkpoint.
+
+    Returns False on timeout or if the checkpoint belongs to a different log.
+    """
     deadline = time.monotonic() + CATCH_UP_S
     while True:
         size, state = reader.size_and_state()
@@ -208,7 +211,7 @@ def _invalid_log_error(offset: int, exc: PeerError | CorruptionError) -> Corrupt
     reason = f"{exc.reason}: {exc}" if isinstance(exc, PeerError) else str(exc)
     return CorruptionError(
         f"the log is not valid at offset {offset} ({reason}), so it was not backed up; run `replicad-cli verify` on a "
-        "copy and back up another node"
+        "copy of the data directory, and back up another node instead"
     )
 
 
@@ -220,7 +223,10 @@ def _was_truncated(reader: LogReader, tree: Tree) -> bool:
 
 
 def _truncation_error(size: int) -> CorruptionError:
-    text = f"the log ({size} records) was truncated during the backup, as when a former master rejoins; try again"
+    text = (
+        f"the log ({size} records) was truncated during the backup, which can happen when a former master rejoins; "
+        "try again"
+    )
     return CorruptionError(text)
 
 

@@ -1,4 +1,4 @@
-"""Staging directories for new databases, so that an interrupted command never leaves an incomplete one in place."""
+"""Build new databases in staging directories, so that an interrupted command never leaves a partial database."""
 
 from __future__ import annotations
 

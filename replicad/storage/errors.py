@@ -91,7 +91,10 @@ def check_inodes(directory: Path) -> None:
 
 @contextmanager
 def creating_files(directory: Path) -> Iterator[None]:
-    """On failure, check for inode exhaustion, which SQLite reports only as being unable to open a file."""
+    """If the ``with`` block fails to create a file, check whether the file system is out of inodes.
+
+    SQLite reports this condition only as a generic failure to open the file.
+    """
     try:
         yield
     except (DataDirectoryError, DiskFullError) as exc:

@@ -41,11 +41,18 @@ class _Claim(NamedTuple):
 
     @property
     def size(self) -> int:
-        """The prefix length. If an archive ends before its checkpoint, a consistency proof links the two sizes."""
+        """The number of records in the prefix.
+
+        This is less than the checkpoint's size if the backup was made from an archive that ends before its checkpoint.
+        A consistency proof then links the two sizes.
+        """
         return self.consistency.old_size
 
     def check(self, sizes: range, root_at: Callable[[int], bytes]) -> None:
-        """Raise VerificationError unless the copy matches this prefix. ``root_at`` is defined for ``sizes``."""
+        """Raise VerificationError unless the copy of the log matches the checkpoint.
+
+        ``root_at`` must return the copy's Merkle root for any log size in ``sizes``.
+        """
         if sizes[-1] < self.size:
             text = f"records are missing: the copy has {sizes[-1]}, but {self.name} shows that the log had {self.size}"
             raise VerificationError("size", text)

@@ -57,7 +57,7 @@ def check_directory(directory: Path) -> None:
     except FileNotFoundError:
         if not exists(directory.parent):
             raise DataDirectoryError(
-                f"{directory.parent} does not exist; create it (mkdir -p) or correct data_dir"
+                f"{directory.parent} does not exist; create it with `mkdir -p` or correct data_dir"
             ) from None
         _check_writable(directory.parent, f"install -d -m 0700 -o {our_user()} {directory}")
         return
@@ -70,7 +70,7 @@ def check_directory(directory: Path) -> None:
     if access_of_others(directory, status) & (stat.S_IWGRP | stat.S_IWOTH):
         raise DataDirectoryError(
             f"data directory {directory} has mode {stat.S_IMODE(status.st_mode):04o}, so other users can write to it; "
-            f"run: chmod go-w {directory}"
+            f"run `chmod go-w {directory}`"
         )
     _check_writable(directory, f"chown -R {our_user()}: {directory}")
 
@@ -91,10 +91,10 @@ def _check_writable(directory: Path, remedy: str) -> None:
         return
     if os.statvfs(directory).f_flag & os.ST_RDONLY:
         raise DataDirectoryError(
-            f"{directory} is read-only; under systemd, add it to ReadWritePaths= in a "
-            "unit drop-in (systemctl edit), or otherwise remount it read-write"
+            f"{directory} is read-only; under systemd, add it to ReadWritePaths= with `systemctl edit`; "
+            "otherwise, remount it read-write"
         )
-    raise DataDirectoryError(f"user {our_user()} cannot write to {directory}; run: {remedy}")
+    raise DataDirectoryError(f"user {our_user()} cannot write to {directory}; run `{remedy}`")
 
 
 def owner_for(directory: Path) -> Owner | None:
@@ -175,7 +175,7 @@ class DirectoryLock:
 
 
 def _holder(handle: int) -> str:
-    """Describe the lock holder using the PID in the lock file, which only exclusive holders write."""
+    """Describe the lock holder using the PID in the lock file. Holders of a shared lock do not record their PIDs."""
     text = os.pread(handle, 32, 0).decode("ascii", "replace").strip()
     if not text.isdigit():
         return "another process"

@@ -33,8 +33,8 @@ def check_unopened(path: Path) -> None:
     with _open(path) as file:
         if _stays_open_elsewhere(file.fileno()):
             raise DirectoryInUseError(
-                f"{path} was not replaced because another program has it open and could destroy later records; "
-                f"stop that program (find it with `fuser -v {path}` as root) and try again"
+                f"{path} was not replaced because another program has it open, which could cause future writes to be "
+                f"lost; stop that program (find it with `fuser -v {path}` as root) and try again"
             )
 
 
@@ -53,8 +53,8 @@ def replacing(path: Path) -> Iterator[None]:
         yield
         if _stays_open_elsewhere(old.fileno()):
             raise DataDirectoryError(
-                f"{path} was replaced, but another program has just opened the old file and could destroy later "
-                f"records; do not start the node until that program exits "
+                f"{path} was replaced, but another program has just opened the old file, which could cause future "
+                "writes to be lost; do not start the node until that program exits "
                 f"(find it with `lsof | grep {path.name}` as root)"
             )
 

@@ -15,7 +15,7 @@ _NO_FAULT = (errno.ENOSPC, errno.EDQUOT, errno.EMFILE, errno.ENFILE, errno.ENOME
 
 
 class DiskProbe:
-    """Overwrites one block of an anonymous file, which the OS removes when the process exits."""
+    """Tests the disk by overwriting one block of a temporary file. The OS removes the file when the process exits."""
 
     def __init__(self, data_dir: Path) -> None:
         self._data_dir = data_dir

@@ -19,9 +19,9 @@ class Reserve:
     """Disk space that appends may not use, so that a node with a full disk can still store its promises."""
 
     def __init__(self, directory: Path, reserve_bytes: int, *, growth_bytes: Callable[[], int]) -> None:
-        """``growth_bytes`` returns how much the database will grow at the next WAL checkpoint.
+        """Set up the reserve. ``growth_bytes`` returns how much the database will grow at the next WAL checkpoint.
 
-        That space is reserved as well, because the WAL could not shrink if appends consumed it.
+        That space is reserved as well. If appends used it, the checkpoint could not run and the WAL could not shrink.
         """
         self._directory = directory
         self._checkpoint_growth_bytes = growth_bytes

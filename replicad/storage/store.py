@@ -100,7 +100,7 @@ class Readable(Protocol):
         """
 
     def find_ids(self, ids: Sequence[str]) -> dict[str, int]:
-        """Map each ID found in the log to its offset. Raises CorruptionError if any lookup is inconclusive."""
+        """Return the offset of each ID that exists in the log. Raises CorruptionError if corruption blocks a lookup."""
 
     def offsets_with_key(self, key: str, *, limit: int, streams: Streams = ALL_STREAMS) -> list[int]:
         """Return the sorted offsets of candidate records for a source key (:mod:`replicad.log.source_ids`).
@@ -172,9 +172,10 @@ class Store(Readable, Protocol):
         """Raise DiskFullError if the disk has too little free space to append records."""
 
     def shrink_wal(self) -> str:
-        """Shrink the write-ahead log to its normal size. Return a warning with a remedy if blocked, otherwise "".
+        """Shrink the write-ahead log to its normal size.
 
-        Call this periodically from the writer thread, even when the log is idle.
+        Returns a warning message if another process prevents this, and "" otherwise. Call this periodically from the
+        writer thread, even when the log is idle.
         """
 
     def set_promise(self, epoch: int, master: str, membership: Membership | None = None) -> None:
@@ -249,14 +250,17 @@ class Gap:
 
 
 class IdRepair(Protocol):
-    """One pass that finds and rebuilds corrupt ID index buckets. Some may be left for a later pass."""
+    """One pass that finds and rebuilds corrupt ID index buckets. Repairing all of them may take several passes."""
 
     @property
     def rows(self) -> list[int]:
         """The corrupt bucket rows found so far."""
 
     def step(self) -> bool:
-        """Read for a few milliseconds and return whether work remains. Raises CorruptionError on a corrupt record."""
+        """Perform a few milliseconds of read-only repair work and return whether more remains.
+
+        Raises CorruptionError if a record is corrupt.
+        """
 
     def write(self) -> None:
         """Write the rebuilt buckets. Call this from the writer thread after the last step."""
@@ -270,9 +274,10 @@ class RepairableStore(Store, Protocol):
         """The log ID, which is available even if :meth:`load` detects corruption."""
 
     def scrub_step(self, tree: Tree, *, until: int, max_bytes: int) -> ScrubStep:
-        """Check the batches after ``tree``, stopping at offset ``until``, after ``max_bytes``, or on corruption.
+        """Check the batches starting at offset ``tree.size``.
 
-        Raises IdIndexCorruptionError if a bucket must be repaired first.
+        Stops at offset ``until``, after ``max_bytes`` bytes, or at the first corrupt batch. Raises
+        IdIndexCorruptionError if an ID index bucket must be repaired first.
         """
 
     def repair_state(self) -> None:
@@ -370,7 +375,7 @@ def check_appends(appends: Sequence[Append], *, size: int, commit_size: int) -> 
 
 
 def check_promise(epoch: int, master: str, *, promised_epoch: int, promised_to: str) -> None:
-    """Raise InvariantError if the promise would go backward or an epoch would be promised to two nodes."""
+    """Raise InvariantError if the promised epoch would decrease or one epoch would be promised to two nodes."""
     invariant(
         epoch > promised_epoch or (epoch, master) == (promised_epoch, promised_to),
         f"cannot promise epoch {epoch} to {master!r} after promising epoch {promised_epoch} to {promised_to!r}",

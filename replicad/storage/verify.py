@@ -233,7 +233,7 @@ class _Verification:
         self._last_epoch = batch.epoch
 
     def _find_retention_record(self, append: Append) -> None:
-        """If the batch contains the retention record that matches the unsigned log base, remember its offset."""
+        """Record the offset of the retention record that authorizes the log base, if it is in this batch."""
         base = self._stored.base
         if base is None or retention_record_id(base.begin) not in append.ids:
             return

@@ -82,7 +82,10 @@ class Access:
         return Caller(principal, secure, certificate)
 
     def _by_token(self, context: Context) -> Principal | None:
-        """Return the token's principal, or None if no token was sent or none are configured. Raises LoginRejected."""
+        """Return the principal that the bearer token identifies. Raises LoginRejected if the token is invalid.
+
+        Returns None if the caller sent no token or the node has no tokens configured.
+        """
         metadata = context.invocation_metadata() or ()
         headers = [value for key, value in metadata if key == "authorization"]
         if not headers or self.principals.is_open:
@@ -93,7 +96,10 @@ class Access:
         return principal
 
     def _by_certificate(self, certificate: bytes) -> Principal | None:
-        """Return the certificate's principal, or None if it contains no names. Raises LoginRejected."""
+        """Return the principal that the certificate identifies, or None if the certificate contains no names.
+
+        Raises LoginRejected if none of the names is known.
+        """
         names = names_in(certificate)  # gRPC's own list mixes different name types
         if not names:
             return None
@@ -103,7 +109,10 @@ class Access:
         return principal
 
     def _node_by_certificate(self, certificate: bytes) -> Principal:
-        """Return the node that the certificate identifies. Raises LoginRejected if it is unknown or client-only."""
+        """Return the node that the certificate identifies.
+
+        Raises LoginRejected if the certificate is missing, unknown or valid only for clients.
+        """
         principal = self.principals.by_certificate(names_in(certificate, of_server=True))
         if principal is None:
             reason = "unknown" if certificate else "missing"

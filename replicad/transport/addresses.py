@@ -37,7 +37,10 @@ def node_named(config: Config, name: str) -> NodeEntry | None:
 
 
 def redirect(worker: Worker, config: Config, why: str) -> NotMaster | Unavailable:
-    """Return a worker's error for a master-only request. It names the master only if the worker is in contact."""
+    """Return the error with which a worker rejects a request that only the master can handle.
+
+    This is NotMaster, with the master's address, if the worker is in contact with a master, and Unavailable otherwise.
+    """
     master = worker.known_master(asyncio.get_running_loop().time())
     if not master:
         text = f"{why}; {config.node} has no contact with a master: {worker.detail}"

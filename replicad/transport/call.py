@@ -47,7 +47,7 @@ class Call:
         return None if request is aio.EOF else bytes(request)
 
     def has_role(self, role: Role) -> bool:
-        """Return whether the caller's credential currently has the role. Raises Unauthorized if it was revoked.
+        """Return whether the caller currently has the role. Raises Unauthorized if its credential was revoked.
 
         Use this when a response depends on an additional role. For example, a writer can fetch receipts only for its
         own records, whereas a reader can fetch any receipt.

@@ -68,7 +68,7 @@ class CallLimits:
         return [*self._client_calls_by_peer, *self._exempt_calls_by_peer]
 
     def counting(self, call: Call) -> AbstractContextManager[None]:
-        """Return a context manager that counts the RPC as active. Raises RateLimited."""
+        """Return a context manager that counts the RPC as active. Raises RateLimited if a limit has been reached."""
         peer = call.context.peer()
         name = call.principal.name
         if call.rpc.is_for_nodes:
@@ -99,8 +99,8 @@ class CallLimits:
         is_new_connection = peer not in self._client_calls_by_peer
         if is_new_connection and not self._connections.has_room(principal, limits.connections):
             text = (
-                f"{principal} has used up its share of active connections: it holds {self._connections.of(principal)} "
-                f"of {self._connections.total}, and limits.connections is {limits.connections}"
+                f"{principal} has used up its share of active connections: it has {self._connections.of(principal)} "
+                f"of the {self._connections.total} in use, and limits.connections is {limits.connections}"
             )
             return _ReachedLimit("connections", text)
         return None
@@ -128,7 +128,7 @@ class CallLimits:
 
     @contextmanager
     def _counting_anonymous(self, path: str, *, host: str) -> Iterator[None]:
-        """Count an unauthenticated RPC. Raises RateLimited."""
+        """Count an unauthenticated RPC as active for the duration of the block. Raises RateLimited at the limit."""
         limit = self._live.tuning.anonymous_calls
         if self._anonymous_calls_by_path[path] >= limit:
             raise self._limit_log.rejection(
@@ -145,7 +145,10 @@ class CallLimits:
 
 
 def is_admin_call(call: Call) -> bool:
-    """Return whether the ``admin`` role authorizes this RPC. An admin who reads records is an ordinary client."""
+    """Return whether the caller has the ``admin`` role and the RPC accepts that role.
+
+    For other RPCs, such as reading records, an admin is treated as an ordinary client.
+    """
     return Role.ADMIN in call.rpc.roles and Role.ADMIN in call.principal.roles
 
 

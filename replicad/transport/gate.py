@@ -61,7 +61,7 @@ SEND_ERROR_S = 1.0  # timeout for sending an error to a stalled client, after wh
 
 
 class Gate:
-    """Wraps handlers so that they run only for accepted RPCs."""
+    """Wraps RPC handlers with authentication, limits, error conversion and auditing."""
 
     def __init__(self, live: LiveConfig, scheduler: FairScheduler, *, tls: NodeTls | None, logger: Logger) -> None:
         self._live = live
@@ -121,7 +121,11 @@ class Gate:
         return caller
 
     def _authorize(self, caller: Caller, context: Context, roles: tuple[Role, ...], *, method: str) -> None:
-        """Raise LoginRejected for an expired credential. Audit and raise Forbidden if it has none of the roles."""
+        """Check that the caller has one of ``roles``.
+
+        Raises LoginRejected if the credential has expired. If the caller has none of the roles, records the denial for
+        auditing and raises Forbidden.
+        """
         try:
             authorize(caller.principal, roles, now_s=time.time(), secure=caller.secure)
         except Forbidden as rejection:
@@ -190,12 +194,12 @@ class Gate:
             async with asyncio.timeout(wait_s):
                 request = await call.read()
         except TimeoutError as exc:
-            raise BadRequest(f"no request arrived within {wait_s:g} s") from exc
+            raise BadRequest(f"the client did not send its request within {wait_s:g} s") from exc
         if request is None:
             raise BadRequest("the client closed the RPC without sending a request")
 
         if len(request) > QUERY_BYTES and not (rpc.is_post or rpc.is_for_nodes):
-            text = f"the request is {len(request)} bytes, but the limit is {QUERY_BYTES}; send a smaller one"
+            text = f"the request is {len(request)} bytes, but the limit is {QUERY_BYTES} bytes; send a smaller request"
             name = "" if rpc.needs_no_token else call.principal.name
             self.limit_log.reached("size", text, principal=name, peer=host_of(call.context.peer()))
             raise TooLarge(text)
@@ -217,7 +221,7 @@ class Gate:
         return self._scheduler.of(call.principal.name).run(work)
 
     async def _interrupt(self, stream: OpenStream, fault: ServiceError) -> None:
-        """Send the error that caused this node to cancel a stream, then exit the stream's task.
+        """Tell the client why this node canceled its stream, then exit the stream's task.
 
         open_streams.py cancels streams, for example when the caller's token is revoked or the client stops reading.
         """
@@ -275,5 +279,8 @@ async def _abort(context: Context, ending: CallFailure) -> None:
 
 
 def means_client_left(error: BaseException | None) -> bool:
-    """Return whether this is gRPC's error for writing to a disconnected client. The error class is not public."""
+    """Return whether gRPC raised ``error`` because of a write to a disconnected client.
+
+    The exception class is not public, so it is matched by name.
+    """
     return type(error).__name__ == "ExecuteBatchError"

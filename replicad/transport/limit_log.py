@@ -18,7 +18,7 @@ class LimitLog:
         self.counts: dict[str, int] = dict.fromkeys(get_args(Limit), 0)
 
     def reached(self, limit: Limit, text: str, *, principal: str = "", peer: str = "") -> None:
-        """Report a reached limit. The caller is identified by ``principal`` or, if unauthenticated, by ``peer``."""
+        """Log that a caller reached a limit. Pass ``principal``, or ``peer`` if the caller is unauthenticated."""
         self.counts[limit] += 1
         caller = {"principal": principal} if principal else {"peer": peer}
         self._log.warning("limit_reached", text, reason=limit, **caller)
@@ -26,7 +26,7 @@ class LimitLog:
     def rejection(
         self, limit: Limit, text: str, *, principal: str = "", peer: str = "", retry_after_s: float = 1.0
     ) -> RateLimited:
-        """Report a reached limit and return the error for the caller."""
+        """Log that a caller reached a limit, and return the error to send to that caller."""
         self.reached(limit, text, principal=principal, peer=peer)
         return RateLimited(text, retry_after_s=retry_after_s)
 

@@ -64,7 +64,10 @@ async def resolve_each(addresses: Iterable[str]) -> dict[str, list[str] | Connec
 
 
 async def find_loopback_ports(config: Config) -> list[LoopbackPort]:
-    """Call :func:`loopback_ports`, resolving the nodes' hostnames only if the result depends on them."""
+    """Resolve the listen addresses and return the loopback ports that other nodes cannot reach.
+
+    The nodes' hostnames are resolved only if there is at least one loopback port.
+    """
     listening = await resolve_each(cluster_ports(config).values())
     if not any(map(_is_loopback, listening.values())):
         return []
@@ -73,7 +76,7 @@ async def find_loopback_ports(config: Config) -> list[LoopbackPort]:
 
 
 def loopback_ports(config: Config, targets: Targets) -> list[LoopbackPort]:
-    """Return the ports that other nodes cannot reach. ``targets`` must cover the listen and node addresses."""
+    """Return the ports that other nodes cannot reach. ``targets`` must include all listen and node addresses."""
     nodes = [targets[node.address] for node in config.nodes]
     if all(isinstance(resolved, ConnectionError) or _is_loopback(resolved) for resolved in nodes):
         return []  # no node is known to be on another host

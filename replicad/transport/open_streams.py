@@ -33,7 +33,7 @@ class OpenStream:
         self._task = asyncio.current_task()
 
     def end(self, fault: ServiceError) -> None:
-        """Cancel the stream's task, which causes the gate to send this error."""
+        """Cancel the stream's task. The gate then sends ``fault`` to the client."""
         if self.fault is None and self._task is not None:
             self.fault = fault
             self._task.cancel()

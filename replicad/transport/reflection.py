@@ -17,13 +17,13 @@ from replicad.transport.call import Call
 
 
 class Reflection:
-    """Describes the services defined in ``files``, which must include all imported files."""
+    """Implements gRPC reflection for the services in ``files``. The list must include all imported .proto files."""
 
     def __init__(self, files: Sequence[FileDescriptor]) -> None:
         self._files = files
 
     async def info(self, call: Call) -> AsyncGenerator[bytes, None]:
-        """Handle ServerReflectionInfo."""
+        """Serve the ServerReflectionInfo RPC."""
         while (request := await call.read()) is not None:
             yield self.respond(request)
 

@@ -136,11 +136,14 @@ def _options(live: LiveConfig) -> list[tuple[str, Any]]:
 
 
 async def _listen(add_port: Callable[[str], int], address: str, key: str) -> None:
-    """Listen on every available IP address of HOST:PORT. Raises BusyError, citing ``key``, if none can be bound."""
+    """Listen on every available IP address that HOST:PORT resolves to.
+
+    Raises BusyError if none can be bound. ``key`` is the config key to mention in the error message.
+    """
     try:
         targets = await resolve(address)
     except ConnectionError as exc:
-        raise BusyError(f"cannot listen on {address}: {exc}; or set {key} to an IP address") from exc
+        raise BusyError(f"cannot listen on {address}: {exc}; alternatively, set {key} to an IP address") from exc
     listening = [target for target in targets if _try_to_listen(add_port, target)]
     if not listening:
         why = "the port is already in use, or the address does not belong to this host"

@@ -59,7 +59,10 @@ class _Owner(NamedTuple):
 
 
 class Sockets:
-    """Keeps a quarter of each port's ``limit`` free by evicting the callers with the most idle connections."""
+    """Closes idle connections so that each port stays within three quarters of its connection limit.
+
+    Callers with the most idle connections are disconnected first.
+    """
 
     def __init__(self, ports: Collection[int], limit: int, callers: Callable[[], Callers], limit_log: LimitLog) -> None:
         self._ports = ports
@@ -107,7 +110,10 @@ class Sockets:
         return sockets
 
     async def _make_room(self, count: int, candidates: list[_Socket]) -> None:
-        """Close idle candidates, one owner at a time, until a port with ``count`` connections has enough headroom."""
+        """Close the idle connections among ``candidates``, one owner at a time, until the port has enough headroom.
+
+        ``count`` is the port's current number of connections.
+        """
         idle = self._idle_by_owner(candidates)
         for owner in sorted(idle, key=lambda owner: len(idle[owner]), reverse=True):
             if count <= self._eviction_threshold:
@@ -166,7 +172,7 @@ def _borrow_socket(descriptor: int) -> Iterator[socket.socket]:
 
 
 def _describe(descriptor: int, inode: int) -> _Socket:
-    """Return a socket's local port and peer. A socket without a peer is given port 0, which never matches."""
+    """Return a socket's local port and peer. An unconnected socket is given port 0 so that it is never counted."""
     with suppress(OSError), _borrow_socket(descriptor) as borrowed:  # OSError if it is not connected
         if borrowed.family in (socket.AF_INET, socket.AF_INET6):
             peer_host, peer_port, *_ = borrowed.getpeername()

@@ -62,7 +62,7 @@ class NodeTls:
     def __init__(
         self, live: LiveConfig, identity: Identity, *, log: Logger, clock: Callable[[], float] = time.time
     ) -> None:
-        """``identity`` holds the files loaded at startup. ``clock`` returns the Unix time in seconds."""
+        """Start with ``identity``, the credentials loaded at startup. ``clock`` returns the Unix time in seconds."""
         self._live = live
         self._log = log
         self._clock = clock
@@ -112,7 +112,7 @@ class NodeTls:
         pem = peer_pem(context.auth_context())
         by_mutual_port.set(bool(pem))  # only the mutual TLS port requests a client certificate
         if pem and not self.trusts(pem):
-            raise Unauthorized("this connection's certificate has expired, or its CA was removed from the bundle")
+            raise Unauthorized("this connection's certificate has expired, or its CA was removed from the CA bundle")
 
     def trusts(self, pem: bytes) -> bool:
         """Return whether a certificate chain is currently valid and issued by a CA in the bundle."""
@@ -230,7 +230,10 @@ class NodeTls:
 
 
 def expiry_notice(left_s: float, config: TlsConfig) -> ExpiryNotice | None:
-    """Return how to log a certificate that expires in ``left_s`` seconds, or None if no notice is due yet."""
+    """Return the log level and interval for expiry notices, or None if it is too early to log one.
+
+    ``left_s`` is the number of seconds until the certificate expires.
+    """
     if left_s <= 0:
         return ExpiryNotice("error", EXPIRED_EVERY_S)
     if left_s <= config.warn_days * DAY_S:

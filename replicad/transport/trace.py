@@ -63,7 +63,10 @@ class Activity(NamedTuple):
 
 
 def filter_json(match: Filter, count_by: Sequence[str], *, with_id: bool = False) -> str:
-    """Serialize a filter for a read record, omitting times and short IDs, which entries aggregate separately."""
+    """Serialize a filter as JSON for a read audit record.
+
+    The time range is omitted because it is recorded separately. So is a short ID, unless ``with_id`` is set.
+    """
     parts = {
         "id": match.id if with_id or len(to_json(match.id)) > ID_BYTES else "",
         "query": match.query,
@@ -79,7 +82,7 @@ def filter_json(match: Filter, count_by: Sequence[str], *, with_id: bool = False
 
 
 def spanning(first: range, second: range) -> range:
-    """Return the smallest range that covers two ascending ones."""
+    """Return the smallest range that contains both ranges, which must be ascending."""
     if first and second:
         return range(min(first.start, second.start), max(first.stop, second.stop))
     return first or second
@@ -100,10 +103,10 @@ class Traces:
 
 
 class Trace:
-    """Reports the activities of one RPC. The RPC itself is counted in the first report."""
+    """Reports one RPC's activity for auditing. Only the first report increments the request count."""
 
     def __init__(self, traces: Traces, caller: Caller, context: Context, *, method: str, is_read: bool) -> None:
-        """Unless ``is_read`` is set, the RPC is reported only if it is denied."""
+        """Start a trace. Unless ``is_read`` is set, the RPC is reported only if it is denied."""
         self._traces = traces
         self._caller = caller
         self._context = context
@@ -133,7 +136,7 @@ class Trace:
         size_bytes = len(filter_json(match, count_by, with_id=True))
         if size_bytes > FILTER_BYTES:
             raise BadRequest(
-                f"the filter is too large for the read audit: {size_bytes} bytes as JSON, and the limit is"
+                f"the filter is too large for the read audit: its JSON form is {size_bytes} bytes, but the limit is"
                 f" {FILTER_BYTES}; shorten it, or split it into several searches"
             )
 
@@ -146,11 +149,14 @@ class Trace:
         self._searched = spanning(self._searched, offsets)
 
     def inspects(self, offsets: range) -> None:
-        """Record the offsets from which the explanation can reveal field names and value types."""
+        """Record the offset range examined to explain a query, which can reveal field names and value types."""
         self._inspected = spanning(self._inspected, offsets)
 
     def compared(self, comparisons: Sequence[Comparison]) -> None:
-        """Report posted messages whose results reveal whether they equal existing records."""
+        """Report posted messages that were compared with existing records.
+
+        These are audited because the result, duplicate or conflict, reveals whether the content matches.
+        """
         if comparisons and self._is_wanted:
             conflicts = sum(comparison.is_conflict for comparison in comparisons)
             ids = {comparison.offset: comparison.id for comparison in comparisons}
@@ -177,7 +183,7 @@ class Trace:
             self._report(self._activity()._replace(records=records, offsets=offsets, only_system=only_system))
 
     def denied_messages(self, ids: Sequence[str]) -> None:
-        """Report messages that are denied with 403 without failing the whole RPC."""
+        """Report individual messages that were denied with error 403 while the RPC itself continued."""
         if self._is_wanted:
             self._report(self._activity()._replace(refused=len(ids), ids=ids))
 

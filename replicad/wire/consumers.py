@@ -36,7 +36,7 @@ class Consumer(NamedTuple):
         action: The last change: "add", "commit", "reset", "change" or "remove".
         origin: The log's origin at the time the position was set.
         commit_size: The number of committed records in the log.
-        released: The deletion approval: the archiver found the retained records below this offset intact in the
+        released: The offset below which the archiver has approved deletion, having found the records intact in the
             archive. None if no archiver has used this consumer.
         release_age_ms: The age of the deletion approval.
         fault: A description of an archive fault that the archiver cannot repair.

@@ -122,7 +122,7 @@ def post_failure(error: ServiceError) -> CallFailure:
 
 
 def interrupted_posts_failure(error: ServiceError) -> CallFailure:
-    """Encode the error for a public PostStream that the node interrupts. Pending requests may have been applied."""
+    """Encode the error sent when the node closes a public PostStream whose pending posts may have been applied."""
     return post_failure(OutcomeUnknown(f"the node closed the stream: {error.message}"))
 
 

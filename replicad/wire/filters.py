@@ -60,7 +60,10 @@ class Filter:
         clock: str = "arrival",
         include_system: bool = True,
     ) -> Self:
-        """Build a filter from user arguments. With a single stream, ``id`` is prefixed with it. Raises BadRequest."""
+        """Build a filter from user arguments. Raises BadRequest.
+
+        If exactly one stream is specified, its prefix is added to ``id``.
+        """
         for name, value in (("query", query), ("id", id), ("author", author)):
             if value == "":  # probably an unset variable; it would match all records
                 raise BadRequest(f"the {name} filter is empty; specify a value or omit the filter")
@@ -154,7 +157,7 @@ def timestamp_of(time_ms: int) -> Timestamp:
 
 
 def _time_of(name: str, time: datetime | str | None, *, now: datetime) -> datetime | None:
-    """Convert the ``name`` argument to an aware datetime. A duration such as "1h" counts back from ``now``."""
+    """Convert a ``since`` or ``until`` value to a timezone-aware datetime. "1h" means one hour before ``now``."""
     if isinstance(time, str):
         try:
             return parse_filter_time(time, now=now)

@@ -128,7 +128,7 @@ def _kind_and_values(frame: MasterFrame | WorkerFrame) -> dict[str, Any]:
 
 
 def _batch_message(batch: Batch, body: bytes) -> pb.Batch:
-    """Build a Batch message. Pass an empty ``body`` in order to append the real one separately."""
+    """Build a Batch message with the given ``body``, which can be empty if the caller serializes it separately."""
     message = pb.Batch(body=body)
     # Assignment is faster than constructor arguments.
     message.epoch = batch.epoch
@@ -214,7 +214,7 @@ def _require_few_names(values: Sequence[str]) -> tuple[str, ...]:
 
 def _require_hash(value: bytes) -> bytes:
     if len(value) != HASH_BYTES:
-        raise malformed(f"the root hash is {len(value)} bytes, expected {HASH_BYTES}")
+        raise malformed(f"the root hash must be {HASH_BYTES} bytes, not {len(value)}")
     return value
 
 

@@ -23,13 +23,19 @@ _CYCLE_DAYS = 146_097
 
 @dataclass(frozen=True, slots=True)
 class Periods:
-    """Periods of a positive nominal width: calendar years for multiples of YEAR_MS, ISO weeks for WEEK_MS."""
+    """Divides time into consecutive periods of ``every_ms`` milliseconds, which must be positive.
+
+    Multiples of YEAR_MS are aligned to calendar years, and multiples of WEEK_MS to ISO weeks.
+    """
 
     every_ms: int
 
     @property
     def bucket_ms(self) -> int:
-        """The bucket width to request. Clients build weeks and years from days because 0.5 nodes support neither."""
+        """The bucket width to request from a node.
+
+        Nodes running 0.5 do not support calendar weeks or years, so the client requests daily counts and adds them up.
+        """
         return DAY_MS if self._years or self._origin_ms else self.every_ms
 
     @property

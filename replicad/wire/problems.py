@@ -1,4 +1,4 @@
-"""Build a node's problems, and convert them to and from protobuf messages."""
+"""Create the problems that a node reports in its status, and convert them to and from protobuf messages."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def problem_of(message: log_pb2.Problem) -> Problem:
 
 def corruption(text: str) -> Problem:
     """Report the corruption described by ``text``."""
-    return Problem(Reason.DAMAGED.value, text, "wait for the automatic repair; if it fails: replicad-cli rebuild")
+    return Problem(Reason.DAMAGED.value, text, "wait for the automatic repair; if it fails, run: replicad-cli rebuild")
 
 
 def missing_key(text: str) -> Problem:

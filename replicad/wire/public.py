@@ -148,7 +148,9 @@ def decode_count(data: bytes) -> ReadRequest:
     """Decode and check a CountRequest. Raises BadRequest."""
     request = parse_request(pb.CountRequest, data)
     if request.level == pb.LEVEL_LOCAL:
-        raise BadRequest("level: Count does not support LEVEL_LOCAL, whose records can change; use LEVEL_COMMITTED")
+        raise BadRequest(
+            "level: Count does not support LEVEL_LOCAL because uncommitted records can change; use LEVEL_COMMITTED"
+        )
     return replace(_read_request(request), scan=request.scan, by=tuple(request.by), every_ms=request.every_ms)
 
 

@@ -96,7 +96,7 @@ class Record(NamedTuple):
 
     @property
     def stream(self) -> str:
-        """The part of the ID before the first colon if it is a valid stream name, otherwise ""."""
+        """The record's stream name, taken from the ID's ``NAME:`` prefix, or "" if the ID has no valid prefix."""
         return stream_of(self.id)
 
     @property
@@ -116,7 +116,7 @@ _make_record = cast("partial[Record]", partial(tuple.__new__, Record))
 
 
 def encode_list_response(commit_size: int, blocks: Sequence[EncodedBlock] = (), *, stale: bool = False) -> bytes:
-    """Encode a ListResponse message without parsing the blocks; each is copied once."""
+    """Encode a ListResponse message. The blocks are not parsed and are copied only once."""
     parts = integer_field(_COMMIT_SIZE_FIELD, commit_size)
     if stale:
         parts += integer_field(log_pb2.ListResponse.STALE_FIELD_NUMBER, 1)

@@ -77,7 +77,7 @@ class Rpc(Generic[RequestT, ResponseT]):
 
     @property
     def is_read(self) -> bool:
-        """Whether requests are audited as reads. This is the default, so new methods cannot be overlooked."""
+        """Whether requests are audited as reads. True by default, so that a new method cannot escape auditing."""
         return not (self.is_post or self.needs_no_token or self.is_for_nodes or self in _WITHOUT_RECORDS)
 
     @property

@@ -1,4 +1,9 @@
-"""``make faults``: inject faults into real nodes. See docs/understand/guarantees.md."""
+"""Inject faults into a cluster of real nodes and check its guarantees (``make faults``).
+
+Each round (campaign.py) starts a cluster (cluster.py), runs clients against it (workload.py) and injects faults
+(nemesis.py, rollbacks.py, lasting.py). It then checks the nodes' logs against the responses that the clients received
+(history.py). Requires root. See docs/understand/guarantees.md.
+"""
 
 from __future__ import annotations
 
@@ -30,12 +35,18 @@ def main() -> int:
         "--seconds",
         type=float,
         default=300,
-        help="duration, at least one round; Ctrl-C ends the run early, with all checks (default: %(default)s)",
+        help="run time (at least one round); Ctrl-C stops early but still runs all checks (default: %(default)s)",
     )
-    parser.add_argument("--seed", type=int, help="which faults, in which order; not how the machine runs them")
-    parser.add_argument("--nodes", type=int, default=3, choices=(3, 5), help="default: %(default)s")
-    parser.add_argument("--only", action="append", choices=FAULTS, metavar="FAULT", help="as named in the report")
-    parser.add_argument("--retention", action="store_true", help="the nodes drop records after 30 s")
+    parser.add_argument("--seed", type=int, help="random seed; determines the faults and their order, but not timing")
+    parser.add_argument("--nodes", type=int, default=3, choices=(3, 5), help="cluster size (default: %(default)s)")
+    parser.add_argument(
+        "--only",
+        action="append",
+        choices=FAULTS,
+        metavar="FAULT",
+        help="inject only this fault, as named in the report (repeatable)",
+    )
+    parser.add_argument("--retention", action="store_true", help="enable retention, with a period of 30 s")
     options = parser.parse_args()
     if os.geteuid() != 0:
         parser.error("network namespaces and disks need root")
@@ -56,7 +67,7 @@ def main() -> int:
             cluster,
             seed=seed,
             nodes=options.nodes,
-            number=os.getpid() % 250,  # the tests use the higher numbers
+            number=os.getpid() % 250,  # higher network numbers are reserved for the tests
             say=say,
             interrupted=lambda: (
                 interrupted.is_set() or (len(results) > 1 and time.monotonic() > began + options.seconds)
@@ -68,7 +79,7 @@ def main() -> int:
         results.append(campaign.result)
         try:
             campaign.run()
-        except Exception as exc:  # the other rounds still have a result
+        except Exception as exc:  # keep going, so that the other rounds are still reported
             reason = str(exc) if isinstance(exc, Violation) else traceback.format_exc()
             failures.append(f"BROKEN with seed {seed}: {reason}\nlogs: {cluster}/*/log")
             say(failures[-1])

@@ -1,4 +1,4 @@
-"""A network cable between two interfaces that delays, reorders and duplicates frames."""
+"""A simulated network link that delays, reorders and duplicates Ethernet frames."""
 
 from __future__ import annotations
 
@@ -14,18 +14,20 @@ from contextlib import suppress
 from itertools import count
 
 ALL_PROTOCOLS = 0x0003  # ETH_P_ALL
-SOL_PACKET, PACKET_VNET_HDR = 263, 15  # linux/if_packet.h: a frame goes on as it came, segmented and summed later
-FRAME_BYTES = 10 + 14 + (64 << 10)  # virtio_net_hdr, Ethernet, the largest that a veth hands over in one piece
-UNDER_WAY = 20_000  # frames; what is more is lost, as in any queue
+# From linux/if_packet.h. Forward frames unchanged, deferring segmentation and checksums.
+SOL_PACKET, PACKET_VNET_HDR = 263, 15
+FRAME_BYTES = 10 + 14 + (64 << 10)  # virtio_net_hdr + Ethernet header + the largest veth packet
+UNDER_WAY = 20_000  # maximum number of frames in transit; further frames are dropped
 QUEUE_BYTES = 8 << 20
 
 
 class Cable:
-    """A cable between two interfaces. Frames in transit are lost when the cable is closed."""
+    """A link between two network interfaces. Closing it discards any frames in transit."""
 
     def __init__(self, ends: tuple[str, str], *, delay_s: float, jitter_s: float, twice: float) -> None:
-        """Forward frames between the interfaces ``ends`` with a delay of ``delay_s`` and up to ``jitter_s`` more.
-        Duplicate the share ``twice`` of them.
+        """Start forwarding frames between the two interfaces named in ``ends``.
+
+        Each frame is delayed by ``delay_s`` plus up to ``jitter_s``, and duplicated with probability ``twice``.
         """
         self._delay_s, self._jitter_s, self._twice = delay_s, jitter_s, twice
         self._sockets = [_socket(name) for name in ends]
@@ -61,7 +63,7 @@ class Cable:
                                 heapq.heappush(under_way, (due, next(numbers), key.data, frame))
                 while under_way and under_way[0][0] <= time.monotonic():
                     _, _, out, frame = heapq.heappop(under_way)
-                    with suppress(OSError):  # the queue is full, or the other end is down: it is lost
+                    with suppress(OSError):  # drop the frame if the queue is full or the other end is down
                         out.send(frame)
 
 
@@ -69,13 +71,13 @@ def _socket(interface: str) -> socket.socket:
     made = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 0)
     made.setsockopt(SOL_PACKET, PACKET_VNET_HDR, 1)
     made.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, QUEUE_BYTES)
-    made.bind((interface, ALL_PROTOCOLS))  # only now does it get frames: none of another interface
+    made.bind((interface, ALL_PROTOCOLS))  # reception starts here, so no other interface's frames are queued
     made.setblocking(False)
     return made
 
 
 def _arrived(end: object) -> Sequence[bytes]:
-    """Return the received frames, without sent ones."""
+    """Drain the socket and return the incoming frames, skipping outgoing ones."""
     assert isinstance(end, socket.socket)
     frames = []
     with suppress(BlockingIOError):

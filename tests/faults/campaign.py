@@ -26,12 +26,12 @@ from tests.faults.rollbacks import ROLLBACK_FAULTS
 from tests.faults.workload import POST_S, Workload
 from tests.support.results import problem_text
 
-FAULT_S = 400.0  # for a fault and the recovery from it
-SETTLED_S = 180.0  # from the last fault until all nodes have the same, looked over and whole
-BURST_S = 0.3  # of posts; a fault begins in the middle
+FAULT_S = 400.0  # timeout for one fault, including recovery
+SETTLED_S = 180.0  # time allowed after the last fault for the nodes to converge and pass a scrub
+BURST_S = 0.3  # length of a burst of posts; the fault is injected halfway through
 UPGRADE = "rolling upgrade"
 FAULTS = SHORT_FAULTS | ROLLBACK_FAULTS | LASTING_FAULTS
-FIRST_DROP_S = 120.0  # with retention, a round of this length must have dropped records
+FIRST_DROP_S = 120.0  # with retention, a round that lasts this long must have deleted records
 SAYS_A_BUG = (" exception=", "InvariantError", "event=fork")
 
 
@@ -40,9 +40,9 @@ class Window:
     """A fault and its effect on clients."""
 
     kind: str
-    epochs: int  # by how much the epoch rose
-    acknowledged: int  # posts, by a majority
-    gap_s: float  # the longest time without a post that a majority has
+    epochs: int  # increase in the epoch number
+    acknowledged: int  # number of posts acknowledged by a majority
+    gap_s: float  # longest interval between such acknowledgments
 
 
 @dataclass(slots=True)
@@ -69,8 +69,10 @@ class Campaign:
         kinds: Collection[str] = FAULTS,
         retention: bool = False,
     ) -> None:
-        """``say`` gets a line after each fault. Once ``interrupted`` returns true, the remaining faults are skipped.
-        ``previous`` is the directory of the previous release, with which the cluster starts. ``kinds`` are the faults.
+        """Prepare a round that injects the faults named in ``kinds``.
+
+        ``say`` is called with a progress line after each fault. Once ``interrupted`` returns true, the remaining faults
+        are skipped. If ``previous`` is set, the cluster starts on the release in that directory and is then upgraded.
         """
         self._directory, self._say, self._previous = directory, say, previous
         self._number, self._interrupted, self._retention = number, interrupted, retention
@@ -81,7 +83,7 @@ class Campaign:
         self.result = Result(seed, nodes, self._history)
 
     def run(self) -> Result:
-        """Run the campaign. Raises Violation if a guarantee is broken; the cluster's directory is kept then."""
+        """Run the round. If a guarantee is broken, raise Violation and leave the cluster directory in place."""
         with FaultCluster(
             self._directory,
             nodes=self.result.nodes,
@@ -143,7 +145,7 @@ class Campaign:
         """Wait until all nodes have the same committed log and have scrubbed it."""
         for name in cluster.names:
             cluster.configure(name, {"timeouts": {"scrub_interval": "2s"}})
-            cluster.configure(name, {"retention": {"keep": "30y"}} if self._retention else {})  # so the log stays idle
+            cluster.configure(name, {"retention": {"keep": "30y"}} if self._retention else {})  # keep the log idle
             cluster.signal(name, signal.SIGHUP)
         loop, now_ms = asyncio.get_running_loop(), time.time() * 1000
         deadline, why = loop.time() + SETTLED_S, ""
@@ -167,12 +169,12 @@ class Campaign:
         looked_over = all(s.scrubbed_ms >= since_ms and not problem_text(s, "damaged") for s in states)
         return "" if same and looked_over else said
 
-    # --- the judgement ----------------------------------------------------------------------------------------------
+    # --- final checks -----------------------------------------------------------------------------------------------
 
     def _judge(self, cluster: FaultCluster) -> None:
-        """Stop all nodes, verify each data directory, and compare the logs with the answers to clients."""
+        """Stop all nodes, verify their data directories, and check their logs against the client history."""
         for name in cluster.names:
-            cluster.network.pull(name)  # a switchover at a stop would add a record to some of the logs
+            cluster.network.pull(name)  # a switchover during shutdown would add a record to only some logs
         for name in cluster.names:
             cluster.signal(name, signal.SIGTERM)
         for name in cluster.names:

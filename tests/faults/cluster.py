@@ -27,19 +27,19 @@ from tests.faults.network import Network
 from tests.support.tuned_node import NODE_PROGRAM, set_tuning
 
 ROOT = Path(__file__).parents[2]
-DISK_MB = 2048  # sparse: it takes what is written
+DISK_MB = 2048  # the image is sparse, so only written blocks use space
 PORT, MUTUAL_PORT = 50052, 50053
 TOKEN = "fault-token-c0ffee"
 STOP_S = 15.0
 COMMAND_S = 120.0
-SPARE = "spare"  # a host that no config names, for a second instance of a node
+SPARE = "spare"  # an extra host, absent from the node list, for running a second instance of a node
 FAKETIME = Path("/usr/lib") / f"{os.uname().machine}-linux-gnu/faketime/libfaketime.so.1"
-# Short patience, so that a fault of some seconds is longer than any of it.
+# Use short timeouts, so that a fault lasting a few seconds exceeds all of them.
 SETTINGS: dict[str, dict[str, object]] = {
     "timeouts": {"suspect": "1s", "unhealthy": "2s"},
     "limits": {"disk_reserve": "16MiB", "scrub_rate": "64MiB"},
 }
-#: With retention, `keep: 1d` lasts 30 s: longer than a client repeats a post.
+#: Scales `keep: 1d` down to 30 s, which is still longer than a client keeps retrying a post.
 RETENTION_TUNING = {
     "retention_ms_per_s": 30_000 / 86_400,
     "retention_mark_s": 2.0,
@@ -50,14 +50,12 @@ RETENTION_TUNING = {
 
 
 class FaultCluster:
-    """A cluster of daemons for fault injection. A node that was killed or has ended is not restarted automatically."""
+    """A cluster of daemons for fault injection. Nodes that exit or are killed do not restart automatically."""
 
     def __init__(
         self, directory: Path, *, nodes: int, number: int, previous: Path | None = None, retention: bool = False
     ) -> None:
-        """``previous`` is a directory with the package of the previous release, which nodes run until they are
-        upgraded.
-        """
+        """If ``previous`` is set, nodes run the release in that directory until they are upgraded."""
         self.directory, self.has_retention = directory, retention
         self.names = [f"node-{each}" for each in range(1, nodes + 1)]
         self.network = Network([*self.names, SPARE], number=number)
@@ -66,9 +64,9 @@ class FaultCluster:
         self._stack = ExitStack()
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
         self.disks: dict[str, Disk] = {}
-        self.disk_numbers: Counter[str] = Counter()  # how often each node got another data directory
-        self.rollbacks: Counter[str] = Counter()  # how often each node was restored from a snapshot
-        self.recovering: set[str] = set()  # the nodes whose status may report a rollback
+        self.disk_numbers: Counter[str] = Counter()  # how many times each node's data directory was replaced
+        self.rollbacks: Counter[str] = Counter()  # how many times each node was restored from a snapshot
+        self.recovering: set[str] = set()  # nodes that are currently allowed to report a rollback
         self.nodes: dict[str, DevNode] = {}
 
     def __enter__(self) -> Self:
@@ -91,7 +89,7 @@ class FaultCluster:
         self._stack.close()
 
     def _make(self) -> None:
-        """Create keys, certificates and configurations, each node with its own address."""
+        """Create keys, certificates and config files, assigning each node its own IP address."""
         ports = range(20_001, 20_001 + len(self.names))
         mutual_ports = range(21_001, 21_001 + len(self.names))
         settings = SETTINGS | ({"retention": {"keep": "1d"}} if self.has_retention else {})
@@ -102,7 +100,7 @@ class FaultCluster:
             token=TOKEN,
             settings=settings,
             mark=False,
-            with_id_key=False,  # so a gateway needs no --id-key
+            with_id_key=False,  # lets a gateway run without --id-key
         )
         now = datetime.now(UTC)
         authority, _ = pki.Authority.create(self.directory / layout.PKI, name="", days=1, now=now)
@@ -121,11 +119,11 @@ class FaultCluster:
         self.nodes[SPARE].data_dir.mkdir(mode=0o700, parents=True)
 
     def upgrade(self, name: str) -> None:
-        """Use this checkout from the node's next start on."""
+        """Switch the node to the code in this checkout, effective at its next start."""
         self._code[name] = ROOT
 
     def configure(self, name: str, settings: dict[str, dict[str, object]]) -> None:
-        """Change keys in sections of the node's config file."""
+        """Merge ``settings`` into the node's config file, section by section."""
         file = self.nodes[name].config_file
         config = yaml.safe_load(file.read_text())
         for section, keys in settings.items():
@@ -133,12 +131,12 @@ class FaultCluster:
         file.write_text(yaml.safe_dump(config, sort_keys=False))
 
     def client(self, *names: str, timeout_s: float) -> AsyncClient:
-        """Return a client of the named nodes, by default all."""
+        """Return a client for the named nodes, or for all nodes by default."""
         addresses = [self.nodes[name].address for name in names or self.names]
         return AsyncClient(addresses, token=TOKEN, ca=self._ca, timeout_s=timeout_s)
 
     def connections(self) -> Connections:
-        """Return connections for requests that are neither repeated nor redirected."""
+        """Return low-level connections, which do not retry or redirect requests."""
         return Connections(TOKEN, ClientTls(TlsFiles(self._ca)))
 
     def empty(self, name: str) -> None:
@@ -158,7 +156,7 @@ class FaultCluster:
         self.disks[name].restore_snapshot()
 
     def prepare_spare(self, name: str) -> None:
-        """Give the spare host the node's config and key, and an empty data directory."""
+        """Copy the node's config and key to the spare host, and empty that host's data directory."""
         node, spare = self.nodes[name], self.nodes[SPARE]
         self.empty(SPARE)
         shutil.copy(node.directory / "key", spare.directory)
@@ -169,8 +167,9 @@ class FaultCluster:
     # --- processes ------------------------------------------------------------------------------------------------
 
     def start(self, name: str, *, with_clock: bool = False) -> None:
-        """Start the node unless it runs. ``with_clock`` allows changing its clock with libfaketime, which slows it
-        down.
+        """Start the node if it is not already running.
+
+        ``with_clock`` preloads libfaketime so that the node's clock can be shifted. This slows the node down.
         """
         if self.runs(name):
             return
@@ -179,7 +178,7 @@ class FaultCluster:
         if with_clock:
             clock = {"FAKETIME_TIMESTAMP_FILE": str(self._clock(name)), "FAKETIME_CACHE_DURATION": "1"}
             env |= {"LD_PRELOAD": str(FAKETIME), "FAKETIME_DONT_FAKE_MONOTONIC": "1", **clock}
-            env["FAKETIME_FORCE_MONOTONIC_FIX"] = "0"  # with it, timed waits return at once, and threads spin
+            env["FAKETIME_FORCE_MONOTONIC_FIX"] = "0"  # otherwise timed waits return immediately and threads spin
         set_tuning(node.config_file, RETENTION_TUNING if self.has_retention else {})
         with node.log_file.open("ab") as log:
             self._processes[name] = subprocess.Popen(
@@ -193,7 +192,10 @@ class FaultCluster:
             )
 
     def cli(self, name: str, *arguments: str, offline: bool = False) -> str:
-        """Run the node's replicad-cli with its config, on its host or without a network. Returns its error or ""."""
+        """Run replicad-cli with the node's config and return its error message, or "" on success.
+
+        The command runs on the node's host, or without network access if ``offline`` is set.
+        """
         command = [sys.executable, "-m", "replicad.cli", *arguments, "--config", str(self.nodes[name].config_file)]
         done = subprocess.run(
             ["unshare", "--net", *command] if offline else self.network.command(name, *command),
@@ -219,12 +221,12 @@ class FaultCluster:
             self._processes[name].send_signal(number)
 
     def kill(self, name: str) -> None:
-        """Kill the node with SIGKILL and wait for its end."""
+        """Kill the node with SIGKILL and wait for it to exit."""
         self.signal(name, signal.SIGKILL)
         self.wait(name)
 
     def stop(self, name: str) -> int | None:
-        """Stop the node with SIGTERM and return its exit code. Returns None if it hangs and had to be killed."""
+        """Stop the node with SIGTERM and return its exit code, or None if it hung and had to be killed."""
         self.signal(name, signal.SIGCONT)
         self.signal(name, signal.SIGTERM)
         code = self.wait(name)
@@ -233,7 +235,7 @@ class FaultCluster:
         return code
 
     def wait(self, name: str, timeout_s: float = STOP_S) -> int | None:
-        """Return the exit code of a node that is expected to end, None if it continues."""
+        """Wait for the node to exit and return its exit code, or None on timeout."""
         process = self._processes.get(name)
         try:
             return process.wait(timeout_s) if process else 0
@@ -253,12 +255,12 @@ class FaultCluster:
         return self.directory / name / "clock"
 
     def set_clock(self, name: str, ahead_s: int) -> None:
-        """Shift the node's wall clock by this time."""
+        """Set the node's wall clock ``ahead_s`` seconds ahead of real time."""
         draft = self._clock(name).with_suffix(".new")
         draft.write_text(f"{ahead_s:+d}\n")
         draft.replace(self._clock(name))
 
-    # --- looking ----------------------------------------------------------------------------------------------------
+    # --- inspection -------------------------------------------------------------------------------------------------
 
     def log_text(self, name: str) -> str:
         file = self.nodes[name].log_file
@@ -268,5 +270,5 @@ class FaultCluster:
         return self.log_text(name).count("event=rolled_back ")
 
     def stalls(self) -> int:
-        """Return how often nodes stood still. On an overloaded machine, this changes the master without a fault."""
+        """Count the process pauses that nodes logged. On an overloaded machine, these alone can cause a failover."""
         return sum(self.log_text(name).count("event=process_paused") for name in self.names)

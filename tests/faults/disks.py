@@ -1,7 +1,7 @@
-"""A disk for a node that can lose its power or be rolled back: an ext4 image. Needs root.
+"""A node's disk, backed by an ext4 image to simulate power failures and rollbacks. Requires root.
 
-A copy of the image has exactly what the file system had written to the device at that moment, like a disk after a power
-failure.
+A copy of the image contains only what the file system had written to the device at that moment, just like a disk after
+a power failure.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from pathlib import Path
 from tests.faults.network import run
 
 COPY_TRIES = 50
-INODES = 2048  # few enough to use them all
+INODES = 2048  # small enough for a test to exhaust
 
 
 class Disk:
@@ -34,29 +34,29 @@ class Disk:
         run("mount", "-o", "loop", str(self._image), str(self._directory))
 
     def unmount(self) -> None:
-        """Unmount the disk. No process may have a file open there."""
+        """Unmount the disk, which must not be in use."""
         run("umount", str(self._directory))
 
     def cut_power(self) -> None:
-        """Simulate a power failure: keep only the data that is on the device now. No process may use the disk."""
+        """Simulate a power failure by discarding unflushed data. The disk must not be in use."""
         self.take_snapshot()
         self.restore_snapshot()
 
     def take_snapshot(self) -> None:
-        """Copy the data that is on the device now, in place of any earlier snapshot."""
+        """Copy the current contents of the device, replacing any earlier snapshot."""
         for _ in range(COPY_TRIES):
             before = self._image.stat().st_mtime_ns
             run("cp", "--sparse=always", str(self._image), str(self._snapshot))
-            if self._image.stat().st_mtime_ns == before:  # the kernel wrote nothing meanwhile: it is of one moment
+            if self._image.stat().st_mtime_ns == before:  # no concurrent writes, so the copy is consistent
                 return
         raise RuntimeError(f"{self._image} was written to all the while")
 
     def restore_snapshot(self) -> None:
-        """Replace the disk by its snapshot. No process may use the disk."""
+        """Replace the disk with its snapshot. The disk must not be in use."""
         self.unmount()
         self._snapshot.replace(self._image)
         self.mount()
-        self.make_room()  # that it was made may not have been on the device
+        self.make_room()  # an earlier deletion of the filler files may not have reached the device
 
     @property
     def free_bytes(self) -> int:
@@ -68,12 +68,12 @@ class Disk:
             os.posix_fallocate(file.fileno(), 0, max(1, self.free_bytes - (64 << 10)))
 
     def use_inodes(self) -> None:
-        """Create empty files until the file system has no inode left."""
+        """Create empty files until the file system runs out of inodes."""
         self._empty_files.mkdir()
         for number in range(os.statvfs(self._directory).f_ffree):
             try:
                 (self._empty_files / str(number)).touch()
-            except OSError as exc:  # the node may have taken an inode meanwhile
+            except OSError as exc:  # the node may have allocated an inode in the meantime
                 if exc.errno != errno.ENOSPC:
                     raise
 

@@ -1,4 +1,4 @@
-"""Record all answers to clients and check the nodes' logs against them."""
+"""Record every response that clients receive, and check the nodes' logs against that history."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from itertools import pairwise, zip_longest
 from replicad.errors import Applied, ServiceError
 from replicad.log.checkpoint import Checkpoint
 
-RSS_MIB = 400  # the memory limit of a node under any fault: several times what it needs
-Logs = Mapping[str, Sequence[str]]  # each node's ids, in the order of their offsets
+RSS_MIB = 400  # a node must stay within this under any fault; several times its normal usage
+Logs = Mapping[str, Sequence[str]]  # each node's record IDs, in offset order
 
 
 class Violation(AssertionError):
@@ -20,29 +20,29 @@ class Violation(AssertionError):
 
 @dataclass
 class History:
-    """The answers that clients got.
+    """The responses that clients received.
 
-    An id is in one of ``safe``, ``weak``, ``unknown`` and ``refused`` unless its post is pending.
+    Once a post has completed, its ID is in one of ``safe``, ``weak``, ``unknown`` and ``refused``.
     """
 
-    safe: dict[str, int] = field(default_factory=dict)  # acknowledged at a majority or more: never lost
-    weak: set[str] = field(default_factory=set)  # acknowledged by less: may be lost with a node
+    safe: dict[str, int] = field(default_factory=dict)  # acknowledged by at least a majority; must never be lost
+    weak: set[str] = field(default_factory=set)  # acknowledged by fewer nodes; may be lost if one fails
     unknown: set[str] = field(default_factory=set)
-    refused: set[str] = field(default_factory=set)  # said not to be applied, now and for ever
-    seen: dict[int, str] = field(default_factory=dict)  # read as committed: offset and id
-    commit_sizes: dict[tuple[str, int], int] = field(default_factory=dict)  # the greatest, by node and disk
-    rss_mib: dict[str, int] = field(default_factory=dict)  # the most that each node's process has had
-    masters: dict[int, str] = field(default_factory=dict)  # who was open in each epoch
+    refused: set[str] = field(default_factory=set)  # reported as not applied; must never appear in the log
+    seen: dict[int, str] = field(default_factory=dict)  # IDs returned by committed reads, by offset
+    commit_sizes: dict[tuple[str, int], int] = field(default_factory=dict)  # highest seen, by node and disk
+    rss_mib: dict[str, int] = field(default_factory=dict)  # peak memory usage, by node
+    masters: dict[int, str] = field(default_factory=dict)  # the active master of each epoch
     outcomes: Counter[str] = field(default_factory=Counter)
-    acknowledged_at: list[float] = field(default_factory=list)  # of those that are safe, by the loop's clock
-    committed: int = 0  # the commit size that clients know of, from acknowledgements and reads
-    lowest_offsets: dict[str, int] = field(default_factory=dict)  # ``committed`` when the post of each id began
+    acknowledged_at: list[float] = field(default_factory=list)  # event loop time of each ``safe`` acknowledgment
+    committed: int = 0  # the commit size implied by acknowledgments and reads so far
+    lowest_offsets: dict[str, int] = field(default_factory=dict)  # ``committed`` at the start of each post, by ID
     linearizable_reads: int = 0
     roots: set[tuple[int, bytes]] = field(default_factory=set)  # size and root of each cosigned checkpoint
-    proofs: Counter[str] = field(default_factory=Counter)  # receipts and checkpoints
+    proofs: Counter[str] = field(default_factory=Counter)  # number of verified receipts and checkpoints
 
     def began(self, message_id: str) -> None:
-        """Record that a post begins now."""
+        """Record the start of a post."""
         self.lowest_offsets[message_id] = self.committed
 
     def acknowledged(self, message_id: str, offset: int, *, by_majority: bool, now: float) -> None:
@@ -60,18 +60,18 @@ class History:
         (self.refused if error.applied is Applied.NO else self.unknown).add(message_id)
 
     def read(self, offset: int, message_id: str) -> None:
-        """Record a read at level committed."""
+        """Record the result of a committed read."""
         if self.seen.setdefault(offset, message_id) != message_id:
             raise Violation(f"offset {offset} was read as {self.seen[offset]}, and then as {message_id}")
         self.committed = max(self.committed, offset + 1)
 
     def proved(self, checkpoint: Checkpoint, kind: str) -> None:
-        """Record a checkpoint that the policy has accepted."""
+        """Record a checkpoint that was verified against the policy."""
         self.roots.add((checkpoint.size, checkpoint.root))
         self.proofs[kind] += 1
 
     def read_linearizably(self, node: str, ids: Mapping[int, str], *, committed: int) -> None:
-        """Record the ids of a linearizable read, by offset. ``committed`` is from the time when the read began."""
+        """Record the IDs that a linearizable read returned. ``committed`` is the known commit size at its start."""
         if committed and committed - 1 not in ids:
             raise Violation(f"a linearizable read on {node} lacks offset {committed - 1}, which was committed before")
         self.linearizable_reads += 1
@@ -81,7 +81,7 @@ class History:
     def status(
         self, node: str, *, epoch: int, commit_size: int, is_open: bool, rss_mib: int = 0, disk: int = 0
     ) -> None:
-        """Record a node's status. ``disk`` changes when the node gets another data directory."""
+        """Record and check a node's status. ``disk`` changes whenever the node's data directory is replaced."""
         self.rss_mib[node] = max(rss_mib, self.rss_mib.get(node, 0))
         if rss_mib > RSS_MIB:
             raise Violation(f"{node} has {rss_mib} MiB of memory")
@@ -92,11 +92,11 @@ class History:
             raise Violation(f"{self.masters[epoch]} and {node} were both open in epoch {epoch}")
 
     def lost(self, logs: Logs) -> list[str]:
-        """Return the ids that a majority acknowledged and that are not at their offset in every log."""
+        """Return the majority-acknowledged IDs that are missing or at the wrong offset in any log."""
         return [each for each, at in self.safe.items() if any(each not in ids[at : at + 1] for ids in logs.values())]
 
     def judge(self, logs: Logs) -> None:
-        """Check every node's log after all faults have ended. Raises Violation."""
+        """Check the final logs of all nodes against the history. Raises Violation."""
         first, *others = logs
         for other in others:
             if logs[other] != logs[first]:
@@ -124,7 +124,7 @@ class History:
             raise Violation(f"{len(strange)} records that nobody posted: {strange[:5]}")
 
     def longest_gap_s(self, since: float, until: float) -> float:
-        """Return the longest time without a post acknowledged by a majority."""
+        """Return the longest interval in which no post was acknowledged by a majority."""
         before = max((at for at in self.acknowledged_at if at < since), default=since)
         after = min((at for at in self.acknowledged_at if at > until), default=until)
         times = [before, *(at for at in self.acknowledged_at if since <= at <= until), after]

@@ -1,7 +1,8 @@
-"""Compare what ``replicad-cli status`` says with what the cluster does.
+"""Check that ``replicad-cli status`` matches the cluster's actual behavior.
 
-1. If no post has reached a majority for PATIENCE_S, the verdict must say so.
-2. If it has said for PATIENCE_S that a node may fail, any voter may be killed, and posts continue within that time.
+1. If no post has reached a majority for PATIENCE_S, the verdict must report the outage.
+2. If the status has reported for PATIENCE_S that the cluster can tolerate a failure, then posts must resume within
+   PATIENCE_S after any voter is killed.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from tests.faults.workload import Workload
 
 PATIENCE_S = 10.0
 SURVEY_S = 2.0  # the default timeout of `replicad-cli status`
-PAUSE_S = 0.5  # between two surveys
+PAUSE_S = 0.5  # polling interval
 _SILENT = Verdict(Condition.CRITICAL, "no_answer", "No node answers", "")
 
 
@@ -27,23 +28,23 @@ _SILENT = Verdict(Condition.CRITICAL, "no_answer", "No node answers", "")
 class Tally:
     """How often each check was triggered."""
 
-    outages: Counter[str] = field(default_factory=Counter)  # of PATIENCE_S or more, by the verdict's reason
+    outages: Counter[str] = field(default_factory=Counter)  # outages of at least PATIENCE_S, by verdict reason
     kills: int = 0
 
 
 class Judge:
-    """Surveys the cluster all the time. ``reasons`` are those of the verdicts since the current fault began."""
+    """Polls the cluster status. ``reasons`` collects the verdict reasons seen during the current fault."""
 
     def __init__(self, cluster: FaultCluster, workload: Workload, tally: Tally) -> None:
         self._cluster, self._workload, self._history, self._tally = cluster, workload, workload.history, tally
         self._loop = asyncio.get_running_loop()
         self._spare_since = float("inf")
-        self._judged = 0  # acknowledged posts before the last outage
+        self._judged = 0  # number of posts acknowledged before the last outage
         self.verdict, self.failover = _SILENT, ""
         self.reasons: set[str] = set()
 
     async def run(self) -> None:
-        """Survey until cancelled. Raises Violation."""
+        """Poll and check the status until canceled. Raises Violation."""
         async with self._cluster.client(timeout_s=SURVEY_S) as client:
             while True:
                 began = self._loop.time()
@@ -70,7 +71,7 @@ class Judge:
             self._tally.outages[verdict.reason or "ok"] += 1
         if not verdict.accepts_posts:
             return
-        async with self._cluster.client(timeout_s=PATIENCE_S / 2) as new:  # the outage may have ended just now
+        async with self._cluster.client(timeout_s=PATIENCE_S / 2) as new:  # the outage may have just ended
             if await self._workload.post(new, "majority"):
                 return
         await self._survey(client)
@@ -84,11 +85,11 @@ class Judge:
 
     @property
     def promises_a_spare(self) -> bool:
-        """Whether the verdict has said for PATIENCE_S that a node may fail, with no fault begun in that time."""
+        """Whether the status has claimed fault tolerance for PATIENCE_S, with no new fault in that time."""
         return self._loop.time() >= self._spare_since + PATIENCE_S
 
     async def kill_spare(self, name: str) -> None:
-        """Kill a voter, check that posts continue, and start it again. Raises Violation."""
+        """Kill a voter, check that posts still succeed, and restart it. Raises Violation."""
         self._tally.kills += 1
         said, self._spare_since = self.failover, float("inf")
         await asyncio.to_thread(self._cluster.kill, name)

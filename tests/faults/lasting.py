@@ -1,4 +1,7 @@
-"""Faults that last, and in which nodes still answer. The verdict must name each, and the judge checks it meanwhile."""
+"""Long-lasting faults during which nodes still respond.
+
+The verdict must identify each fault. While a fault lasts, judge.py checks the verdict against the cluster's behavior.
+"""
 
 from __future__ import annotations
 
@@ -14,12 +17,15 @@ from tests.faults.nemesis import Fault, Nemesis, clock_shifted, syncs_changed
 from tests.faults.network import run
 
 LASTING_S = 30.0
-GIVE_WAY_S = 60.0  # a master gives way at most once in this time
-BACKLOG_RECORDS, BACKLOG_KBIT = 40, 800  # of 100 kB each: 40 s
+GIVE_WAY_S = 60.0  # a master steps down at most once per interval
+BACKLOG_RECORDS, BACKLOG_KBIT = 40, 800  # at 100 kB per record, catching up takes 40 s
 
 
 async def _last(nemesis: Nemesis, *reasons: str) -> str:
-    """Let the fault last. The verdict must have one of the reasons meanwhile. Return the name of a killed voter."""
+    """Keep the fault in place for LASTING_S, and check that the verdict reports one of ``reasons``.
+
+    Returns a summary with the final reason and the voter, if any, that was killed to test fault tolerance.
+    """
     judge, loop, killed = nemesis.judge, asyncio.get_running_loop(), ""
     judge.fault_begins()
     until = loop.time() + LASTING_S
@@ -34,7 +40,7 @@ async def _last(nemesis: Nemesis, *reasons: str) -> str:
 
 @asynccontextmanager
 async def _step_down_policy(nemesis: Nemesis) -> AsyncIterator[str]:
-    """Yield the master. By the end of the block, another one must commit posts."""
+    """Yield the master's name, and check on exit that a different master is committing posts."""
     loop, name = asyncio.get_running_loop(), nemesis.master
     await asyncio.sleep(nemesis.stepped_down_at.get(name, -GIVE_WAY_S) + GIVE_WAY_S - loop.time())
     yield name
@@ -57,7 +63,7 @@ async def _frozen(nemesis: Nemesis, names: Iterable[str]) -> AsyncIterator[None]
 
 
 def _minority_and_one(nemesis: Nemesis) -> list[str]:
-    """Return so many workers that the other nodes are no majority."""
+    """Return just enough workers that the remaining nodes cannot form a majority."""
     return nemesis.workers()[: len(nemesis.cluster.names) // 2 + 1]
 
 
@@ -72,14 +78,14 @@ async def master_not_callable(nemesis: Nemesis) -> str:
 
 
 async def master_takes_no_new_calls(nemesis: Nemesis) -> str:
-    """Close the master's ports as most firewalls do: established connections continue."""
+    """Block new connections to the master but keep established ones, as most firewalls do."""
     async with _step_down_policy(nemesis) as name:
         await nemesis.call(lambda: nemesis.cluster.network.close_ports(name, [PORT, MUTUAL_PORT], only_new=True))
         return await _last(nemesis, "not_callable", "node_unreachable")
 
 
 async def master_takes_no_new_clients(nemesis: Nemesis) -> str:
-    """Close only the port for clients, and only for new connections. The master must report it, and stay."""
+    """Block new connections to the client port only. The master must report this without stepping down."""
     name, cluster = nemesis.master, nemesis.cluster
     before = len(cluster.log_text(name))
     await nemesis.call(lambda: cluster.network.close_ports(name, [PORT], only_new=True))
@@ -124,7 +130,7 @@ async def majority_down(nemesis: Nemesis) -> str:
 
 
 async def worker_gets_no_log(nemesis: Nemesis) -> str:
-    """Close a worker's port for the nodes. Clients still reach it, and one that asks it first must get new records."""
+    """Block a worker's peer port. A client that contacts this worker first must still be able to read new records."""
     name, *others = nemesis.workers()
     await nemesis.call(nemesis.cluster.network.close_ports, name, [MUTUAL_PORT])
     result, offset = await _last(nemesis, "not_callable"), nemesis.workload.history.committed - 1
@@ -135,7 +141,7 @@ async def worker_gets_no_log(nemesis: Nemesis) -> str:
 
 
 async def workers_cut_apart(nemesis: Nemesis) -> str:
-    """Stop all packets between the workers, or the large ones. Posts do not notice it."""
+    """Drop all packets between workers, or only large ones. This does not affect posts."""
     network, workers, only_large = nemesis.cluster.network, nemesis.workers(), nemesis.rng.random() < 0.5
     for one, other in ((one, other) for one in workers for other in workers if one != other):
         if only_large:
@@ -152,7 +158,7 @@ async def worker_cannot_call_master(nemesis: Nemesis) -> str:
 
 
 async def backlog(nemesis: Nemesis) -> str:
-    """Restart workers one after the other, without waiting for the first, which catches up over a slow link."""
+    """Simulate a rolling restart that does not wait for the first worker to catch up over a slow link."""
     cluster, (late, *others) = nemesis.cluster, _minority_and_one(nemesis)
     await nemesis.call(cluster.stop, late)
     for _ in range(BACKLOG_RECORDS):
@@ -176,7 +182,7 @@ async def settings_differ(nemesis: Nemesis) -> str:
     cluster.signal(name, signal.SIGHUP)
     result = await _last(nemesis, "settings_differ")
     cluster.nodes[name].config_file.write_text(original)
-    await nemesis.status(name)  # it may be starting, and ignores the signal only later
+    await nemesis.status(name)  # wait for startup, because an early SIGHUP would kill the node
     cluster.signal(name, signal.SIGHUP)
     return result
 
@@ -216,6 +222,6 @@ LASTING_FAULTS: dict[str, Fault] = {
 
 
 def impossible() -> set[str]:
-    """Return the faults, short and lasting, for which this machine lacks a program."""
+    """Return the names of all faults that require a tool that is not installed."""
     without_strace = set() if shutil.which("strace") else {"fsync fails (EIO)", "fsync is slow", "master syncs slowly"}
     return without_strace | (set() if FAKETIME.exists() else {"clock jumps", "clock differs"})

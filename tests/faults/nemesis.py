@@ -1,4 +1,8 @@
-"""The faults. Each begins in a healthy cluster and is undone after a while. Nobody promotes a node."""
+"""Short faults, and the helpers for injecting them.
+
+Each fault is a coroutine that disrupts a healthy cluster temporarily and returns a description for the progress output.
+The cluster must recover without a manual promotion.
+"""
 
 from __future__ import annotations
 
@@ -22,25 +26,25 @@ from tests.faults.workload import Workload
 
 Fault = Callable[["Nemesis"], Awaitable[str]]
 
-SHORT_S, LONG_S = (0.3, 1.5), (3.0, 4.5)  # of a fault: less than timeouts.failover, and enough for a failover
+SHORT_S, LONG_S = (0.3, 1.5), (3.0, 4.5)  # fault durations: below timeouts.failover, and long enough to fail over
 SWITCHOVER_S = 8.0
-START_S = 30.0  # until a node answers, or a start that must fail has
-RECOVERED_S = 120.0  # from the end of a fault until all nodes acknowledge a post
-CUT_TO = (0.4, 0.95)  # of a file: what a node has promised is near its beginning, and its newest records at its end
+START_S = 30.0  # time allowed for a starting node to respond, or to exit if it is expected to fail
+RECOVERED_S = 120.0  # time allowed after a fault until all nodes acknowledge a post
+CUT_TO = (0.4, 0.95)  # fraction of the file to keep; the promise is near the start, new records at the end
 
 
 class Nemesis:
-    """The cluster and the helpers that all faults use."""
+    """The context passed to every fault: the cluster under test and shared helpers."""
 
     def __init__(
         self, cluster: FaultCluster, workload: Workload, client: AsyncClient, judge: Judge, *, seed: int
     ) -> None:
         self.cluster, self.workload, self.client, self.rng = cluster, workload, client, random.Random(seed)
         self.judge = judge
-        self.stepped_down_at: dict[str, float] = {}  # at the latest, by node
-        self.master, self.epoch = "", 0  # when the cluster last recovered
+        self.stepped_down_at: dict[str, float] = {}  # upper bound on when each node last stepped down
+        self.master, self.epoch = "", 0  # as of the last recovery
 
-    # --- whom and how long ------------------------------------------------------------------------------------------
+    # --- choosing targets and durations -----------------------------------------------------------------------------
 
     def victim(self) -> str:
         return self.rng.choice(self.cluster.names)
@@ -49,7 +53,7 @@ class Nemesis:
         await asyncio.sleep(self.rng.uniform(*self.rng.choice((SHORT_S, LONG_S))))
 
     def master_or_any(self) -> str:
-        """Choose a node, the master more often than others."""
+        """Choose a random node, with a bias toward the master."""
         return self.rng.choice((self.master, self.victim()))
 
     def workers(self) -> list[str]:
@@ -58,13 +62,14 @@ class Nemesis:
         return [name for name in self.rng.sample(names, len(names)) if name != self.master]
 
     async def recovered(self) -> None:
-        """Wait until all nodes acknowledge a new post, so that they are in sync and whole. Note the master."""
+        """Wait until all nodes are in sync and acknowledge a new post, then update ``master`` and ``epoch``."""
         loop, names = asyncio.get_running_loop(), self.cluster.names
         deadline = loop.time() + RECOVERED_S
         while loop.time() < deadline:
             if ended := {name: self.cluster.wait(name) for name in names if not self.cluster.runs(name)}:
                 raise Violation(f"nodes ended by themselves, with these exit codes: {ended}")
-            # A node that acknowledges the first post can still lack all that was posted while it caught up.
+            # Post twice: a node that acknowledges the first post may still be missing records that were posted while it
+            # was catching up.
             if all([await self.workload.post(self.client, len(names)) for _ in range(2)]):
                 with suppress(ServiceError):
                     status = await self.client.status()
@@ -75,7 +80,7 @@ class Nemesis:
         raise Violation(f"no post reached all nodes within {RECOVERED_S:g} s")
 
     async def status(self, name: str) -> Status:
-        """Return the node's status as soon as it answers."""
+        """Wait for the node to respond, and return its status."""
         async with self.cluster.client(name, timeout_s=START_S) as client:
             return await client.status()
 
@@ -88,7 +93,7 @@ class Nemesis:
         return f"to {leading.node}"
 
     async def cli(self, name: str, *arguments: str, offline: bool = False) -> None:
-        """Run a command that must succeed."""
+        """Run a replicad-cli command, and raise Violation if it fails."""
         if error := await asyncio.to_thread(self.cluster.cli, name, *arguments, offline=offline):
             raise Violation(f"{arguments[0]} failed on {name}: {error}")
 
@@ -109,7 +114,7 @@ async def kill(nemesis: Nemesis) -> str:
 
 
 async def kill_all(nemesis: Nemesis) -> str:
-    """Kill all nodes at once."""
+    """Kill all nodes simultaneously, then restart them in random order."""
     await nemesis.call(nemesis.cluster.kill_all)
     for name in nemesis.rng.sample(nemesis.cluster.names, len(nemesis.cluster.names)):
         nemesis.cluster.start(name)
@@ -118,7 +123,7 @@ async def kill_all(nemesis: Nemesis) -> str:
 
 
 async def pause(nemesis: Nemesis) -> str:
-    """Pause a node with SIGSTOP. It does not notice how much time has passed."""
+    """Suspend a node with SIGSTOP, so that it resumes unaware of how much time has passed."""
     name = nemesis.master_or_any()
     nemesis.cluster.signal(name, signal.SIGSTOP)
     try:
@@ -139,7 +144,7 @@ async def restart(nemesis: Nemesis) -> str:
 
 
 async def cut_off(nemesis: Nemesis) -> str:
-    """Separate a node from all other nodes and from the clients."""
+    """Isolate a node from its peers and from the clients."""
     name = nemesis.master_or_any()
     await nemesis.call(nemesis.cluster.network.pull, name)
     await nemesis.wait()
@@ -147,7 +152,7 @@ async def cut_off(nemesis: Nemesis) -> str:
 
 
 async def cut_in_two(nemesis: Nemesis) -> str:
-    """Separate a minority from the majority. Clients reach both."""
+    """Partition the cluster into a minority and a majority. Clients can reach both sides."""
     names, network = nemesis.cluster.names, nemesis.cluster.network
     few = [*nemesis.rng.choice(([nemesis.master], [])), *nemesis.workers()][: len(names) // 2]
     for one in few:
@@ -159,7 +164,7 @@ async def cut_in_two(nemesis: Nemesis) -> str:
 
 
 async def one_way(nemesis: Nemesis) -> str:
-    """Drop packets in one direction between two nodes."""
+    """Create a one-way partition by dropping a node's incoming packets from some of its peers."""
     deaf, network = nemesis.master_or_any(), nemesis.cluster.network
     others = [name for name in nemesis.cluster.names if name != deaf]
     unheard = nemesis.rng.sample(others, nemesis.rng.randint(1, len(others)))
@@ -239,14 +244,14 @@ async def sync_is_slow(nemesis: Nemesis) -> str:
 
 
 def _under_strace(cluster: FaultCluster, name: str, change: str, timeout_s: float) -> int | None:
-    """Change the behaviour of the node's fsync for a while. Returns the node's exit code, None if it continues."""
+    """Inject ``change`` into fsync for up to ``timeout_s``. Return the node's exit code, or None if it survives."""
     with syncs_changed(cluster, name, change):
         return cluster.wait(name, timeout_s)
 
 
 @contextmanager
 def syncs_changed(cluster: FaultCluster, name: str, change: str) -> Iterator[None]:
-    """Let strace inject ``change`` into the node's calls of fsync during the block."""
+    """Use strace to inject ``change`` into the node's fsync calls while the context is active."""
     calls = "fsync,fdatasync"
     inject = ["-e", f"trace={calls}", "-e", f"inject={calls}:{change}"]
     tracer = subprocess.Popen(
@@ -264,7 +269,7 @@ def syncs_changed(cluster: FaultCluster, name: str, change: str) -> Iterator[Non
 
 
 async def flipped_bit(nemesis: Nemesis) -> str:
-    """Damage the payload of a record while the node is down. A read must find the damage and cause a repair."""
+    """Corrupt a record while the node is down. Reading the record must trigger a repair."""
     name, cluster = nemesis.victim(), nemesis.cluster
     await nemesis.call(cluster.stop, name)
     offset = await asyncio.to_thread(_flip, cluster, name, nemesis.rng)
@@ -294,7 +299,7 @@ def _flip(cluster: FaultCluster, name: str, rng: random.Random) -> int | None:
 
 
 async def cut_file(nemesis: Nemesis) -> str:
-    """Truncate a node's file. The node refuses to start, and an operator rebuilds it."""
+    """Truncate a node's database file, check that the node fails to start, and rebuild it."""
     cluster, name = nemesis.cluster, nemesis.victim()
     await nemesis.call(cluster.stop, name)
     log = cluster.nodes[name].data_dir / "log.db"
@@ -329,9 +334,10 @@ async def emptied_disk(nemesis: Nemesis) -> str:
 
 
 async def emptied_quorum(nemesis: Nemesis) -> str:
-    """Leave a majority without the newest acknowledged post: nodes that missed it, and one that lost its disk.
+    """Start a majority in which no node has the latest acknowledged post.
 
-    They must not elect a master until the other nodes return.
+    One node lost its disk and the others missed the post. They must not elect a master until the remaining nodes
+    return.
     """
     cluster, rng = nemesis.cluster, nemesis.rng
     behind = nemesis.workers()[: len(cluster.names) // 2]
@@ -350,7 +356,7 @@ async def emptied_quorum(nemesis: Nemesis) -> str:
 
 
 async def expect_no_master(nemesis: Nemesis, minority: list[str], *, without_vote: str) -> None:
-    """Give these nodes the time for an election. Raises Violation if one of them wins it."""
+    """Wait long enough for an election, and raise Violation if any of these nodes becomes master."""
     names = [*minority, without_vote]
     await asyncio.gather(*map(nemesis.status, names))
     await asyncio.sleep(LONG_S[0])
@@ -360,7 +366,7 @@ async def expect_no_master(nemesis: Nemesis, minority: list[str], *, without_vot
 
 
 async def clone(nemesis: Nemesis) -> str:
-    """Start a snapshot of a running node on the spare host, and post to it. The clone must stop."""
+    """Clone a running node onto the spare host and post to the clone, which must shut itself down."""
     cluster, name = nemesis.cluster, nemesis.master_or_any()
     copy = cluster.nodes[SPARE].data_dir
     await nemesis.call(cluster.prepare_spare, name)
@@ -375,16 +381,17 @@ async def clone(nemesis: Nemesis) -> str:
         await asyncio.wait([ended], timeout=0.1)
     if ended.result() != ExitCode.CONFIG or not (copy / ANOTHER_INSTANCE_NAME).exists():
         raise Violation(f"the clone of {name} did not stop as another instance; its exit code is {ended.result()}")
-    # Its disk is a snapshot, and it may hear so before it is told to stop. The original must report nothing.
+    # The clone runs from a snapshot, so it may detect a rollback before it is told to stop. The original must not
+    # report one.
     if cluster.logged_rollbacks(SPARE) > cluster.rollbacks[SPARE]:
         cluster.rollbacks[SPARE] += 1
     return name
 
 
 async def restored_backup(nemesis: Nemesis) -> str:
-    """Start a node from a backup, beside the original or instead of a worker. The cluster must keep its epoch."""
+    """Start a node from a backup, alongside the original or in place of a worker. The epoch must not change."""
     cluster, backup = nemesis.cluster, nemesis.cluster.directory / "backup"
-    stalls = cluster.stalls()  # early: the election after a stall takes some time
+    stalls = cluster.stalls()  # sampled early, because an election lags the pause that causes it
     if not backup.exists():
         await nemesis.cli(nemesis.master, "backup", "--out", str(backup))
     worker = nemesis.workers()[0]
@@ -394,7 +401,7 @@ async def restored_backup(nemesis: Nemesis) -> str:
     else:
         await nemesis.call(cluster.kill, name)
         await nemesis.call(cluster.empty, name)
-    await nemesis.cli(host, "restore", "--yes", str(backup), offline=True)  # it refuses if a node answers
+    await nemesis.cli(host, "restore", "--yes", str(backup), offline=True)  # restore fails if it can reach a node
     before = await nemesis.status(nemesis.master)
     cluster.start(host)
     await nemesis.status(host)
@@ -415,7 +422,7 @@ async def restored_backup(nemesis: Nemesis) -> str:
 
 @asynccontextmanager
 async def clock_shifted(nemesis: Nemesis, ahead_s: int) -> AsyncIterator[str]:
-    """Shift the clock of a running node, and yield its name. Restarts load and unload libfaketime."""
+    """Shift a running node's clock and yield its name. The node is restarted to load and unload libfaketime."""
     cluster, name, master = nemesis.cluster, nemesis.master_or_any(), nemesis.master
     cluster.set_clock(name, 0)
     await nemesis.call(cluster.stop, name)
@@ -453,9 +460,10 @@ async def killed_switchover(nemesis: Nemesis) -> str:
 
 
 async def rolling_upgrade(nemesis: Nemesis) -> str:
-    """Upgrade from the previous release, the workers first, like upgrade.yml.
+    """Upgrade from the previous release, workers first, as upgrade.yml does.
 
-    The first node is killed, so its newest records are in the write-ahead log. With retention, each log has a base.
+    The first node is killed rather than stopped, which leaves its newest records in the write-ahead log. With retention
+    enabled, each node is upgraded only after it has a log base.
     """
     cluster, order = nemesis.cluster, [*nemesis.workers(), nemesis.master]
     for name in order:

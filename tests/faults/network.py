@@ -15,7 +15,7 @@ _CHAINS = {"in": ("INPUT", "-s"), "out": ("OUTPUT", "-d")}
 
 
 def run(*command: str) -> str:
-    """Run a command that Ctrl-C does not interrupt. Raises CalledProcessError."""
+    """Run a command, shielded from Ctrl-C, and return its output. Raises CalledProcessError."""
     return subprocess.run(command, capture_output=True, text=True, timeout=60, check=True, process_group=0).stdout
 
 
@@ -38,10 +38,10 @@ def _shaping(device: str, kbit: int) -> list[str]:
 
 
 class Network:
-    """The namespaces and their bridge. Clients use this machine's address on the bridge, ``client_ip``."""
+    """One network namespace per host, joined by a bridge. Clients connect from ``client_ip``, the bridge address."""
 
     def __init__(self, names: Sequence[str], *, number: int) -> None:
-        """``number``, 0 to 255, distinguishes networks that exist at the same time."""
+        """``number`` (0 to 255) must be unique among the networks that exist at the same time."""
         self._bridge, self._prefix = f"rfault{number}", f"10.87.{number}"
         self.client_ip = f"{self._prefix}.254"
         self.ip = {name: f"{self._prefix}.{index}" for index, name in enumerate(names, start=1)}
@@ -50,7 +50,7 @@ class Network:
         self._long: dict[str, Cable] = {}
 
     def __enter__(self) -> Self:
-        self._remove()  # what a run that was killed has left
+        self._remove()  # clean up after a killed run
         run("ip", "link", "add", self._bridge, "type", "bridge")
         run("ip", "addr", "add", f"{self.client_ip}/24", "dev", self._bridge)
         run("ip", "link", "set", self._bridge, "up")
@@ -72,7 +72,7 @@ class Network:
         for name in list(self._long):
             self._shorten(name)
         for cable in self._cable.values():
-            for end in (f"{cable}a", cable):  # now: with its namespace it would go some time later
+            for end in (f"{cable}a", cable):  # deleting the namespace would remove these only asynchronously
                 with suppress(subprocess.CalledProcessError):
                     run("ip", "link", "del", end)
         for namespace in self._namespace.values():
@@ -82,32 +82,32 @@ class Network:
             run("ip", "link", "del", self._bridge)
 
     def command(self, name: str, *command: str) -> list[str]:
-        """Return the command that runs ``command`` on that host with the same pid."""
+        """Wrap ``command`` so that it runs on the named host. The wrapper calls exec, so the PID is preserved."""
         return ["ip", "netns", "exec", self._namespace[name], *command]
 
     def pull(self, name: str, *, back: bool = False) -> None:
-        """Disconnect or reconnect the host."""
+        """Disconnect the host, or reconnect it if ``back`` is set."""
         run("ip", "link", "set", self._cable[name], "up" if back else "down")
 
     def drop(self, name: str, ip: str, *directions: Direction) -> None:
-        """Drop all packets between the host and that address."""
+        """Drop all packets between the host and ``ip`` in the specified directions."""
         for direction in directions:
             chain, option = _CHAINS[direction]
             run(*self.command(name, "iptables", "-A", chain, option, ip, "-j", "DROP"))
 
     def close_ports(self, name: str, ports: Sequence[int], caller: str = "", *, only_new: bool = False) -> None:
-        """Drop the packets to these ports of the host, from all hosts or from one. Its own calls still work."""
+        """Block incoming packets to ``ports``, from ``caller`` or all hosts. Outgoing connections still work."""
         match = [*(("-s", self.ip[caller]) if caller else ()), "-p", "tcp", *(("--syn",) if only_new else ())]
         for port in ports:
             run(*self.command(name, "iptables", "-A", "INPUT", *match, "--dport", str(port), "-j", "DROP"))
 
     def drop_large(self, source: str, target: str) -> None:
-        """Drop packets of the full size from one host to another, like a link with a wrong MTU."""
+        """Drop full-size packets from ``source`` to ``target``, simulating an MTU mismatch."""
         large = ("-m", "length", "--length", "1450:65535")
         run(*self.command(target, "iptables", "-A", "INPUT", "-s", self.ip[source], *large, "-j", "DROP"))
 
     def lose(self, name: str, share: float) -> None:
-        """Drop this share of the host's incoming packets."""
+        """Drop each of the host's incoming packets with probability ``share``."""
         lost = ("-m", "statistic", "--mode", "random", "--probability", f"{share}")
         run(*self.command(name, "iptables", "-A", "INPUT", *lost, "-j", "DROP"))
 
@@ -120,12 +120,12 @@ class Network:
         run(*_shaping(self._cable[name], kbit))
 
     def lengthen(self, name: str, *, delay_s: float, jitter_s: float, twice: float) -> None:
-        """Delay the host's traffic, out of order if ``jitter_s`` allows, and duplicate the share ``twice`` of it."""
+        """Route the host's traffic through a :class:`Cable` that delays, reorders and duplicates it."""
         cable = self._cable[name]
         ends = (f"{cable}a", f"{cable}b")
         run("ip", "link", "add", ends[0], "type", "veth", "peer", "name", ends[1])
         run("ip", "link", "set", ends[1], "master", self._bridge, "up")
-        for each in (ends[0], cable):  # not bridged, these are this machine's own, which is not to answer there
+        for each in (ends[0], cable):  # once off the bridge, these are local interfaces and must not reply to ARP
             run("ip", "link", "set", each, "nomaster", "arp", "off", "up")
         self._long[name] = Cable((cable, ends[0]), delay_s=delay_s, jitter_s=jitter_s, twice=twice)
 

@@ -1,4 +1,4 @@
-"""Read the log of a stopped node, and the state of a running one."""
+"""Inspect a node's database directly: its records while it is stopped, or its state while it runs."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def is_partial(data_dir: Path) -> bool:
 
 
 def ids_of(data_dir: Path, node: str) -> list[str]:
-    """Return the ids of all kept records in the order of their offsets."""
+    """Return the IDs of all retained records, in offset order."""
     ids: list[str] = []
     with closing(SqliteStore(data_dir, cluster=CLUSTER, node=node)) as store:
         while batches := store.read(store.begin + len(ids), max_bytes=READ_BYTES):
@@ -38,14 +38,14 @@ def ids_of(data_dir: Path, node: str) -> list[str]:
 
 
 def place_of_a_record(data_dir: Path, rng: random.Random) -> tuple[int, int] | None:
-    """Return a committed record and a position in the file that belongs to it; None if there is none.
+    """Pick a committed record and return its offset and a file position inside it, or None if none is found.
 
-    The position is in its salt, the only part of a record that is stored without compression.
+    The position lies within the salt, which is the only part of a record that is stored uncompressed.
     """
     node = data_dir.parent.name
     with closing(SqliteStore(data_dir, cluster=CLUSTER, node=node)) as store:
         committed = store.load().commit_size
-        oldest = max(store.begin, committed - 50) if store.begin else 0  # not about to expire
+        oldest = max(store.begin, committed - 50) if store.begin else 0  # avoid records that are about to expire
         salts = {}
         for _ in range(TRIES if committed else 0):
             offset = rng.randrange(oldest, committed)

@@ -10,12 +10,12 @@ from pathlib import Path
 from replicad.dev import DevCluster
 
 ROOT = Path(__file__).parents[2]
-# The package, and the helpers with which that release's tests shorten periods.
+# The package, plus that release's test helpers for shortening time intervals.
 UNPACKED = ("replicad", "tests/support")
 
 
 def previous_release(directory: Path) -> str:
-    """Unpack the previous release's package below ``directory``. Returns "" on success, else the reason."""
+    """Unpack the previous release into ``directory``. Return an error message, or "" on success."""
     found = subprocess.run(
         [ROOT / "packaging/previous-release.sh"], capture_output=True, text=True, timeout=120, check=False
     )
@@ -30,7 +30,7 @@ def previous_release(directory: Path) -> str:
 
 
 def on_previous_release(cluster: DevCluster, directory: Path) -> DevCluster:
-    """Return the same nodes with the release in ``directory``, which also recreates node-1's data directory."""
+    """Return the cluster set up to run the release in ``directory``, after reinitializing node-1 with it."""
     python = ["env", f"PYTHONPATH={directory}", sys.executable, "-P", "-m"]
     shutil.rmtree(cluster.master.data_dir)
     init = [*python, "replicad.cli", "init", "--config", str(cluster.master.config_file)]

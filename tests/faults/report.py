@@ -1,4 +1,4 @@
-"""Print the results of a run."""
+"""Format the results of a fault injection run."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tests.faults.judge import PATIENCE_S
 
 
 def lines(results: Sequence[Result]) -> Iterator[str]:
-    """Yield the report on these rounds."""
+    """Yield the lines of a report that summarizes all rounds."""
     yield f"{'fault':<24}{'times':>6}{'epochs':>8}{'acknowledged':>14}{'longest without a post':>24}{'median':>9}"
     for kind in (UPGRADE, *FAULTS):
         if windows := [window for result in results for window in result.windows if window.kind == kind]:

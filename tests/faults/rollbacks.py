@@ -1,7 +1,8 @@
-"""Faults that restore a node's disk from a snapshot, within what replicad/core/rollback.py promises.
+"""Faults that restore a node's disk from a snapshot.
 
-The snapshot has heard from all other nodes, and they have seen the node run after it. The faults read the stamps to
-wait for just that, so they try the shortest rollback that must be noticed.
+replicad/core/rollback.py guarantees detection if the node had heard from all its peers before the snapshot and they saw
+it running afterward. These faults poll the rollback counters until that condition is just met, so they test the
+shortest rollback that must be detected.
 """
 
 from __future__ import annotations
@@ -16,11 +17,11 @@ from tests.faults.nemesis import Fault, Nemesis, expect_no_master
 from tests.faults.records import is_partial, stamps_of
 from tests.faults.workload import reports_rollback
 
-PATIENCE_S = 30.0  # for a step that takes a few checks; a link may still be recovering from the previous fault
+PATIENCE_S = 30.0  # a step takes a few peer checks, and a link may still be recovering from the previous fault
 
 
 async def _wait_until(condition: Callable[[], bool], failure: str) -> None:
-    """Wait for a condition that reads files. Raises Violation."""
+    """Poll ``condition`` in a thread, because it reads files. Raises Violation on timeout."""
     loop = asyncio.get_running_loop()
     deadline = loop.time() + PATIENCE_S
     while not await asyncio.to_thread(condition):
@@ -30,7 +31,7 @@ async def _wait_until(condition: Callable[[], bool], failure: str) -> None:
 
 
 async def _take_snapshot(nemesis: Nemesis, name: str) -> None:
-    """Take a snapshot of a running node's disk, and wait until all other nodes have stored a later stamp."""
+    """Snapshot a running node's disk, then wait until every peer has stored a newer rollback counter for it."""
     cluster = nemesis.cluster
     data_dir = cluster.nodes[name].data_dir
     witnesses = {other: cluster.nodes[other].data_dir for other in cluster.names if other != name}
@@ -39,7 +40,7 @@ async def _take_snapshot(nemesis: Nemesis, name: str) -> None:
         f"{name} is partial, or has not heard from all other nodes",
     )
 
-    cluster.signal(name, signal.SIGSTOP)  # as a hypervisor pauses a machine
+    cluster.signal(name, signal.SIGSTOP)  # like a hypervisor pausing a VM
     try:
         await nemesis.call(cluster.disks[name].take_snapshot)
     finally:
@@ -51,12 +52,12 @@ async def _take_snapshot(nemesis: Nemesis, name: str) -> None:
         lambda: all(stamps_of(directory).heard.get(name, 0) > highest for directory in witnesses.values()),
         f"not all nodes have stored a new stamp of {name}",
     )
-    await nemesis.recovered()  # the pause may have changed the master
+    await nemesis.recovered()  # the pause may have caused a failover
 
 
 @asynccontextmanager
 async def _restored(nemesis: Nemesis, name: str) -> AsyncIterator[None]:
-    """Start a stopped node from its snapshot. It must log that, and recover by itself after the block."""
+    """Start a stopped node from its snapshot. It must log the rollback, and recover automatically after the block."""
     cluster = nemesis.cluster
     await nemesis.call(cluster.roll_back, name)
     cluster.start(name)
@@ -71,7 +72,7 @@ async def _restored(nemesis: Nemesis, name: str) -> AsyncIterator[None]:
 
 
 async def _roll_back_alone(nemesis: Nemesis, name: str) -> str:
-    """Restore one node while the others run. With retention, they may have dropped all records of the snapshot."""
+    """Roll back one node while the others run. With retention, all records in the snapshot may have expired."""
     await _take_snapshot(nemesis, name)
     has_expired = nemesis.cluster.has_retention and nemesis.rng.random() < 0.3
     size = (await nemesis.status(name)).size
@@ -91,9 +92,10 @@ async def master_rolled_back(nemesis: Nemesis) -> str:
 
 
 async def rolled_back_quorum(nemesis: Nemesis) -> str:
-    """Leave a majority without the newest acknowledged posts: nodes that missed them, and one that was restored.
+    """Start a majority in which no node has the latest acknowledged posts.
 
-    They must not elect a master until the other nodes return.
+    One node was rolled back and the others missed the posts. They must not elect a master until the remaining nodes
+    return.
     """
     cluster = nemesis.cluster
     restored = nemesis.victim()

@@ -1,4 +1,4 @@
-"""`replicad-cli doctor` on hosts with real faults, and with a node of the previous release. Needs root."""
+"""Tests for `replicad-cli doctor` against real host faults and a node on the previous release. Requires root."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def test_doctor_finds_a_one_way_firewall_a_full_disk_and_an_unknown_name(tmp_pat
             cluster.start(name)
         allow = f"* allow TCP port {MUTUAL_PORT} from "
         inbound = "failed * peers * node-2: no connection to node-1"
-        expect(cluster, "node-1", "ok * disk *", "ok * names *", inbound, "* check the firewalls, * doctor on node-2")
+        expect(cluster, "node-1", "ok * disk *", "ok * names *", inbound, "* check the firewalls, * doctor` on node-2")
         outbound = f"failed * one-way connection: node-1 can reach this node, but * at *:{MUTUAL_PORT}: no response"
         expect(cluster, "node-2", outbound, f"{allow}this host to node-1 *", timeout_s=3)
 

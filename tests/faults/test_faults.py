@@ -1,4 +1,4 @@
-"""Test the faults and the checks, and do a short run with real daemons."""
+"""Tests for the fault injection harness itself, including a short run with real daemons."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A cluster whose nodes have host names, with its own name resolution. Needs root."""
+"""Tests for clusters that address nodes by host name, using a private resolver configuration. Requires root."""
 
 from __future__ import annotations
 

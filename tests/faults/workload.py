@@ -1,4 +1,4 @@
-"""Clients that post at every write concern, read, follow the log and query the status."""
+"""The client workload for fault injection: posts at every write concern, reads, a tail and status requests."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ from tests.faults.history import History, Violation
 
 POSTERS: tuple[str | int, ...] = (
     ("majority",) * 8 + (1,) * 2 + ("all",) * 2
-)  # a post at w=all waits for any node that is down
-POST_S = 20.0  # longer than most faults: the library's own patience is part of what is tried
-PACE_S, BURST_PACE_S = 8.0, 0.02  # the mean time between two posts of one poster
-STEADY_S = 0.2  # between the posts of one more poster: the resolution of the time without a post
-READ_S = 0.7  # between two reads of one reader
+)  # a post with w=all blocks while any node is down
+POST_S = 20.0  # outlasts most faults, so that the client library's retries are tested too
+PACE_S, BURST_PACE_S = 8.0, 0.02  # mean interval between posts, per poster
+STEADY_S = 0.2  # interval of the steady poster, which sets the resolution of outage measurements
+READ_S = 0.7  # interval between reads, per reader
 LOOK_S = 1.5
 PROVE_S = 0.3
 
@@ -42,13 +42,13 @@ class Workload:
         self._burst = asyncio.Event()
 
     def burst(self, seconds: float) -> None:
-        """Post quickly for this time, so that a fault meets posts in progress."""
+        """Raise the post rate for ``seconds``, so that posts are in flight when a fault is injected."""
         self._burst.set()
         asyncio.get_running_loop().call_later(seconds, self._burst.clear)
 
     @asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
-        """Run the clients during the block and wait for pending calls at the end."""
+        """Run the clients while the context is active, and wait for pending requests on exit."""
         async with AsyncExitStack() as stack:
             clients = [await stack.enter_async_context(self._cluster.client(timeout_s=POST_S)) for _ in range(2)]
             own = {
@@ -75,7 +75,7 @@ class Workload:
                     tail.cancel()
 
     async def post(self, client: AsyncClient, concern: str | int, *, size_bytes: int = 0) -> bool:
-        """Post a message and record the answer. Returns whether it was acknowledged."""
+        """Post a message, record the outcome, and return whether it was acknowledged."""
         loop, history, rng = asyncio.get_running_loop(), self.history, self._rng
         message_id, payload = f"post-{next(self._numbers)}", rng.randbytes(size_bytes or rng.choice((10, 100, 1000)))
         history.began(message_id)
@@ -110,7 +110,7 @@ class Workload:
             expected += 1
 
     async def _prove(self, client: AsyncClient) -> None:
-        """Get receipts of new and old posts, and checkpoints that must continue each other. One policy verifies all."""
+        """Keep verifying receipts for old and new posts, and checkpoint consistency, against a single policy."""
         history, policy, since, message_id = self.history, "", None, ""
         while not self._over.is_set():
             await asyncio.sleep(PROVE_S)
@@ -142,13 +142,13 @@ class Workload:
                 async for record in own[name].list(start, limit=100, include_system=True):
                     self.history.read(record.offset, record.id)
             except ServiceError:
-                pass  # it is not reached, or is damaged there
+                pass  # the node is unreachable, or its copy of these records is corrupt
             await asyncio.sleep(READ_S)
 
     async def _read_linearizably(self, connections: Connections, name: str) -> None:
-        """Keep asking one node, so that a master that was paused or cut off gets reads after it was replaced.
+        """Keep reading from one node, so that a paused or isolated master receives reads after it is replaced.
 
-        The client library would leave such a node for the new master.
+        This bypasses the client library, which would switch to the new master.
         """
         loop, address = asyncio.get_running_loop(), self._cluster.nodes[name].address
         while not self._over.is_set():
@@ -180,7 +180,7 @@ class Workload:
         except ServiceError:
             return
         if disk != self._cluster.disk_numbers[name]:
-            return  # the answer can be from either disk
+            return  # the response could describe either disk
         if reports_rollback(status) and not is_recovering:
             raise Violation(f"the status of {name} reports a rollback that did not happen, or that is over")
         is_open = (status.role, status.state) == ("master", "open")

@@ -1,4 +1,4 @@
-"""``make fuzz``: run all or the named targets for a given time, or replay one input."""
+"""Fuzz all or selected targets for a fixed time, or replay a single input (``make fuzz``)."""
 
 from __future__ import annotations
 
@@ -15,16 +15,16 @@ from tests.fuzz.targets import TARGETS
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.fuzz", description=__doc__)
-    parser.add_argument("--seconds", type=float, default=60, help="for all targets together")
-    parser.add_argument("--target", default="*", help="a name or a pattern (wire.*), or port: a live daemon's port")
-    parser.add_argument("--seed", type=int, default=None, help="replays a run without atheris, and one of the port")
-    parser.add_argument("--plain", action="store_true", help="without atheris")
-    parser.add_argument("--keep", action="store_true", help="put what reaches new code into tests/fuzz/corpus")
-    parser.add_argument("--input", type=Path, help="run the target on this file alone")
+    parser.add_argument("--seconds", type=float, default=60, help="total run time, divided among the targets")
+    parser.add_argument("--target", default="*", help="target name or pattern (wire.*), or 'port' to fuzz live nodes")
+    parser.add_argument("--seed", type=int, default=None, help="random seed; reproduces --plain and 'port' runs")
+    parser.add_argument("--plain", action="store_true", help="use the built-in mutator instead of atheris")
+    parser.add_argument("--keep", action="store_true", help="add inputs that increase coverage to tests/fuzz/corpus")
+    parser.add_argument("--input", type=Path, help="run the target once, with this file as input")
     options = parser.parse_args()
     seed = secrets.randbits(31) if options.seed is None else options.seed
     if options.target == "port":
-        from tests.fuzz.port import main as fuzz_port  # noqa: PLC0415 - it needs a cluster's worth of modules
+        from tests.fuzz.port import main as fuzz_port  # noqa: PLC0415 - imports all the cluster modules
 
         return fuzz_port(seconds=options.seconds, seed=seed)
     targets = [target for name, target in TARGETS.items() if fnmatch(name, options.target)]

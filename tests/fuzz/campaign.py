@@ -1,4 +1,4 @@
-"""Run a fuzz target for some time, with atheris if it is installed, else with our own mutations."""
+"""Run a fuzz target for a fixed time, using atheris if it is installed and the built-in mutator otherwise."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ from tests.fuzz.mutate import mutate
 from tests.fuzz.registry import FindingError, Target, strict
 
 ROOT = Path(__file__).parents[2]
-FOUND = ROOT / "build" / "fuzz"  # inputs that found something; `make clean` takes it away
-MAX_KEPT = 16  # inputs of a target that the repository holds beside those that found something: a corpus, not a dump
+FOUND = ROOT / "build" / "fuzz"  # failing inputs; removed by `make clean`
+MAX_KEPT = 16  # keeps the checked-in corpus small; per target, not counting inputs that found a bug
 
 _RSS_MIB = 1024
 _INPUT_S = 5  # libFuzzer's timeout, for hangs; the target itself reports slow inputs
-_LEAVE_S = 60  # for imports, what is made once, and the last input
+_LEAVE_S = 60  # extra time for imports, one-time setup and the last input
 _RUNS = re.compile(r"stat::number_of_executed_units:\s*(\d+)")
 
 
@@ -33,7 +33,7 @@ class Outcome:
 
     executions: int = 0
     seconds: float = 0.0
-    findings: list[str] = field(default_factory=list)  # each a message for a person
+    findings: list[str] = field(default_factory=list)  # human-readable descriptions
 
     @property
     def per_second(self) -> float:
@@ -50,7 +50,7 @@ def run(target: Target, *, seconds: float, seed: int, guided: bool, keep: bool =
 
 
 def run_plain(target: Target, *, seconds: float, seed: int, executions: int = sys.maxsize) -> Outcome:
-    """Fuzz with mutations of the corpus until the first finding. The same seed repeats the run."""
+    """Fuzz with random mutations of the corpus, stopping at the first finding. The seed reproduces the run."""
     rng, inputs, outcome = random.Random(seed), target.inputs(), Outcome()
     began = time.monotonic()
     with strict():
@@ -102,7 +102,7 @@ def _libfuzzer(target: Target, work: Path, arguments: list[str], seconds: float)
             *arguments,
         ],
         cwd=ROOT,
-        env=os.environ | {"TMPDIR": str(work / "tmp")},  # it ends without cleaning up
+        env=os.environ | {"TMPDIR": str(work / "tmp")},  # libFuzzer exits without cleaning up
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         encoding="utf-8",
@@ -113,7 +113,7 @@ def _libfuzzer(target: Target, work: Path, arguments: list[str], seconds: float)
 
 
 def _minimise(target: Target, work: Path) -> None:
-    """Add a minimal set of inputs with new coverage to the corpus in the repository."""
+    """Add a minimal set of inputs that increase coverage to the checked-in corpus."""
     (work / "least").mkdir()
     directories = [str(work / name) for name in ("least", "seeds", "corpus")]
     _libfuzzer(target, work, ["-merge=1", *directories], _LEAVE_S)

@@ -1,4 +1,4 @@
-"""Mutate valid inputs: change bytes, or fields of protobuf messages. The same generator gives the same input."""
+"""Mutate valid inputs at the byte or protobuf field level. Results are deterministic for a given random seed."""
 
 from __future__ import annotations
 
@@ -9,15 +9,15 @@ from replicad.log.splice import varint
 
 VARINT, FIXED64, LENGTH_DELIMITED, FIXED32 = 0, 1, 2, 5  # wire types
 _FIXED_BYTES = {FIXED64: 8, FIXED32: 4}
-EDITS = 4  # at most, of one input
+EDITS = 4  # maximum number of edits per input
 NUMBERS = (0, 1, 127, 128, 255, 256, 1 << 16, (1 << 31) - 1, 1 << 31, (1 << 32) - 1, 1 << 32)
 LARGE_NUMBERS = (1 << 62, (1 << 63) - 1, 1 << 63, (1 << 64) - 1)
 
-Field = tuple[int, int, bytes]  # number, wire type, content: a number's bytes, or what a length stands before
+Field = tuple[int, int, bytes]  # field number, wire type, and encoded value without its length prefix
 
 
 def mutate(data: bytes, rng: random.Random, others: Sequence[bytes] = ()) -> bytes:
-    """Return ``data`` with one to four changes; some use parts of ``others``."""
+    """Apply one to four random edits to ``data``, possibly splicing in parts of ``others``."""
     for _ in range(rng.randint(1, EDITS)):
         if rng.random() < 0.5 and (fields := read_fields(data)):
             data = write_fields(_edit_fields(fields, rng, others))
@@ -27,7 +27,7 @@ def mutate(data: bytes, rng: random.Random, others: Sequence[bytes] = ()) -> byt
 
 
 def read_fields(data: bytes) -> list[Field] | None:
-    """Return the fields of an encoded protobuf message; None if it is invalid."""
+    """Return the fields of an encoded protobuf message, or None if it is invalid."""
     fields, at = [], 0
     while at < len(data):
         tag, at = _read_varint(data, at)
@@ -64,7 +64,7 @@ def _read_varint(data: bytes, at: int) -> tuple[int, int]:
         at += 1
         if data[at - 1] < 0x80:
             return value, at
-    return 0, -1  # cut short, or of more than ten bytes
+    return 0, -1  # truncated, or longer than ten bytes
 
 
 def _edit_fields(fields: list[Field], rng: random.Random, others: Sequence[bytes]) -> list[Field]:

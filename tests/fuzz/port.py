@@ -1,7 +1,8 @@
-"""Fuzz a daemon's port with mutated calls of every method and with invalid HTTP/2.
+"""Fuzz a daemon's port with mutated RPC requests and invalid HTTP/2.
 
-Each attack depends only on the seed and its number, so it can be repeated. It is limited in time and bytes, and uses
-only loopback addresses. The node's own credentials are not used: a caller with the shared token may act as the master.
+Each attack is reproducible from the seed and its sequence number. Attacks are bounded in time and size, and use only
+loopback addresses. They do not use a node's own credentials; a caller with the shared token is allowed to act as the
+master.
 """
 
 from __future__ import annotations
@@ -33,12 +34,12 @@ from tests.support.rawlog import OPTIONS
 
 LOG, CONTROL, REPLICATION = (f"/replicad.wire.v1.{each}" for each in ("Log", "Control", "Replication"))
 REPLICATE = f"{REPLICATION}/Replicate"
-CALL_S = 1.0  # a Tail has no end, and a stream may wait for more
+CALL_S = 1.0  # Tail never finishes, and other streams may wait for more input
 RAW_S = 0.3
 AT_ONCE = 4
-FRAMES = 200  # of one flood
+FRAMES = 200  # frames per flood
 
-#: Each method: how many requests it takes, and the target whose inputs are its requests.
+#: For each method: whether it accepts a request stream, and the fuzz target that supplies its requests.
 _METHODS: dict[str, tuple[bool, str]] = {
     "/replicad.v1.Log/Post": (False, "wire.public_requests"),
     "/replicad.v1.Log/PostStream": (True, "wire.public_requests"),
@@ -70,7 +71,7 @@ class PortFuzz:
     def __init__(self, addresses: Sequence[str], *, token: str, seed: int) -> None:
         self._addresses, self._token, self._seed = addresses, token, seed
         self._inputs = {name: _without_kind(name) for _, name in _METHODS.values()}
-        self.answers: Counter[str] = Counter()  # by attack and what came of it
+        self.answers: Counter[str] = Counter()  # counts by attack type and outcome
         self._attacks: tuple[Callable[[str, random.Random], Awaitable[str]], ...] = (
             self._call,
             self._call,
@@ -85,7 +86,7 @@ class PortFuzz:
         )
 
     async def run(self, *, attacks: int = 1 << 62, seconds: float = 1e9) -> int:
-        """Run this number of attacks, or for this time. Returns their number. Raises FindingError."""
+        """Run attacks until either limit is reached, and return how many ran. Raises FindingError."""
         deadline, numbers, done = time.monotonic() + seconds, iter(range(attacks)), 0
 
         async def work() -> None:
@@ -105,7 +106,7 @@ class PortFuzz:
         return done
 
     async def attack(self, number: int) -> None:
-        """Return the attack with that number."""
+        """Run the attack with the given sequence number."""
         rng = random.Random(f"{self._seed} {number}")
         attack, address = rng.choice(self._attacks), rng.choice(self._addresses)
         try:
@@ -114,7 +115,7 @@ class PortFuzz:
             raise FindingError(f"seed {self._seed}, attack {number} on {address}: {exc}") from exc
         self.answers[f"{attack.__name__.strip('_')}: {answer}"] += 1
 
-    # --- calls, as a gRPC library makes them ----------------------------------------------------------------------
+    # --- requests sent through the gRPC library -------------------------------------------------------------------
 
     def _requests(self, method: str, rng: random.Random) -> list[bytes]:
         many, name = _METHODS[method]
@@ -168,7 +169,7 @@ class PortFuzz:
             call.cancel()
         return "cancelled"
 
-    # --- bytes, as none makes them --------------------------------------------------------------------------------
+    # --- raw bytes that no gRPC library would send ----------------------------------------------------------------
 
     def _opening(self, rng: random.Random, body: bytes, *, end: bool, path: str | None = None) -> bytes:
         return rawhttp2.call(path or rng.choice(METHODS), token=self._token, body=body, end=end)
@@ -179,13 +180,13 @@ class PortFuzz:
         return b"\0" + len(data).to_bytes(4, "big") + data
 
     async def _raw_bytes(self, address: str, rng: random.Random) -> str:
-        """Return a call with flipped bits anywhere after the connection preface."""
+        """Send a request that is mutated anywhere after the connection preface."""
         sent = self._opening(rng, self._body(rng), end=True)
         start = len(rawhttp2.PREFACE)
         return await _send(address, sent[:start] + mutate(sent[start:], rng))
 
     async def _raw_frames(self, address: str, rng: random.Random) -> str:
-        """Return frames of all kinds, including unknown ones, on open and closed streams."""
+        """Send HTTP/2 frames of random types, including unknown ones, on open and closed streams."""
         parts = [self._opening(rng, self._body(rng), end=False)]
         flood = rng.random() < 0.3
         kind, flags = rng.randrange(12), rng.randrange(256)
@@ -197,7 +198,7 @@ class PortFuzz:
         return await _send(address, b"".join(parts))
 
     async def _compressed(self, address: str, rng: random.Random) -> str:
-        """Build a message flagged as compressed: with or without the header, maybe truncated or a gzip bomb."""
+        """Send a message flagged as compressed. It may be truncated, a gzip bomb, or missing its encoding header."""
         plain = rng.choice((b"", self._body(rng)[5:], bytes(1 << 20), bytes(32 << 20)))
         data = rng.choice((gzip.compress(plain), zlib.compress(plain), plain[:1000]))
         if rng.random() < 0.5:
@@ -244,7 +245,7 @@ class PortFuzz:
         return opening
 
     async def _left_open(self, address: str, rng: random.Random) -> str:
-        """A call in the midst of which the client falls silent, then is gone without a word."""
+        """Send part of a request, stall, and then abort the connection."""
         host, _, port = address.rpartition(":")
         body = self._body(rng)
         with suppress(OSError):
@@ -278,8 +279,8 @@ def _is_believed(data: bytes) -> bool:
 
 
 def main(*, seconds: float, seed: int) -> int:
-    """The long run of ``make fuzz TARGET=port``: a cluster of three, attacked while an honest client posts."""
-    from tests.fuzz.honest import attacked_cluster  # noqa: PLC0415 - it imports this module
+    """Run ``make fuzz TARGET=port``: attack a three-node cluster while a well-behaved client posts."""
+    from tests.fuzz.honest import attacked_cluster  # noqa: PLC0415 - circular import
 
     print(f"port, seed {seed}", flush=True)
     with tempfile.TemporaryDirectory(prefix="replicad-fuzz-") as directory:

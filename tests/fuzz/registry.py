@@ -1,6 +1,7 @@
-"""Define fuzz targets and findings.
+"""Fuzz targets and their failure criteria.
 
-A parser may raise only its documented errors. It must not warn, take a second, or use much memory.
+A parser may raise only its documented exceptions. Any other exception is a finding, as is a warning or excessive time
+or memory use.
 """
 
 from __future__ import annotations
@@ -13,8 +14,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
-SECONDS = 1.0  # for one input of a few KiB; with more, an attacker could stall a node
-GROWTH_KIB = 128 << 10  # of the process's peak memory by one input
+SECONDS = 1.0  # time limit per input of a few KiB; a slower parser would let an attacker stall a node
+GROWTH_KIB = 128 << 10  # maximum increase in peak memory usage per input
 
 CORPUS = Path(__file__).parent / "corpus"
 
@@ -25,10 +26,12 @@ class FindingError(AssertionError):
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """A fuzz target. ``function`` parses the input and asserts the properties of each accepted one.
+    """A parser under test.
 
-    1. ``covers`` are the parsers that it calls, as ``module.name`` below ``replicad``.
-    2. ``seeds`` are valid inputs, the same in every run.
+    Attributes:
+        function: Parses an input and, if it is accepted, asserts properties of the result.
+        covers: The parsers that ``function`` calls, as ``module.name`` relative to the ``replicad`` package.
+        seeds: Returns valid inputs, which must be the same in every run.
     """
 
     name: str
@@ -39,7 +42,10 @@ class Target:
     max_bytes: int = 4096
 
     def run(self, data: bytes) -> bool:
-        """Whether the input was accepted. Raises FindingError. Warnings are errors only inside :func:`strict`."""
+        """Run one input and return whether it was accepted.
+
+        Raises FindingError on a finding. Warnings count as findings only inside :func:`strict`.
+        """
         began, began_cpu, before_kib = (
             time.perf_counter(),
             time.process_time(),
@@ -62,7 +68,7 @@ class Target:
 
     @property
     def corpus(self) -> Path:
-        """The directory of saved inputs: those that found a bug, and those that cover more than the seeds."""
+        """The directory of saved inputs, each of which found a bug or adds coverage beyond the seeds."""
         return CORPUS / self.name
 
     def kept(self) -> list[Path]:
@@ -74,13 +80,13 @@ class Target:
 
 
 def shown(data: bytes) -> str:
-    """An input in a message, whole enough to be replayed where it is small."""
+    """Format an input for an error message. Small inputs are shown in full so that they can be replayed."""
     return f"bytes.fromhex({data[:2048].hex()!r})" + (f" and {len(data) - 2048} bytes more" if len(data) > 2048 else "")
 
 
 @contextmanager
 def strict() -> Iterator[None]:
-    """Inside, a warning is an error: a parser that only warns has let something through."""
+    """Turn warnings into errors, because a parser that merely warns has accepted bad input."""
     with warnings.catch_warnings():
         warnings.simplefilter("error")
         yield

@@ -1,4 +1,4 @@
-"""A temporary directory of this process, for parsers that read files."""
+"""A per-process temporary directory for fuzzing parsers that read files."""
 
 from __future__ import annotations
 
@@ -11,6 +11,6 @@ _held: list[tempfile.TemporaryDirectory[str]] = []
 
 @cache
 def scratch() -> Path:
-    """The directory, the same at every call."""
+    """Return the directory, creating it on first use."""
     _held.append(tempfile.TemporaryDirectory(prefix="replicad-fuzz-"))
     return Path(_held[0].name)

@@ -1,4 +1,4 @@
-"""The bounded part of the fuzzing: the corpus, and some seconds of Hypothesis, our own mutations and atheris."""
+"""Short fuzzing runs: replay the corpus, then run Hypothesis, the built-in mutator and atheris for a few seconds."""
 
 from __future__ import annotations
 

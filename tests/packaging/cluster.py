@@ -1,5 +1,6 @@
-"""Clusters of installed packages, configured with the commands of README.Debian: three instances on one host, or three
-hosts.
+"""Set up clusters from the installed packages, using the commands in README.Debian.
+
+A cluster runs either as three instances on one host or on three separate hosts.
 """
 
 from __future__ import annotations
@@ -24,29 +25,29 @@ ADDRESSES = {name: f"127.0.0.1:{50052 + number}" for number, name in enumerate(N
 README = Path(__file__).parents[2] / "packaging/debian/replicad.README.Debian"
 PYTHON = "/usr/lib/replicad/bin/python3"
 CREDSTORE = "/etc/credstore"
-WITH_CREDENTIAL = WORKERS[0]  # of three hosts: its TLS key is a systemd credential; that of the others a file
+WITH_CREDENTIAL = WORKERS[0]  # in ThreeHosts, the only node that loads its TLS key as a systemd credential
 HOST_ADDRESSES = {name: f"{name}.example.org:50052" for name in NAMES}
 
 
 def documented(command: str, name: str = MASTER) -> str:
-    """Return a command of README.Debian, adapted from node-1 to ``name``. It must be in README.Debian."""
+    """Assert that README.Debian contains ``command``, and return it with node-1 replaced by ``name``."""
     assert f"  {command}" in README.read_text().splitlines(), f"README.Debian lacks the command: {command}"
     return command.replace(MASTER, name)
 
 
 def config(name: str, nodes: Sequence[Mapping[str, object]], **settings: object) -> str:
-    """Return the configuration of a node with the required keys and ``settings``."""
+    """Return a node's YAML config, consisting of the required keys and ``settings``."""
     made = {"cluster": "lab", "node": name, "role": "master" if name == MASTER else "worker"}
     return yaml.safe_dump({**made, **settings, "nodes": [dict(node) for node in nodes]}, sort_keys=False)
 
 
 @dataclass(frozen=True, slots=True)
 class Caller:
-    """A user of the installed replicad-cli."""
+    """Runs the installed replicad-cli on a test host."""
 
     host: Host
     addresses: Mapping[str, str]
-    environment: str = ""  # shell that sets the token and the CA bundle
+    environment: str = ""  # shell prefix that sets the token and CA bundle
 
     def run(self, command: str, *, check: bool = True) -> subprocess.CompletedProcess[str]:
         """Run a shell command in the caller's environment."""
@@ -57,7 +58,7 @@ class Caller:
         self.run(f"replicad-cli post --address {','.join(self.addresses.values())} -w {w} '{text}'")
 
     def wait_for_master(self) -> str:
-        """Return the master's name once it takes posts and all running nodes follow it and count."""
+        """Wait until a master is active and all running nodes are recovered and in sync, then return its name."""
 
         def look() -> str:
             status = self.run(f"replicad-cli status --address {','.join(self.addresses.values())} --output json; true")
@@ -69,14 +70,14 @@ class Caller:
         return eventually_true(look, what="a master")
 
     def records(self, name: str, *, at_least: int = 0) -> list[dict[str, Any]]:
-        """Return the messages in the log of node ``name`` once it has ``at_least`` records."""
+        """Wait until node ``name`` has ``at_least`` records, and return all but the system records."""
         wait = f"--min-offset {at_least - 1}" if at_least else ""
         listed = self.run(f"replicad-cli list --address {self.addresses[name]} --output json {wait}").stdout
         records: list[dict[str, Any]] = [json.loads(line) for line in listed.splitlines()]
         return [record for record in records if not record["id"].startswith("replicad:")]
 
     def listed(self, name: str, *, at_least: int = 0) -> list[str]:
-        """Return the texts of the messages."""
+        """Like :meth:`records`, but return only the payloads."""
         return [record["text"] for record in self.records(name, at_least=at_least)]
 
 
@@ -86,12 +87,12 @@ def post(host: Host, text: str, *, w: int) -> None:
 
 
 def listed(host: Host, name: str, *, at_least: int = 0) -> list[str]:
-    """Return the texts in the log of node ``name`` on ``host``."""
+    """Return the payloads stored by node ``name`` on ``host``."""
     return Caller(host, ADDRESSES).listed(name, at_least=at_least)
 
 
 def start_one_node(host: Host) -> str:
-    """Start a cluster of one node with the unit replicad.service, and return its configuration."""
+    """Start a single-node cluster as replicad.service, and return its config."""
     key = "/etc/replicad/node.key"
     public_key = host.output(f"replicad-cli keys generate {MASTER} --out {key}")
     node = {"name": MASTER, "address": ADDRESSES[MASTER], "public_key": public_key}
@@ -103,7 +104,7 @@ def start_one_node(host: Host) -> str:
 
 @dataclass(slots=True)
 class Instances:
-    """The units replicad@node-1, -2 and -3 on one host."""
+    """A cluster of three systemd instances, replicad@node-1 to replicad@node-3, on one host."""
 
     host: Host
 
@@ -140,8 +141,9 @@ class Instances:
 
 @dataclass(slots=True)
 class ThreeHosts:
-    """A cluster of three hosts with TLS, configured as in README.Debian. `desk` is not a node: it has the CA and the
-    tokens file, and is the client.
+    """A three-host cluster with TLS, configured as described in README.Debian.
+
+    ``desk`` is the operator's workstation, not a node. It holds the CA and the tokens file, and acts as the client.
     """
 
     bridge: str

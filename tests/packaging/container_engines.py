@@ -1,7 +1,7 @@
-"""A machine with Docker or Podman: this one, or Debian's engine in namespaces of its own.
+"""Provide Docker or Podman for tests, using either the local engine or Debian's in private namespaces.
 
-In the namespaces all ports of loopback addresses are free, and no firewall rule of the engine reaches the other tests.
-All processes in them end with the test. packaging/container/root.sh creates the root file systems.
+The namespaces leave all loopback ports free and keep the engine's firewall rules from affecting other tests. All their
+processes exit when the test finishes. packaging/container/root.sh builds the root file systems.
 """
 
 from __future__ import annotations
@@ -17,10 +17,10 @@ from tests.support.programs import programs_env
 from tests.support.waiting import eventually_true
 
 ROOT_SH = Path(__file__).parents[2] / "packaging/container/root.sh"
-LAB_NUMBERS = {"docker": 14, "podman": 16}  # of the networks, among those of all labs on this machine
+LAB_NUMBERS = {"docker": 14, "podman": 16}  # network numbers, unique among the labs on this machine
 
-#: Make $1 the root of this mount namespace, with the directory $2 at its usual path. The engine's data are in memory.
-#: A chroot would not do: `docker exec` then gets the root of the namespace.
+#: Make $1 the root of this mount namespace, keeping directory $2 at the same path. The engine stores its data in
+#: memory. A chroot is not sufficient, because `docker exec` would end up in the namespace's root.
 _ENTER_ROOT = """
 set -e
 mount --make-rprivate /
@@ -40,12 +40,12 @@ echo ready
 exec cat
 """
 
-#: In a directory of PATH, so that shell commands find it.
+#: Wrapper script, installed on PATH, that runs a program inside the mount namespace.
 _PROGRAM = """#!/bin/sh
 exec nsenter --target={pid} --mount env --chdir="$PWD" {command} "$@"
 """
 
-#: Podman without systemd, and without the right to raise limits.
+#: Lets Podman run without systemd and without permission to raise resource limits.
 _PODMAN_CONFIG = """
 [containers]
 default_ulimits = ["nofile=1024:1024", "nproc=4096:4096"]
@@ -60,15 +60,15 @@ network_backend = "netavark"
 
 @dataclass(frozen=True, slots=True)
 class Machine:
-    """Runs shell commands beside a container engine. ``enter`` is the command that enters its namespaces."""
+    """Runs shell commands with access to a container engine. The ``enter`` prefix joins the engine's namespaces."""
 
     directory: Path  # for files that the engine can see
     enter: Sequence[str] = ()
 
     def sh(self, command: str, *, cwd: Path | None = None, check: bool = True) -> str:
-        """Return the output of a shell command. Raises AssertionError with all output if it fails.
+        """Run a shell command with replicad-cli on PATH, and return its standard output.
 
-        It finds replicad-cli, as on a host that has replicad.
+        Raises AssertionError, including the full output, if the command fails.
         """
         done = subprocess.run(
             [*self.enter, "bash", "-c", command],
@@ -77,7 +77,7 @@ class Machine:
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
-            timeout=10 * RUN_S,  # a build of the packages for two architectures takes longest
+            timeout=10 * RUN_S,  # long enough to build the packages for two architectures
             check=False,
         )
         assert not check or done.returncode == 0, f"{command}: exit code {done.returncode}\n{done.stdout}{done.stderr}"
@@ -86,14 +86,14 @@ class Machine:
 
 @contextmanager
 def machine_with_docker(directory: Path) -> Iterator[Machine]:
-    """Return this machine if it has a running engine and Docker Compose, else one with an engine of its own."""
+    """Yield the local machine if Docker is running and Compose is installed; otherwise start a private engine."""
     here = Machine(directory)
     if here.sh("docker info >&2 && docker compose version", check=False):
         yield here
         return
     with _in_namespaces("docker", directory, {"docker": "/usr/bin/docker"}) as (made, inside):
         made.sh(f"{inside} sh -c 'dockerd --data-root /mnt/docker >{directory}/dockerd.log 2>&1 &'")
-        is_up = "docker info >&2 && echo yes"  # it prints the client's part even without an engine
+        is_up = "docker info >&2 && echo yes"  # `docker info` prints client details even if the engine is down
         eventually_true(lambda: made.sh(is_up, check=False), what=f"Docker to start, see {directory}/dockerd.log")
         made.sh(f"docker import - debian:13-slim <{_root('base')}")
         made.sh(f"docker import - debian:12-slim <{_root('build')}")
@@ -102,12 +102,12 @@ def machine_with_docker(directory: Path) -> Iterator[Machine]:
 
 @contextmanager
 def machine_with_podman(directory: Path) -> Iterator[Machine]:
-    """Return a machine with Debian 12's Podman and podman-compose."""
+    """Yield a machine with Debian 12's Podman and podman-compose."""
     (directory / "containers.conf").write_text(_PODMAN_CONFIG)
     settings = f"PATH=/usr/sbin:/usr/bin CONTAINERS_CONF={directory}/containers.conf BUILDAH_ISOLATION=chroot"
     programs = {name: f"{settings} {name}" for name in ("podman", "podman-compose")}
     with _in_namespaces("podman", directory, programs) as (made, inside):
-        # crun refuses a machine that has both versions of control groups.
+        # crun does not run if both cgroup v1 and v2 are mounted.
         made.sh(f"{inside} sh -ec 'umount --lazy /sys/fs/cgroup; mount -t cgroup2 none /sys/fs/cgroup'")
         made.sh(f"{inside} sh -ec 'mount -t tmpfs tmpfs /var/lib; mount -t tmpfs tmpfs /dev/shm'")
         made.sh(f"podman import - docker.io/library/debian:13-slim <{_root('base')}")
@@ -121,11 +121,11 @@ def _root(name: str) -> str:
 
 @contextmanager
 def _in_namespaces(engine: str, directory: Path, programs: Mapping[str, str]) -> Iterator[tuple[Machine, str]]:
-    """Return a machine with the engine's root file system, and the command that enters that.
+    """Yield a machine in new namespaces, and the command prefix that enters the engine's root file system.
 
-    ``programs`` maps the names that the machine's shell finds to commands in the root.
+    ``programs`` maps names to put on the machine's PATH to the commands that they run inside that root.
     """
-    # The first process of the namespaces ends with this one, because it then reads the end of its input.
+    # The namespace's init process exits on EOF from standard input, so it cannot outlive this process.
     command = ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child"]
     command += ["sh", "-c", _ENTER_ROOT, "sh", _root(engine), str(directory)]
     lab = Lab(LAB_NUMBERS[engine], directory)
@@ -147,7 +147,7 @@ def _in_namespaces(engine: str, directory: Path, programs: Mapping[str, str]) ->
 
 
 def _connect(machine: Machine, lab: Lab, pid: str) -> None:
-    """Connect the machine's network with the lab's."""
+    """Attach the machine to the lab's bridge."""
     link = f"vb-{lab.bridge}"
     run("ip", "link", "add", link, "master", lab.bridge, "type", "veth", "peer", "name", "host0", "netns", pid)
     run("ip", "link", "set", link, "up")

@@ -1,9 +1,9 @@
-"""Run a playbook and kill it, with all its processes, at a task, like a power failure of the controller.
+"""Simulate a power failure on the Ansible controller by killing a playbook and its child processes.
 
     python killed_at.py TASK TIME COMMAND...
 
-TASK is the name of a task, TIME the number of its occurrence from 1. Exits with 0 if the playbook was killed, with 1 if
-it ended before.
+The playbook is killed at occurrence number TIME (counting from 1) of the task named TASK. The exit code is 0 if the
+playbook was killed, or 1 if it finished first.
 """
 
 from __future__ import annotations

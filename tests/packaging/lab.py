@@ -1,7 +1,8 @@
-"""Test hosts with a real systemd on their own network, reached by SSH.
+"""A lab of test hosts that run a real systemd, share a private network and are accessed over SSH.
 
-A host is a systemd-nspawn machine whose root is an overlay on a base that all hosts of a release share. Its state is in
-its directory, so that other processes can use it, too (labctl.py). Needs root and only Python's standard library.
+Each host is a systemd-nspawn container whose root is an overlay on the base image for its Debian release. A host keeps
+its state in a directory, so other processes can control it too (see labctl.py). This module requires root but no
+third-party Python packages.
 """
 
 from __future__ import annotations
@@ -20,13 +21,13 @@ from pathlib import Path
 
 from tests.support.waiting import eventually_true
 
-BOOT_S = 60.0  # a host takes about 3 s; two releases boot at once on a small machine
-RUN_S = 180.0  # for a command; the longest is an apt-get install, which downloads
+BOOT_S = 60.0  # booting takes about 3 s, but two releases may boot concurrently on a small machine
+RUN_S = 180.0  # command timeout; the slowest command is an apt-get install with downloads
 
-#: Longer, and the names of its network links would be cut.
+#: With a longer name, the machine's network interface names would be truncated.
 MACHINE_NAME_LENGTH = 12
 
-#: The labs of the tests of the packages, by Debian's release.
+#: Lab numbers for the packaging tests, by Debian release.
 NETWORKS = {"bullseye": 11, "bookworm": 12, "trixie": 13}
 
 
@@ -35,13 +36,13 @@ def run(*command: str, check: bool = True) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, capture_output=True, text=True, timeout=RUN_S, check=check)
 
 
-#: Enter the control groups named before "--", then become the command behind it. Where one can't be entered (cpuset,
-#: while it has no processors) the guest makes do.
+#: Join the cgroups listed before "--", then exec the command after it. If a cgroup cannot be joined (such as a cpuset
+#: with no CPUs assigned), the guest runs without it.
 _ENTER = 'while [ "$1" != -- ]; do echo $$ >"$1/cgroup.procs"; shift; done; shift; exec "$@"'
 
 
 def mounts() -> list[list[str]]:
-    """Return the mounts of this machine: device, directory, type, options."""
+    """Return the device, mount point, type and options of each local mount."""
     return [line.split() for line in Path("/proc/mounts").read_text().splitlines()]
 
 
@@ -61,9 +62,9 @@ def control_groups() -> list[Path]:
 
 
 def own_control_groups(machine: str) -> list[Path]:
-    """Return the control groups of a machine, the innermost first."""
+    """Return a machine's control groups, innermost first."""
     hierarchies = (directory for _, directory, kind, *_ in mounts() if kind in ("cgroup", "cgroup2"))
-    # os.walk, unlike Path.rglob, ignores groups of other hosts that end meanwhile.
+    # Unlike Path.rglob, os.walk tolerates other hosts' cgroups disappearing during the walk.
     tops = [
         Path(path, machine) for each in hierarchies for path, directories, _ in os.walk(each) if machine in directories
     ]
@@ -71,10 +72,10 @@ def own_control_groups(machine: str) -> list[Path]:
 
 
 def processes(*words: str) -> list[int]:
-    """Return the processes whose command lines contain all these words."""
+    """Return the PIDs of the processes whose command line contains all of ``words``."""
     found = []
     for path in Path("/proc").glob("[0-9]*/cmdline"):
-        with contextlib.suppress(OSError):  # it has ended meanwhile
+        with contextlib.suppress(OSError):  # the process has already exited
             if set(words) <= set(path.read_text(errors="replace").split("\0")):
                 found.append(int(path.parent.name))
     return found
@@ -89,7 +90,7 @@ class Host:
     """A test host."""
 
     name: str
-    machine: str  # its name among all machines here, those of other labs too
+    machine: str  # container name, unique across all labs
     address: str
     directory: Path
     ssh_options: list[str]
@@ -106,11 +107,11 @@ class Host:
 
     @property
     def pids(self) -> list[int]:
-        """Return the host's systemd-nspawn processes; there may be several during a start."""
+        """The PIDs of the host's systemd-nspawn processes. There may be several during startup."""
         return processes("systemd-nspawn", f"--directory={self.root}")
 
     def ssh(self, command: str, *, check: bool = True, stdin: str = "") -> subprocess.CompletedProcess[str]:
-        """Run a shell command on the host as root. Raises Failed with its output if it fails or does not end."""
+        """Run a shell command on the host as root. Raises Failed on a nonzero exit code or a timeout."""
         try:
             done = subprocess.run(
                 ["ssh", *self.ssh_options, f"root@{self.address}", command],
@@ -141,13 +142,13 @@ class Host:
         self.wait()
 
     def start(self, bridge: str) -> None:
-        """Start the host. Raises Failed without a root file system."""
+        """Start the host without waiting for it to boot. Raises Failed if its root file system is missing."""
         if not (self.root / "etc").is_dir():
             raise Failed(
                 f"{self.machine} has no root in {self.root}: it was removed, or this machine has booted since;"
                 " create the lab again: molecule create"
             )
-        # Its own control groups: in those of another host its systemd would kill and remove that host's.
+        # Each host needs separate cgroups; otherwise its systemd would kill and remove another host's.
         groups = [group / self.machine for group in control_groups()]
         for group in groups:
             group.mkdir(exist_ok=True)
@@ -160,10 +161,10 @@ class Host:
             )
 
     def wait(self) -> None:
-        """Wait for SSH."""
+        """Wait until SSH is available and systemd has finished booting."""
         eventually_true(self._answers, within_s=BOOT_S, what=f"SSH of {self.machine}, see {self.directory}/console.log")
-        # Before D-Bus is up, is-system-running fails instead of waiting; for a service that never is ready, such as a
-        # node that the others no longer know, it would wait for ever.
+        # Retry, because is-system-running fails instead of waiting until D-Bus is up. The timeout covers services that
+        # never become ready, such as a node that was removed from the cluster.
         state = f"timeout {BOOT_S:g} systemctl is-system-running --wait 2>/dev/null; true"
         try:
             eventually_true(
@@ -184,29 +185,27 @@ class Host:
 
     def shut_down(self) -> None:
         """Shut the host down. It stays off until it is started again."""
-        self.ssh("systemctl poweroff", check=False)  # the connection may end before the answer
+        self.ssh("systemctl poweroff", check=False)  # the connection may close before the command returns
         eventually_true(lambda: not self.pids, within_s=BOOT_S, what=f"{self.machine} to shut down")
         self.die()
 
     def die(self) -> None:
-        """Simulate a power failure. Kills the host's PID 1, because the guest would survive the end of nspawn."""
+        """Simulate a power failure by killing the host's PID 1. Killing nspawn would leave the guest running."""
         run("ssh", *self.ssh_options, "-O", "exit", f"root@{self.address}", check=False)
         eventually_true(self._is_dead, within_s=BOOT_S, what=f"end of {self.machine}")
         if self._console is not None:
             self._console.wait(timeout=BOOT_S)
             self._console = None
         for path in own_control_groups(self.machine):
-            with contextlib.suppress(OSError):  # the kernel has not yet seen all of its processes off
+            with contextlib.suppress(OSError):  # some of the cgroup's processes may still be exiting
                 path.rmdir()
-        run(
-            "ip", "link", "delete", f"vb-{self.machine}", check=False
-        )  # it may outlive its host, and block the next boot
+        run("ip", "link", "delete", f"vb-{self.machine}", check=False)  # a leftover interface would block the next boot
 
     def _is_dead(self) -> bool:
         """Return whether the host is off; if not, kill its PID 1."""
         pids = self.pids
         for pid in pids:
-            with contextlib.suppress(OSError):  # it has ended meanwhile
+            with contextlib.suppress(OSError):  # the process has already exited
                 for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split():
                     os.kill(int(child), signal.SIGKILL)
         return not pids
@@ -214,9 +213,9 @@ class Host:
 
 @dataclass(slots=True)
 class Lab:
-    """Hosts on a common bridge."""
+    """A group of hosts that share a network bridge."""
 
-    number: int  # of the lab among all on this machine: the third part of its hosts' addresses
+    number: int  # unique on this machine; used as the third octet of the hosts' addresses
     directory: Path
     hosts: dict[str, Host] = field(default_factory=dict)
 
@@ -229,7 +228,7 @@ class Lab:
         return f"198.18.{self.number}"  # from RFC 2544's block for test networks
 
     def add(self, name: str, address: str = "") -> Host:
-        """Register a host and its name without creating it."""
+        """Register a host's name and address without creating the host."""
         machine = f"{self.bridge}-{name}"
         if len(machine) > MACHINE_NAME_LENGTH:
             raise ValueError(f"{name}: a host's name may have {MACHINE_NAME_LENGTH - len(self.bridge) - 1} characters")
@@ -242,7 +241,7 @@ class Lab:
         for part in ("upper", "work", "root"):
             (host.directory / part).mkdir(parents=True)
         lower = f"{on.upper}:{base}" if on else str(base)
-        # volatile: what a host syncs need not reach the disk, since the kernel outlives every host.
+        # "volatile" skips syncs to disk, which is safe because the kernel outlives every host.
         options = f"volatile,lowerdir={lower},upperdir={host.upper},workdir={host.directory / 'work'}"
         run("mount", "-t", "overlay", "overlay", "-o", options, str(host.root))
         self._make_its_own(host)
@@ -282,12 +281,12 @@ class Lab:
 
     def connect(self) -> None:
         """Create the bridge, with internet access for apt."""
-        self.disconnect()  # of a run that was killed
+        self.disconnect()  # clean up after a killed run
         run("ip", "link", "add", self.bridge, "type", "bridge")
         run("ip", "address", "replace", f"{self.subnet}.1/24", "dev", self.bridge)
         run("ip", "link", "set", self.bridge, "up")
         run("ip", "route", "replace", "unreachable", self._net, "metric", "9999")
-        # Stays: another lab may be at work, and this one's end is not the moment to ask.
+        # Forwarding stays enabled after teardown, because another lab may still need it.
         Path("/proc/sys/net/ipv4/ip_forward").write_text("1")
         run("iptables", "--wait", "-t", "nat", "-A", *self._nat)
 
@@ -299,7 +298,7 @@ class Lab:
         run("ip", "route", "delete", "unreachable", self._net, "metric", "9999", check=False)
 
     def remove(self) -> None:
-        """Stop and remove all hosts. Ignores missing parts."""
+        """Stop and remove all hosts, skipping anything that no longer exists."""
         for host in self.hosts.values():
             host.die()
         for _, mounted, *_ in reversed(mounts()):
@@ -339,7 +338,7 @@ class ReleaseLab(Lab):
 
 @contextmanager
 def running_lab(release: str, directory: Path, base: Path) -> Iterator[ReleaseLab]:
-    """Create a lab with the root file system ``base``, and remove it at the end."""
+    """Create a lab whose hosts use ``base`` as their image, and remove it on exit."""
     assert os.geteuid() == 0, "test hosts are machines of systemd-nspawn, which only root may start"
     lab = ReleaseLab(NETWORKS[release], directory, base=base)
     lab.make_key()

@@ -1,10 +1,12 @@
-"""Manage test hosts that keep running between commands, for the Molecule scenarios:
+"""Manage long-running test hosts for the Molecule scenarios.
 
     python -m tests.packaging.labctl create|destroy|boot|power-off|reboot DIRECTORY [HOST...]
 
-create reads its input from standard input, {"number": 20, "hosts": {NAME: {"address": ..., "release": ...}}}, and
-stores it in DIRECTORY/lab.json for the other commands. `make molecule` creates the hosts' images. Needs root and only
-Python's standard library.
+``create`` reads a specification from standard input and saves it as DIRECTORY/lab.json for the other commands:
+
+    {"number": 20, "hosts": {NAME: {"address": ..., "release": ...}}}
+
+`make molecule` builds the host images. This tool requires root but no third-party Python packages.
 """
 
 from __future__ import annotations
@@ -33,7 +35,7 @@ def root_of(release: str) -> Path:
 
 
 def existing(directory: Path) -> tuple[Lab, dict[str, str]] | None:
-    """Return the lab in a directory and the release of each host; None if there is none."""
+    """Load the lab in ``directory`` along with each host's Debian release, or return None if there is no lab."""
     if not (directory / SPECIFICATION).exists():
         return None
     made = json.loads((directory / SPECIFICATION).read_text())
@@ -65,7 +67,7 @@ def destroy(directory: Path) -> None:
     if found := existing(directory):
         found[0].remove()
     elif directory.exists():
-        shutil.rmtree(directory)  # it was broken off before it had any host
+        shutil.rmtree(directory)  # creation was interrupted before any host existed
 
 
 def reboot(lab: Lab, host: Host) -> None:
@@ -81,7 +83,7 @@ DEEDS: dict[str, Callable[[Lab, Host], None]] = {
 
 
 def main(arguments: Sequence[str] | None = None) -> None:
-    """Run the command line. Errors end it with a message."""
+    """Run the command, exiting with a message on error."""
     try:
         _run(arguments)
     except (AssertionError, subprocess.TimeoutExpired) as exc:
@@ -91,10 +93,10 @@ def main(arguments: Sequence[str] | None = None) -> None:
 
 
 def _run(arguments: Sequence[str] | None) -> None:
-    parser = argparse.ArgumentParser(prog="labctl", description="A lab of test hosts.")
+    parser = argparse.ArgumentParser(prog="labctl", description="Manage a lab of test hosts.")
     parser.add_argument("command", choices=("create", "destroy", *DEEDS))
-    parser.add_argument("directory", type=lambda text: Path(text).resolve(), help="where the lab is kept")
-    parser.add_argument("hosts", nargs="*", help="for the other commands: which")
+    parser.add_argument("directory", type=lambda text: Path(text).resolve(), help="the lab's state directory")
+    parser.add_argument("hosts", nargs="*", help="hosts to boot, power off or reboot")
     given = parser.parse_args(arguments)
     if os.geteuid() != 0:
         raise SystemExit("test hosts are machines of systemd-nspawn, which only root may start")

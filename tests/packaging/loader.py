@@ -1,11 +1,11 @@
-"""Post messages while a cluster is changed, and compare the acknowledged posts with every node's log:
+"""Generate load during cluster maintenance, then check that every node has all acknowledged posts.
 
     python -m tests.packaging.loader post --addresses A,B,C --ca FILE --token-file FILE --directory DIRECTORY
     python -m tests.packaging.loader check --addresses A,B,C --ca FILE --token-file FILE --directory DIRECTORY
 
-post ends when DIRECTORY/enough exists, DIRECTORY is removed, or SECONDS are over. A post that fails after the library's
-retries is an error. DIRECTORY/acknowledged has a line for each post: id, offset and time in seconds. Needs replicad's
-Python environment.
+``post`` runs until DIRECTORY/enough is created, DIRECTORY is removed, or SECONDS have elapsed. It fails if any post
+fails despite the client library's retries. Each post's ID, offset and time in seconds are appended as a line to
+DIRECTORY/acknowledged. Requires replicad's Python environment.
 """
 
 from __future__ import annotations
@@ -20,10 +20,10 @@ from pathlib import Path
 
 from replicad.client import AsyncClient
 
-LANES = 4  # posts under way at once
-PAUSE_S = 0.5  # of a lane between an answer and its next post; the hosts of several scenarios share two processors
-SECONDS = 3600.0  # a busy machine takes long; after that, the test that would stop it has ended
-PATIENCE_S = 180.0  # for a post, retries included: longer than a host takes to boot and to lead again
+LANES = 4  # number of concurrent posts
+PAUSE_S = 0.5  # delay between a lane's posts, because the hosts of several scenarios share two CPUs
+SECONDS = 3600.0  # safety limit; even on a busy machine, the controlling test has finished by then
+PATIENCE_S = 180.0  # post timeout including retries; long enough for a host to reboot and become master
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,9 +57,7 @@ def is_enough(directory: Path) -> bool:
 
 
 async def post(fleet: Fleet, directory: Path, *, run: str, write_concern: str, seconds: float) -> int:
-    """Post until the client is stopped and return the number of acknowledged posts. A failed post raises the library's
-    error.
-    """
+    """Post until told to stop, and return the number of acknowledged posts. Client errors propagate."""
     deadline = time.monotonic() + seconds
     count = 0
 
@@ -81,13 +79,13 @@ async def post(fleet: Fleet, directory: Path, *, run: str, write_concern: str, s
 
 
 def acknowledged(directory: Path) -> list[Acknowledged]:
-    """Return the acknowledged posts by offset."""
+    """Return the acknowledged posts, sorted by offset."""
     lines = (line.split() for line in (directory / "acknowledged").read_text().splitlines())
     return sorted((Acknowledged(id, int(at), float(s)) for id, at, s in lines), key=lambda each: each.offset)
 
 
 def faults(answers: list[Acknowledged], log: dict[int, str]) -> Iterator[str]:
-    """Return the differences between the acknowledged posts and a log (ids by offset)."""
+    """Yield a message for each acknowledged post that is missing, misplaced or duplicated in ``log``."""
     places: dict[str, list[int]] = {}
     for offset, id in log.items():
         places.setdefault(id, []).append(offset)
@@ -97,13 +95,13 @@ def faults(answers: list[Acknowledged], log: dict[int, str]) -> Iterator[str]:
 
 
 def longest_pause_s(answers: list[Acknowledged]) -> float:
-    """Return the longest time without an acknowledgement."""
+    """Return the longest interval between acknowledgments."""
     times = sorted(answer.at_s for answer in answers)
     return max((later - earlier for earlier, later in pairwise(times)), default=0.0)
 
 
 async def check(fleet: Fleet, directory: Path) -> str:
-    """Compare every node's log with the acknowledged posts and return their number. Raises Failed."""
+    """Check every node's log against the acknowledged posts, and return a summary. Raises Failed."""
     answers = acknowledged(directory)
     if not answers:
         raise Failed("nothing was acknowledged")
@@ -126,12 +124,12 @@ async def check(fleet: Fleet, directory: Path) -> str:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(prog="loader", description="A client that posts, and checks what became of it.")
+    parser = argparse.ArgumentParser(prog="loader", description="Post messages, or check that none were lost.")
     parser.add_argument("command", choices=("post", "check"))
     parser.add_argument("--addresses", required=True, type=lambda text: tuple(text.split(",")), help="HOST:PORT,...")
     parser.add_argument("--ca", required=True)
     parser.add_argument("--token-file", required=True, type=Path)
-    parser.add_argument("--directory", required=True, type=Path, help="where the answers are kept")
+    parser.add_argument("--directory", required=True, type=Path, help="directory in which acknowledgments are recorded")
     parser.add_argument("--write-concern", default="majority")
     parser.add_argument("--seconds", type=float, default=SECONDS)
     given = parser.parse_args()

@@ -1,8 +1,8 @@
-"""Open the library's stream of posts at one node, without retries or redirects:
+"""Open the client library's PostStream RPC on a single node, without retries or redirects.
 
     python -m tests.packaging.post_once ADDRESS CA-FILE TOKEN-FILE
 
-Prints the status and its message, as "OK" or "FAILED_PRECONDITION: why". Needs replicad's Python environment.
+Prints the gRPC status, such as "OK" or "FAILED_PRECONDITION: reason". Requires replicad's Python environment.
 """
 
 from __future__ import annotations

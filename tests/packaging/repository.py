@@ -29,16 +29,17 @@ class Repository:
     key: str  # fingerprint
 
     def publish(self, debs: Path, *, is_older: bool = False) -> None:
-        """Replace the contents by the packages in ``debs``.
+        """Replace the repository's contents with the packages in ``debs``.
 
-        With ``is_older``, the date is before that of dist/apt: apt ignores an update to an earlier date.
+        ``is_older`` backdates the repository so that dist/apt can be published later, because apt ignores an update
+        with an earlier date.
         """
         date = "1" if is_older else ""
         build = str(ROOT / "packaging/build-apt-repository.sh")
         run("env", f"SOURCE_DATE_EPOCH={date}", build, str(self.directory), str(debs), "--key", self.key)
 
     def publish_release(self) -> None:
-        """Replace the contents by dist/apt, and add the signature that a build without a key lacks."""
+        """Replace the repository's contents with dist/apt and sign it, since a build without a key is unsigned."""
         shutil.rmtree(self.directory, ignore_errors=True)
         shutil.copytree(DIST / "apt", self.directory)
         gpg, suite = ("gpg", "--batch", "--yes", "--output"), self.directory / "dists/stable"
@@ -46,7 +47,7 @@ class Repository:
         run(*gpg, str(self.directory / "replicad.asc"), "--export", "--armor", self.key)
 
     def add_to(self, host: Host) -> None:
-        """Add this repository to the host's sources, with the documented commands."""
+        """Add this repository to the host's apt sources, using the documented commands."""
         commands = readme_block(EXAMPLE_URL, page="docs/operate/packages.md")
         host.ssh(f"set -e; {commands.replace(EXAMPLE_URL, self.url)}")
 
@@ -68,8 +69,8 @@ def serve(directory: Path, address: str) -> Iterator[Repository]:
 
 @contextmanager
 def signing_key() -> Iterator[str]:
-    """Create an OpenPGP key in a keyring that gpg uses within the context, and return its fingerprint."""
-    with tempfile.TemporaryDirectory() as home:  # in /tmp, because a socket's path may have 107 characters
+    """Create an OpenPGP key in a temporary GNUPGHOME, and yield its fingerprint."""
+    with tempfile.TemporaryDirectory() as home:  # in /tmp, because socket paths are limited to 107 characters
         before = os.environ.get("GNUPGHOME")
         os.environ["GNUPGHOME"] = home
         try:

@@ -1,4 +1,4 @@
-"""The packages after the installation, without configuration."""
+"""Tests for freshly installed packages, before any configuration."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Three instances of the template unit on one host."""
+"""Tests for three instances of the systemd template unit on one host."""
 
 from __future__ import annotations
 

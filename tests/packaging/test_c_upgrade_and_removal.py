@@ -1,4 +1,4 @@
-"""Upgrade, reinstall, remove and purge the packages. Each test continues where the previous one ended."""
+"""Tests for upgrading, reinstalling, removing and purging the packages. Each test builds on the previous one."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Deploy a cluster with the documented commands: by the tutorial, and from the collection and packages in dist/."""
+"""Tests for the documented Ansible deployments: the tutorial, and the collection and packages in dist/."""
 
 from __future__ import annotations
 

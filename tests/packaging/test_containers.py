@@ -1,4 +1,4 @@
-"""The image and compose.yaml: the commands of docs/operate/containers.md, in a clone of the last commit."""
+"""Tests for the container image and compose.yaml, following docs/operate/containers.md in a fresh clone."""
 
 from __future__ import annotations
 

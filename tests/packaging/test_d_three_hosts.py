@@ -1,4 +1,4 @@
-"""A cluster of three hosts with TLS and a fourth host as the client."""
+"""Tests for a packaged three-host TLS cluster, with a fourth host as the client."""
 
 from __future__ import annotations
 

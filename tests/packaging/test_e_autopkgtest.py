@@ -1,4 +1,4 @@
-"""Run the package's own tests (packaging/debian/tests) like autopkgtest."""
+"""Run the package's own tests (packaging/debian/tests) the way autopkgtest does."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The service of docs/operate/post-the-journal.md posts every journal entry once."""
+"""Test that the service described in docs/operate/post-the-journal.md posts every journal entry exactly once."""
 
 from __future__ import annotations
 

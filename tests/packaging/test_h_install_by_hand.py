@@ -1,4 +1,4 @@
-"""The section "Install by hand" of docs/operate/install.md, word by word, and then "Add a node" of nodes.md."""
+"""Follow the manual installation in docs/operate/install.md verbatim, then add a node as described in nodes.md."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The packaged archiver, set up by hand, with an S3 server whose CA is in the system store."""
+"""Tests for the packaged archiver, set up manually against an S3 server whose CA is in the system trust store."""
 
 from __future__ import annotations
 

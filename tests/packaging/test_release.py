@@ -1,4 +1,4 @@
-"""Build the release files a second time, with a signature."""
+"""Tests for the release artifacts, which are rebuilt here with signing enabled."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Install the wheel and the sdist in dist/, and a clone, with pip and without a compiler."""
+"""Tests for installing with pip and no compiler, from the wheel, the sdist and a clone."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Run the documented commands as a user who has the files of dist/ or a new clone, but no compiler."""
+"""Run documented commands as a new user would: from the files in dist/ or a fresh clone, without a compiler."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ DIST = ROOT / "dist"
 
 
 def readme_command(beginning: str, *, page: str) -> str:
-    """Return the command with this beginning on a page."""
+    """Return the command on a documentation page that starts with ``beginning``."""
     (line,) = re.findall(rf"^({re.escape(beginning)}.*?)(?:  +#.*)?$", (ROOT / page).read_text(), re.MULTILINE)
     return str(line)
 
 
 def readme_block(words: str, *, page: str) -> str:
-    """Return the block of code that contains ``words`` on a page."""
+    """Return the code block on a documentation page that contains ``words``."""
     blocks = re.findall(r"^```\w+\n(.*?)^```$", (ROOT / page).read_text(), re.DOTALL | re.MULTILINE)
     (block,) = (block for block in blocks if words in block)
     return str(block)
@@ -31,14 +31,14 @@ def clone_in(directory: Path) -> Path:
 
 
 def start(command: str, directory: Path) -> subprocess.Popen[str]:
-    """Start a shell command in ``directory``, which is also its "~". An empty directory hides the checkout from it."""
+    """Start a shell command with the checkout hidden, using ``directory`` as both working directory and "~"."""
     command = command.replace("~/", f"{directory}/")
     hide = 'mount -t tmpfs tmpfs "$1" && exec sh -ec "$2"'
     env = {name: value for name, value in os.environ.items() if name not in ("PYTHONPATH", "VIRTUAL_ENV")}
     return subprocess.Popen(
         ["unshare", "--mount", "sh", "-ec", hide, "sh", str(ROOT), command],
         cwd=directory,
-        env=env | {"CC": "false", "CXX": "false", "PIP_COMPILE": "false"},  # bytecode for all of Ansible takes minutes
+        env=env | {"CC": "false", "CXX": "false", "PIP_COMPILE": "false"},  # byte-compiling Ansible takes minutes
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,

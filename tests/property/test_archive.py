@@ -1,4 +1,4 @@
-"""Any log survives the way through Parquet."""
+"""Property tests that any log round-trips through the Parquet archive."""
 
 from __future__ import annotations
 

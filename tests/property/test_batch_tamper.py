@@ -1,4 +1,4 @@
-"""Any change of a batch in transit is refused, and does not change the caller's tree."""
+"""Property tests that a batch modified in transit is rejected and leaves the caller's Merkle tree unchanged."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The canonical form of any tree of conditions is a query for the same tree."""
+"""Property tests that the canonical form of any query parses back to the same condition tree."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The codec under Hypothesis: round trips, and only documented errors for any bytes."""
+"""Property tests for the wire codec: values round-trip, and arbitrary bytes raise only documented errors."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Encryption of any message: it can be decrypted, and a damaged one is returned as it is, without an error."""
+"""Property tests for encryption: messages round-trip, and corrupt ciphertext is returned as is without an error."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which key of a node is valid for which batch does not depend on earlier checks."""
+"""Property tests that a key's validity for a batch does not depend on earlier checks."""
 
 from __future__ import annotations
 

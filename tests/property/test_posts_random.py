@@ -1,6 +1,6 @@
-"""Posts under random use: each one gets one answer, and the log at the end shows that it was true.
+"""Randomized tests that every post receives exactly one response, which must agree with the final log.
 
-The test's number is the seed.
+Each test's numeric parameter is its seed.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Leaves, headers and ids under Hypothesis: round trips, and exactly one valid encoding for each value."""
+"""Property tests that leaves, headers and IDs round-trip and have exactly one valid encoding."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""For any records and any query, the index, a scan and a naive model give the same records and the same counts."""
+"""Property tests that the search index, a scan and a naive model return the same records and counts."""
 
 from __future__ import annotations
 

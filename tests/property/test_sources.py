@@ -1,4 +1,4 @@
-"""The gateway's parsers agree with Python's JSON decoder, and make only messages that a node accepts."""
+"""Property tests that the gateway's parsers agree with Python's JSON decoder and produce only valid messages."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Both stores give the same answers to the same random calls, and the SQLite store passes its verification.
+"""Property tests that the SQLite and in-memory stores behave identically under random operations.
 
-The SQLite store also crashes, is damaged and is repaired. After every step it must find exactly the ids that the store
-in memory has, so a master would store none twice.
+The SQLite store is also crashed, corrupted and repaired, and must pass verification. After every step it must find
+exactly the same IDs as the in-memory store, so that a master would never store a duplicate.
 """
 
 from __future__ import annotations

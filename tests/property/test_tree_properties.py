@@ -1,4 +1,4 @@
-"""The Merkle tree under Hypothesis: for any leaves, appended in any groups, it is the tree of RFC 6962."""
+"""Property tests that the Merkle tree matches RFC 6962, however its leaves are grouped into appends."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Lists of voters under Hypothesis: round trips, and exactly one valid encoding."""
+"""Property tests that voter lists round-trip and have exactly one valid encoding."""
 
 from __future__ import annotations
 

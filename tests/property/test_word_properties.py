@@ -1,4 +1,4 @@
-"""What the search index and the prefilter assume of words, for any payload."""
+"""Property tests for the assumptions that the search index and the prefilter make about word splitting."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A worker whose log differs from its master's: the records are quarantined and truncated, but never committed ones."""
+"""Tests for aligning a diverged worker: conflicting records are quarantined and truncated, but never committed ones."""
 
 from __future__ import annotations
 
@@ -43,7 +43,8 @@ def test_aligning_below_the_commit_size_stops_the_node() -> None:
     """A committed record is never truncated: two masters have committed different records, or a key was stolen."""
     script, _ = diverged(commit_size=3)
     with pytest.raises(
-        InvariantError, match="asked this node to truncate its log to 2 records, but 3 are committed here"
+        InvariantError,
+        match="asked this node to truncate its log to 2 records, but 3 records are already committed on this node",
     ):
         script.receive("n3#1", Truncate(2))
     assert script.store.load().size == 5

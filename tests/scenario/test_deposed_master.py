@@ -1,4 +1,4 @@
-"""A master that learns of a higher epoch: it answers all posts once, and becomes a worker."""
+"""Test that a master that learns of a higher epoch responds once to each pending post and becomes a worker."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Elections that failed in other systems. Each test names the report on GitHub, and says what happened there."""
+"""Tests for election bugs reported in other systems. Each test cites the GitHub report and describes the failure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A master whose disk is full becomes read-only, loses nothing, and accepts posts again when there is free space."""
+"""Test that a master with a full disk becomes read-only, loses nothing and accepts posts again once space is freed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A node's key is replaced during operation. A worker that does not know the new key delays no post, and recovers."""
+"""Tests for live key rotation. A worker that does not have the new key must not delay posts, and must recover."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Linearizable reads: a master confirms its role by answers to probes that it sent after the request."""
+"""Tests for linearizable reads, for which the master confirms its leadership with probes sent after the request."""
 
 from __future__ import annotations
 

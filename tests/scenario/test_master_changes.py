@@ -1,4 +1,4 @@
-"""Masters fail, return or are replaced: each record that W voters acknowledged is in every later log exactly once."""
+"""Test that a record acknowledged by a commit quorum appears exactly once in the log after any change of master."""
 
 from __future__ import annotations
 
@@ -282,6 +282,6 @@ def test_a_node_never_truncates_committed_records() -> None:
     new.deliver("n3")
     new.disk("n3")
     new.streams[new.master_name, "n3"].to_callee.append(encode_master_frame(Truncate(1)))
-    with pytest.raises(InvariantError, match="2 are committed here"):
+    with pytest.raises(InvariantError, match="2 records are already committed on this node"):
         new.deliver("n3")
     assert new.ids("n3") == ["replicad:epoch:1", "a"]

@@ -1,4 +1,4 @@
-"""Nodes that begin, join and leave a cluster: the first epoch, log ids, new disks, new voters and removed nodes."""
+"""Tests for cluster membership: the first epoch, log IDs, new disks, new voters and removed nodes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The list of voters changes at restarts: each new master has all records that the old voters acknowledged."""
+"""Test that after a voter list change, each new master has every record that the old voters acknowledged."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Workers that lose their stream and reconnect: only frames and answers of the present session count."""
+"""Test that frames from an earlier session are ignored after a worker reconnects."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Write concerns with real workers: a post at w=3 waits for a node that is down, and delays no other post."""
+"""Tests for write concerns with real workers: a w=3 post waits for a node that is down without delaying other posts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``python -m tests.simulation``: simulate clusters until something breaks, or replay one seed exactly."""
+"""Run the deterministic cluster simulator on many seeds until an invariant fails, or replay a single seed."""
 
 from __future__ import annotations
 
@@ -15,24 +15,29 @@ from tests.simulation.run import ALL_DRILLS, Scenario
 
 
 def main() -> int:
-    """0 when all seeds keep every promise; 1, with the transcript of the first that does not."""
+    """Return 0 if all seeds pass. Otherwise print the transcript of the first failure and return 1."""
     parser = argparse.ArgumentParser(prog="python -m tests.simulation", description=__doc__)
     what = parser.add_mutually_exclusive_group()
-    what.add_argument("--seed", type=int, help="replay this one")
-    what.add_argument("--seeds", type=int, metavar="N", help="run N seeds, from --first on")
-    what.add_argument("--seconds", type=float, metavar="S", help="run seeds for so long (60), from --first on")
-    parser.add_argument("--first", type=int, metavar="SEED", help="the first of many seeds; drawn unless given")
-    parser.add_argument("--nodes", type=int, choices=range(1, 8), metavar="1..7", help="so many nodes in every seed")
+    what.add_argument("--seed", type=int, help="replay a single seed")
+    what.add_argument("--seeds", type=int, metavar="N", help="run N seeds, starting at --first")
+    what.add_argument("--seconds", type=float, metavar="S", help="run for S seconds, starting at --first (default: 60)")
+    parser.add_argument("--first", type=int, metavar="SEED", help="first seed to run (default: random)")
+    parser.add_argument("--nodes", type=int, choices=range(1, 8), metavar="1..7", help="cluster size for all seeds")
     parser.add_argument(
         "--fault-mix",
         choices=[MIXED, *FAULT_MIXES, ANY_DRILL, *ALL_DRILLS],
         default=MIXED,
-        help="which faults (mixed)",
+        help="set of faults or scripted drill to run (default: mixed)",
     )
-    parser.add_argument("--retention", action="store_true", help="the nodes drop old records")
-    parser.add_argument("--no-rollbacks", dest="rollbacks", action="store_false", help="no seed draws rollbacks")
-    parser.add_argument("--jobs", type=int, help="processes (all cores)")
-    parser.add_argument("--broken", choices=sorted(BREAKAGES), metavar="NAME", help="break the core so, in one process")
+    parser.add_argument("--retention", action="store_true", help="enable retention")
+    parser.add_argument("--no-rollbacks", dest="rollbacks", action="store_false", help="disable random disk rollbacks")
+    parser.add_argument("--jobs", type=int, help="number of processes (default: one per CPU)")
+    parser.add_argument(
+        "--broken",
+        choices=sorted(BREAKAGES),
+        metavar="NAME",
+        help="inject a bug from broken.py; runs in a single process",
+    )
     options = parser.parse_args()
     first = options.first if options.first is not None else random.SystemRandom().randrange(10**9)
     if options.seed is not None:

@@ -1,4 +1,4 @@
-"""Invariants 30 to 32: what a node may drop, and what it keeps in its place."""
+"""Checks for invariants 30 to 32: which records a node may delete, and the log base that replaces them."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from replicad.log.batch import Append
 if TYPE_CHECKING:
     from tests.simulation.node import Node
 
-ROUNDING_S = 0.002  # clocks count milliseconds
+ROUNDING_S = 0.002  # clocks have millisecond resolution
 
 
 def check_begin(node: Node, base: Base, keep_s: float) -> None:
-    """Check a base before the node's store gets it: it is that of a committed retain record, and the node agrees."""
+    """Check that a new log base matches a committed retention record and replaces only expired records."""
     checker, storage, begin = node.checker, node.storage, base.begin
     log, last = checker.log_of(node), checker.committed.at(begin - 1)
     if checker.retains.get(begin) != base.retain:
@@ -28,13 +28,13 @@ def check_begin(node: Node, base: Base, keep_s: float) -> None:
 
 
 def check_replaced(node: Node) -> None:
-    """Check that a base replaces only records that the node knows to be committed."""
+    """Check that a log base replaces only records that the node knows to be committed."""
     if (size := node.checker.log_of(node).size) > node.running.log.commit_size:
         node.checker.fail(11, f"{node.name} gives up a log of {size} records, whose last ones are in no quarantine")
 
 
 def installed(node: Node, first: Append) -> None:
-    """A node's store has got a base. From now on, the checker takes its dropped records to be the committed ones."""
+    """Record that a node installed a log base. The checker fills in the deleted records from the committed log."""
     checker = node.checker
     log, kept = checker.log_of(node), [each for each in checker.committed.batches if each.end <= first.batch.end]
     if kept[-1:] != [first.batch]:

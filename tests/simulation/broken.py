@@ -1,6 +1,6 @@
-"""Planted bugs: each replaces one function of the core with a broken one, and the simulation must find it.
+"""Deliberate bugs that the simulator must detect, as a test of the simulator itself.
 
-This tests the simulation itself. A function is replaced only within a context.
+Each bug temporarily replaces part of the core with a broken version.
 """
 
 from __future__ import annotations
@@ -69,10 +69,10 @@ Replacement = tuple[object, str, object]
 
 @dataclass(frozen=True, slots=True)
 class Breakage:
-    """A planted bug. The seeds from 1 to ``within_seeds`` must be enough to find it, with the profile ``fault_mix``.
+    """A deliberate bug that one of the seeds from 1 to ``within_seeds`` must detect under ``fault_mix``.
 
-    ``seed`` is one that found it, and is tried first to save time. After a change of the core it may be another one:
-    then the test searches, and prints the seed to write here.
+    ``seed`` is known to detect the bug and is tried first to save time. If that stops working after a change to the
+    core, the test tries the other seeds and prints the one to use instead.
     """
 
     name: str
@@ -91,7 +91,7 @@ class Breakage:
 
     @contextmanager
     def applied(self) -> Iterator[None]:
-        """Plant the bug for the duration of this context."""
+        """Inject the bug while the context is active."""
         with ExitStack() as stack:
             for owner, name, value in self.replacements():
                 stack.callback(setattr, owner, name, owner.__dict__[name])
@@ -105,7 +105,7 @@ BREAKAGES: dict[str, Breakage] = {}
 def breakage(
     *, within_seeds: int, seed: int = 1, fault_mix: str = MIXED, nodes: int | None = None, retention: bool = False
 ) -> Callable[[Callable[[], list[Replacement]]], Breakage]:
-    """Add a planted bug to the list, under its function's name."""
+    """Register the decorated function in BREAKAGES under its own name."""
 
     def enter(replacements: Callable[[], list[Replacement]]) -> Breakage:
         name = replacements.__name__
@@ -116,7 +116,7 @@ def breakage(
 
 
 def edited(owner: object, name: str, right: str, wrong: str) -> Replacement:
-    """Return a function or property of ``owner`` with one piece of its source replaced."""
+    """Build a patch that replaces ``right`` with ``wrong`` in the source code of a function or property."""
     member = vars(owner)[name]
     function: Any = member.fget if isinstance(member, property) else member
     source = textwrap.dedent(inspect.getsource(function))
@@ -264,7 +264,7 @@ def a_master_that_a_voter_can_not_follow_keeps_its_epoch() -> list[Replacement]:
     return [edited(Master, "_superseded", "self._step_down(text, Follow(epoch, self.settings.node, text))", "[]")]
 
 
-# --- logs that part ---------------------------------------------------------------------------------------------
+# --- diverging logs ---------------------------------------------------------------------------------------------
 
 
 @breakage(within_seeds=200, seed=9)
@@ -280,7 +280,7 @@ def logs_are_truncated_without_comparing_roots() -> list[Replacement]:
     return [(PrefixSearch, "__init__", init)]
 
 
-# --- checks -----------------------------------------------------------------------------------------------------
+# --- verification -----------------------------------------------------------------------------------------------
 
 
 @breakage(within_seeds=200, seed=62)
@@ -325,7 +325,7 @@ def a_worker_checks_only_the_leaves_of_a_batch() -> list[Replacement]:
     return [(replica, "check_batch", check)]
 
 
-# --- lists of voters --------------------------------------------------------------------------------------------
+# --- voter lists ------------------------------------------------------------------------------------------------
 
 
 @breakage(within_seeds=20, seed=15, fault_mix="new-nodes")
@@ -363,7 +363,7 @@ def a_node_without_a_vote_counts_for_a_write_concern() -> list[Replacement]:
     return [edited(Replication, "sizes", "self.voting", "self.workers.values()")]
 
 
-# --- duplicates and answers -------------------------------------------------------------------------------------
+# --- deduplication and responses --------------------------------------------------------------------------------
 
 
 @breakage(within_seeds=20)
@@ -453,7 +453,7 @@ def a_promise_for_a_lower_epoch_counts_for_a_higher() -> list[Replacement]:
     ]
 
 
-# --- bugs that the core once had --------------------------------------------------------------------------------
+# --- past bugs in the core --------------------------------------------------------------------------------------
 
 
 @breakage(within_seeds=500, fault_mix="old-master-returns", nodes=3)
@@ -563,7 +563,7 @@ def a_switchover_needs_pre_votes() -> list[Replacement]:
     return [edited(Worker, "_timeout_now", "self.election.requested(frame, self._now)", "pass")]
 
 
-# --- lost disks and copied nodes ------------------------------------------------------------------------------
+# --- lost disks and cloned nodes --------------------------------------------------------------------------------
 
 
 @breakage(within_seeds=200, seed=2, fault_mix="disk-lost-in-an-election")
@@ -638,7 +638,7 @@ def the_instance_that_was_met_first_wins() -> list[Replacement]:
     return [(instances, "_by_age", lambda known, new: (known, new))]
 
 
-# --- rollbacks, in the order of the rules in stamps.py ------------------------------------------------------------
+# --- rollbacks, in the order of the rules in replicad/core/rollback.py ------------------------------------------
 
 
 @breakage(within_seeds=5, fault_mix="restored-worker")
@@ -703,7 +703,7 @@ def the_longer_log_of_a_resumed_master_is_fetched() -> list[Replacement]:
     return [edited(Opening, "_collect_promises", "self._sources(counted)", "self._promises.values()")]
 
 
-# --- giving way -------------------------------------------------------------------------------------------------
+# --- stepping down ----------------------------------------------------------------------------------------------
 
 
 @breakage(within_seeds=5, fault_mix="master-not-callable")
@@ -837,7 +837,7 @@ def a_worker_becomes_whole_through_a_base() -> list[Replacement]:
 
 @breakage(within_seeds=100, seed=7, retention=True)
 def a_stale_row_of_the_index_is_returned() -> list[Replacement]:
-    """A retry then never gets an answer, because the record to compare with is dropped."""
+    """With this bug, a retried post never completes, because the record to compare it with has been deleted."""
     return [edited(MemoryStore, "find_ids", ">= self.begin", ">= 0"), (MemoryStore, "sweep_ids", lambda *_: None)]
 
 

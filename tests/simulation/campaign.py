@@ -1,4 +1,4 @@
-"""Run many seeds on all processor cores, for CI and ``make sim``."""
+"""Run many seeds in parallel, for CI and ``make sim``."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from itertools import islice
 
 from tests.simulation.run import Outcome, Scenario, simulate
 
-SEEDS_AT_ONCE = 10  # a process is handed so many: enough not to wait for the next, few enough to stop soon
+SEEDS_AT_ONCE = 10  # seeds per task: enough to keep a process busy, but few enough to stop promptly
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,7 +29,7 @@ class Tally:
 
 
 def run_here(scenarios: Iterable[Scenario], *, stop_after_s: float = float("inf")) -> Tally:
-    """One after the other in this process, to the first failure."""
+    """Run scenarios sequentially in this process, until the first failure or the time limit."""
     begun = time.perf_counter()
     seeds = steps = 0
     for scenario in scenarios:
@@ -42,7 +42,7 @@ def run_here(scenarios: Iterable[Scenario], *, stop_after_s: float = float("inf"
 
 
 def run_spread(scenarios: Iterable[Scenario], *, stop_after_s: float = float("inf"), jobs: int | None = None) -> Tally:
-    """Run on ``jobs`` processes (default: all cores), until the first failure or the time limit."""
+    """Run scenarios in ``jobs`` processes (default: one per CPU), until the first failure or the time limit."""
     begun, source = time.perf_counter(), iter(scenarios)
     seeds = steps = 0
     failure: Outcome | None = None

@@ -1,6 +1,6 @@
-"""Simulated clients: posters that retry until they know the outcome, and readers on any node.
+"""Simulated clients: posters that retry until they know the outcome, and readers that can use any node.
 
-They pass everything that they read to the checker.
+Every read result is passed to the invariant checker.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ from tests.simulation.history import Attempt, Message
 from tests.simulation.node import Node
 
 HEADERS = encode_headers({"kind": "simulated"})
-MAX_FRAMES_IN_FLIGHT = 3  # of one client
+MAX_FRAMES_IN_FLIGHT = 3  # per client
 
 
 class Poster:
-    """A client that posts. Every message is retried under its id until its outcome is known."""
+    """A client that posts messages, retrying with the same ID until the outcome is known."""
 
     def __init__(self, cluster: Cluster, number: int) -> None:
         self._cluster, self._world = cluster, cluster.world
@@ -29,7 +29,7 @@ class Poster:
         self._retry: list[Message] = []
         self._under_way = 0
         self._target = cluster.appointed
-        self.stopped = False  # nothing new is posted any more, and every frame asks for a majority
+        self.stopped = False  # once set, only finish pending messages, at write concern majority
         self._think()
 
     @property
@@ -37,7 +37,7 @@ class Poster:
         return not self._under_way and not self._retry
 
     def finish(self, new: int) -> None:
-        """Post so many new messages more, and have everything answered."""
+        """Queue ``new`` final messages, and keep retrying until all pending messages are settled."""
         self.stopped = True
         self._retry += [self._message(self._new_id()) for _ in range(new)]
 
@@ -50,7 +50,7 @@ class Poster:
             self._post(self._compose())
         self._think()
 
-    # --- what is posted ----------------------------------------------------------------------------
+    # --- choosing messages -------------------------------------------------------------------------
 
     def _compose(self) -> list[Message]:
         count = self._world.rng.randint(1, self._cluster.profile.frame_messages)
@@ -64,7 +64,7 @@ class Poster:
             known = world.rng.choice(self._known[-20:] if world.chance(0.7) else self._known)
             if self.stopped or world.chance(0.7):
                 return known
-            return self._message(known.id)  # other content
+            return self._message(known.id)  # same ID with new content, to provoke a conflict
         return self._message(self._new_id())
 
     def _new_id(self) -> str:
@@ -80,7 +80,7 @@ class Poster:
         self._known.append(message)
         return message
 
-    # --- how it is posted --------------------------------------------------------------------------
+    # --- sending messages --------------------------------------------------------------------------
 
     def _post(self, messages: list[Message]) -> None:
         world, voters = self._world, len(self._cluster.members.voters)
@@ -110,7 +110,7 @@ class Poster:
         self._target = self._cluster.appointed if self._world.chance(0.5) else self._world.rng.choice(names)
 
     def _told(self, attempt: Attempt, result: FrameResult | None, *, heard: bool) -> None:
-        """Record the result. Messages with an unknown outcome are posted again under the same id."""
+        """Record the result, and queue messages with an unknown outcome for retry under the same ID."""
         self._under_way -= 1
         known: set[int] = set()
         if result is not None and heard:
@@ -129,7 +129,7 @@ class Poster:
 
 
 class Tail:
-    """Follows the committed log, on one node and then on another. Every record in order, none left out."""
+    """Follows the committed log while switching between nodes. Records must arrive in order and without gaps."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster, self._world = cluster, cluster.world
@@ -159,7 +159,10 @@ class Tail:
 
 
 class LinearizableReader:
-    """Asks masters, old ones too, to confirm their role. One that confirms must have all records committed before."""
+    """Asks masters, including stale ones, to confirm their leadership.
+
+    A master that confirms must have every record that was committed before the request.
+    """
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster, self._world = cluster, cluster.world

@@ -23,13 +23,13 @@ from tests.simulation.world import World
 CLUSTER = "simulated"
 HEARTBEAT_S, FAILOVER_S, UNHEALTHY_S = 0.05, 0.25, 0.4
 CHECK_S, GIVE_WAY_S = 0.15, 3.0
-SLOWEST_DISK_S = 0.05  # with a slower one a run would be about nothing else
+SLOWEST_DISK_S = 0.05  # a slower disk would dominate the run
 
 
 class Cluster:
     """The simulated nodes and their operator.
 
-    ``appointed`` is the node that the operator wants as the master. The first one has that role in its config.
+    ``appointed`` is the node that the operator wants as master. Initially, this is the node configured with that role.
     """
 
     def __init__(self, world: World, profile: Profile) -> None:
@@ -47,12 +47,12 @@ class Cluster:
         self.disk_s = {name: self._disk_s() for name in names}
         self.appointed = names[0]
         self.members = Members(self, names, profile.nodes)
-        self.calm = False  # no more changes by the operator
+        self.calm = False  # once set, the operator stops making random changes
         self._tended = 0  # promotions since the last repair
         self.posts_pause_until = 0.0
-        self.without_failover: set[str] = set()  # nodes whose config differs from the others' in this
+        self.without_failover: set[str] = set()  # nodes whose config disables automatic failover
         self.priorities = {world.rng.choice(names): each for each in (0, 2) if profile.automatic and world.chance(0.5)}
-        self._lost_disks: dict[str, tuple[StableStorage, DurableLog]] = {}  # the last whole disk of each node
+        self._lost_disks: dict[str, tuple[StableStorage, DurableLog]] = {}  # each node's last valid disk
         self.nodes[names[0]].storage.store.set_promise(0, "", Membership(log_id=1, partial=True, bootstrap=True))
 
     def _disk_s(self) -> float:
@@ -60,7 +60,7 @@ class Cluster:
         return min(SLOWEST_DISK_S, profile.disk_s * math.pow(profile.uneven, self.world.between(-1.0, 1.0)))
 
     def settings(self, name: str) -> CoreSettings:
-        """Small limits and short times, so that all of them matter within seconds."""
+        """Return the node's settings, with limits and timeouts small enough to be reached within seconds."""
         profile, votes = self.profile, self.members.knows(name)
         return CoreSettings(
             cluster=CLUSTER,
@@ -93,7 +93,7 @@ class Cluster:
         return node.storage.store.load()
 
     def start(self, name: str) -> None:
-        """Start a node that is not running."""
+        """Start the node if it is not already running."""
         node = self.nodes[name]
         if node.machine is None:
             self.members.read(name)
@@ -102,10 +102,10 @@ class Cluster:
                 node.start()
 
     def lose_disk(self, node: Node) -> None:
-        """Restart a node with an empty disk. Not while the cluster is new: it would rightly begin its log again."""
+        """Restart a node with an empty disk, except during bootstrap, when that could legitimately start a new log."""
         if any(each.storage.store.load().membership.bootstrap for each in self.nodes.values()):
             return
-        if any(log.is_unaware for log in self.checker.logs.values()):  # that node needs its witnesses
+        if any(log.is_unaware for log in self.checker.logs.values()):  # peers must still detect that rollback
             return
         self.world.log("fault", "EMPTIES the disk of", node.name)
         self._take_disk(node)
@@ -114,7 +114,7 @@ class Cluster:
         self.start(node.name)
 
     def restore(self, snapshot: Snapshot) -> None:
-        """Stop a node, and put its disk back to a snapshot."""
+        """Crash a node and roll its disk back to a snapshot."""
         node = snapshot.node
         self.world.log("fault", "RESTORES the disk of", node.name)
         self._take_disk(node)
@@ -129,13 +129,13 @@ class Cluster:
             self._lost_disks[node.name] = (node.storage, self.checker.log_of(node))
 
     def _find_lost_disks(self) -> None:
-        """Put lost disks back if too few are left, as if they had only not been mounted."""
+        """If too few valid disks remain, bring the lost ones back as though they had only been unmounted."""
         partial = [name for name in self._lost_disks if self.checker.logs[name].partial]
         if self.checker.same_lists and 2 * len(self._whole) > len(self.nodes):
             return
         for name in partial:
             self.nodes[name].crash()
-            if self.checker.logs[name].partial:  # the write under way did not make it whole
+            if self.checker.logs[name].partial:  # a write in flight at the crash may have completed recovery
                 self.nodes[name].storage, self.checker.logs[name] = self._lost_disks.pop(name)
 
     @property
@@ -151,7 +151,7 @@ class Cluster:
         self.start(name)
 
     def move_master(self, name: str, *, by_the_old: bool) -> None:
-        """Make another node the master, by a switchover or by a promotion."""
+        """Make ``name`` the master, by switchover if ``by_the_old`` is set and by promotion otherwise."""
         old, self.appointed = self.master, name
         self.members.appoint(name)
         self.checker.called(name)
@@ -169,14 +169,14 @@ class Cluster:
 
     @property
     def master(self) -> Node | None:
-        """The node that is open; of two that believe it the newer one."""
+        """The active master, if any. If several nodes claim the role, the one with the highest epoch."""
         masters = [
             node for node in self.running if isinstance(node.machine, Master) and node.machine.state is State.OPEN
         ]
         return max(masters, key=lambda node: node.running.epoch, default=None)
 
     def repair(self, *, but: frozenset[str] = frozenset()) -> None:
-        """Repair the cluster after the faults: start the nodes and free their disks, except for the given ones."""
+        """Clear all faults and start every node except those in ``but``, which are stopped."""
         self.calm, self._tended = True, 0
         self.network.heal()
         self.keys.finish()
@@ -198,18 +198,18 @@ class Cluster:
                 self.restart(name)
 
     def tend(self) -> None:
-        """Let the operator promote a node if none has been open for long, and the nodes elect none."""
+        """Promote a node, as an operator would, if there is no active master and an election cannot be relied on."""
         begin = max((node.storage.store.begin for node in self.running), default=0)
-        may_need_promotion = begin and 0 in self.priorities.values()  # only that node may have the log
+        may_need_promotion = begin and 0 in self.priorities.values()  # only a priority-0 node may have the log
         if self.master is not None or (self.profile.automatic and self.checker.same_lists and not may_need_promotion):
             return
         self._tended += 1
         whole = [node.name for node in self.running if node.name in self._whole]
         if self._tended > 2 and self.profile.changes_nodes and whole:
-            # None of the former voters is a voter now, and the new ones lack the log: it must reach them first.
+            # All voters were replaced by nodes that do not have the log yet, so replicate it to them first.
             self.members.wanted = {name: name in whole for name in self.nodes}
             self.repair()
-        if begin and whole:  # as the error of any other node advises
+        if begin and whole:  # pick the most advanced log, as the other nodes' errors would advise
             voters = [name for name in whole if name in self.members.voters] or whole
             self.move_master(max(voters, key=self._log_position), by_the_old=False)
         elif whole:
@@ -220,7 +220,7 @@ class Cluster:
         return log.last_epoch, log.tip
 
     def in_sync(self, *, but: frozenset[str] = frozenset()) -> bool:
-        """Return whether the master is open, and all nodes except ``but`` have its whole log, known as committed."""
+        """Return whether a master is active and all nodes except ``but`` have stored and committed its full log."""
         master = self.master
         if master is None or any(node.unanswered for node in self.running):
             return False

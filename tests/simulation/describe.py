@@ -1,4 +1,4 @@
-"""Events, effects and frames in words, for the transcript of a failure."""
+"""Format events, effects and frames for the transcript of a failed run."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ from replicad.log.record import Messages
 from replicad.log.results import FrameResult, Run
 from replicad.log.tree import Tree
 
-_SHORT = 12  # hex digits of a root
+_SHORT = 12  # number of hex digits to show for a hash
 
 
 def describe(thing: object) -> str:
-    """One part of a line."""
+    """Format one value for a transcript line."""
     match thing:
         case str():
             return thing

@@ -1,8 +1,8 @@
-"""A node's disk, as the runtime uses it: one write after the other, with all waiting batches in one transaction.
+"""A simulated disk. As in the real runtime, writes are sequential and queued batches share one transaction.
 
-A crash loses everything that was not synced. Whether the current transaction survives is random. After a failed append
-(the disk is full), later appends are dropped until the machine has got StoreFailed. Reads take time, and see the store
-as it is when they run.
+A crash loses all unsynced data, and the transaction in flight may or may not survive. When an append fails because the
+disk is full, later appends are discarded until the state machine has received StoreFailed. Reads take time and see the
+store as of the moment they execute.
 """
 
 from __future__ import annotations
@@ -44,13 +44,13 @@ from tests.support.memory_store import MemoryStore
 if TYPE_CHECKING:
     from tests.simulation.node import Node
 
-RETRY_S = 0.05  # of a promise or a truncation, on a full disk
+RETRY_S = 0.05  # retry delay for a promise or truncation when the disk is full
 _FULL = "no space left on device"
 
 
 @dataclass(frozen=True, slots=True)
 class CommitWrite:
-    """Make a commit size durable, before a reader sees it; then ``done`` with it, or with None: the disk is full."""
+    """Persists a commit size before readers see it. ``done`` receives the size, or None if the disk is full."""
 
     size: int
     done: Callable[[int | None], None]
@@ -58,17 +58,17 @@ class CommitWrite:
 
 @dataclass(frozen=True, slots=True)
 class TurnWrite:
-    """The disk write of a role change: nothing, or the promise to the new master."""
+    """The write that accompanies a role change: either a promise to the new master or a no-op."""
 
     effect: Lead | Follow
 
 
 @dataclass(frozen=True, slots=True)
 class DropWrite:
-    """Retention drops the records below this base."""
+    """Deletes the records that ``base`` replaces."""
 
     base: Base
-    keep_s: float  # with which the node has decided; a reload does not stop a write that waits for the disk
+    keep_s: float  # the retention period at decision time; a reload does not cancel a queued write
 
 
 Write = StorePromise | StoreStamps | StoreBatch | DropTail | StoreBase | DropWrite | CommitWrite | TurnWrite
@@ -81,16 +81,16 @@ class StableStorage:
         self.store = MemoryStore(decode_records)
         self.quarantine: list[Batch] = []
         self.full_until = self.hangs_until = 0.0
-        self.slow_s = 0.0  # added to each write
-        self.slow_until = 0.0  # the end of the last slow write
-        self.full_share = 1.0  # of the writes that fail while it is full
+        self.slow_s = 0.0  # extra latency per write
+        self.slow_until = 0.0  # when the last slow write completes
+        self.full_share = 1.0  # fraction of writes that fail while the disk is full
         self.marks: list[Mark] = []
-        self.first_mark = float("inf")  # its size, since the disk was new or got a base
-        self.written_ms = 0  # by the node's clock
+        self.first_mark = float("inf")  # log size at the first mark since the disk was new or received a log base
+        self.written_ms = 0  # time of the last write, on the node's clock
         self.had_wrong_clock = False
 
     def copy(self) -> StableStorage:
-        """Return an independent copy, on a disk that is not slow."""
+        """Return an independent copy without any extra write latency."""
         twin = copy(self)
         twin.store = self.store.copy()
         twin.quarantine = self.quarantine.copy()
@@ -100,19 +100,19 @@ class StableStorage:
 
 
 class Disk:
-    """The writer and the readers of one process's life over the storage."""
+    """Performs reads and writes on a node's stable storage for the lifetime of one process."""
 
     def __init__(self, node: Node, *, write_s: float, read_s: float) -> None:
-        """``write_s`` and ``read_s`` are mean times."""
+        """``write_s`` and ``read_s`` are mean latencies."""
         self._world, self._checker, self._node, self._storage = node.world, node.checker, node, node.storage
         self._store = node.storage.store
         self._write_s, self._read_s = write_s, read_s
         self._life = node.life
-        self._promise: StorePromise | None = None  # the latest that was requested
+        self._promise: StorePromise | None = None  # the most recently requested promise
         self._queue: deque[Write] = deque()
-        self._under_way: list[Write] = []  # neither done nor failed yet
-        self._failed = False  # an append did, and the machine has not heard of it: no other happens until then
-        self._busy = False  # until the machine has heard how the last transaction went
+        self._under_way: list[Write] = []  # the transaction in flight
+        self._failed = False  # an append failed; discard appends until the state machine is notified
+        self._busy = False  # set until the last transaction's result is delivered
         self._is_probing = False
 
     @property
@@ -134,7 +134,7 @@ class Disk:
             self._begin()
 
     def _write_beside_queue(self, write: StoreStamps) -> None:
-        """Store stamps without an effect on other writes or their random numbers, on which the fixed seeds depend."""
+        """Store rollback counters without disturbing other writes or the random sequence that fixed seeds rely on."""
         world = self._world
         storage = self._storage
 
@@ -150,7 +150,7 @@ class Disk:
         world.at(begins + storage.slow_s + world.side_rng.expovariate(1 / self._write_s), finish)
 
     def _begin(self) -> None:
-        """Take the next transaction: all batches that wait, or one write of another kind."""
+        """Start the next transaction: either consecutive queued batches or a single write of another type."""
         queue = self._queue
         self._busy = bool(queue)
         if not queue:
@@ -170,7 +170,7 @@ class Disk:
     def probe(self) -> None:
         done_at, now, storage = self._written_at(), self._world.now, self._storage
         if self._node.cluster.calm and not storage.slow_s and storage.hangs_until <= now:
-            # Several long probes in a row, by chance, would be a fault.
+            # Cap the latency, because a random streak of slow probes would look like a disk fault.
             done_at = min(done_at, now + 0.9 * self._node.running.settings.check_s)
         self._is_probing = True
         self._world.at(done_at, self._probed, self._life)
@@ -181,7 +181,7 @@ class Disk:
             self._node.happen(DiskProbed())
 
     def _finish(self, life: int) -> None:
-        """Complete or fail the write. The machine gets the result a moment later."""
+        """Complete or fail the write, and deliver the result to the state machine after a short delay."""
         if life != self._node.life:
             return
         appends = [write for write in self._under_way if isinstance(write, StoreBatch)]
@@ -275,7 +275,7 @@ class Disk:
         self._node.happen(result)
 
     def _tell_failure(self, life: int, why: str) -> None:
-        """Drop the appends behind the one that failed, and those that the machine asks for before it hears of it."""
+        """Report a failed append. Later appends are discarded until the state machine receives the report."""
         if life != self._node.life:
             return
         self._failed = True
@@ -288,14 +288,14 @@ class Disk:
         self._failed = False
 
     def _tell_full(self, life: int, write: Write) -> None:
-        """A promise or a truncation is tried again; a reader of the commit size gives up."""
+        """Handle a full disk for non-append writes: promises and truncations are retried, commit size writes fail."""
         if life != self._node.life:
             return
         self._begin()
         if isinstance(write, CommitWrite):
             write.done(None)
         elif isinstance(write, TurnWrite):
-            self._node.turn_written(write)  # the promise is made when that master calls
+            self._node.turn_written(write)  # the promise is made later, when the new master connects
         elif isinstance(write, StoreStamps):
             self._node.happen(StampsStored(no_space=True))
         elif not isinstance(write, DropWrite):
@@ -308,7 +308,7 @@ class Disk:
             self.write(write)
 
     def crash(self) -> None:
-        """The process is gone. Of the transaction under way it is not known whether it happened."""
+        """Simulate a process crash, which the transaction in flight survives at random."""
         if self._under_way and self._world.chance(0.5) and not self._full():
             self._apply()
             self._world.log(self._node.name, "the transaction under way did happen:", self._under_way)

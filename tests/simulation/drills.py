@@ -1,7 +1,8 @@
-"""Drills: one known fault in a healthy cluster with automatic failover, and what must follow from it in time.
+"""Drills: scripted faults with expected outcomes and deadlines, in a healthy cluster with automatic failover.
 
-Random faults show that nothing is lost. Only a known fault can show that the master stays (invariant 20), or is
-replaced soon enough (21). Clients post and read meanwhile, and all other invariants are checked as always.
+Random faults can show that no data is lost, but it takes a known fault to show that the master keeps its role
+(invariant 20) or is replaced quickly enough (21). Clients keep posting and reading during a drill, and all other
+invariants are still checked.
 """
 
 from __future__ import annotations
@@ -18,18 +19,18 @@ from replicad.log.state import Membership
 from tests.simulation.cluster import CHECK_S, FAILOVER_S, GIVE_WAY_S, HEARTBEAT_S, UNHEALTHY_S, Cluster
 from tests.simulation.node import Node
 
-LONG_S = 1000.0  # until the cluster is repaired
-#: 2 timeouts and 4 heartbeats, and time for ten writes and the missing records.
+LONG_S = 1000.0  # in effect, until the cluster is repaired
+#: The failover deadline: two timeouts and four heartbeats, plus time for ten writes and for fetching missing records.
 LIVE_S = 2 * FAILOVER_S + 4 * HEARTBEAT_S + 0.05
-TIE_S = 4 * HEARTBEAT_S  # from a tie to the next campaign: new pre-votes, and the longest delay
+TIE_S = 4 * HEARTBEAT_S  # time from a split vote to the next campaign: new pre-votes plus the maximum delay
 STEADY_S = 4 * FAILOVER_S
-FOUND_S = 8 * CHECK_S  # until the nodes have found a fault of a disk or a link
+FOUND_S = 8 * CHECK_S  # time allowed to detect a disk or link fault
 GIVEN_WAY_S = FOUND_S + 2 * FAILOVER_S + LIVE_S
-MOST_EPOCHS = 4  # for one fault
+MOST_EPOCHS = 4  # maximum number of epochs that one fault may consume
 
 
 class Drill:
-    """A cluster whose nodes are all in sync. ``workers`` are in random order."""
+    """The context for a drill, which starts with all nodes in sync. ``workers`` is in random order."""
 
     def __init__(self, cluster: Cluster) -> None:
         assert cluster.master is not None
@@ -51,13 +52,13 @@ class Drill:
                 self.network.stall(other.name, one.name, duration_s)
 
     def set_manual(self, nodes: Collection[Node]) -> None:
-        """Turn automatic failover off on these nodes, and on for all others."""
+        """Disable automatic failover on ``nodes`` and enable it on all others."""
         self.cluster.without_failover = {node.name for node in nodes}
         for node in self.cluster.running:
             node.reload()
 
     def prefer(self, nodes: Collection[Node]) -> None:
-        """Let these nodes campaign first."""
+        """Raise the priority of ``nodes`` so that they campaign first."""
         self.cluster.priorities = {node.name: 100 for node in nodes}
         for node in self.cluster.running:
             node.reload()
@@ -68,7 +69,11 @@ class Drill:
         return master is not None and master.running.epoch > self.epoch
 
     def expect_new_master(self, within_s: float = LIVE_S, *, invariant: int = 21) -> None:
-        """``within_s`` has room for one tie of two candidates. As in Raft, ties happen by chance and can repeat."""
+        """Check that a new master becomes active in time.
+
+        ``within_s`` allows for one split vote. As in Raft, split votes occur by chance and can repeat, so each further
+        one extends the deadline.
+        """
         is_open, ties = self.wait(within_s, lambda: self.has_new_master), 1
         while not is_open and ties < self._epochs <= MOST_EPOCHS:
             is_open, ties = self.wait(TIE_S, lambda: self.has_new_master), ties + 1
@@ -79,7 +84,7 @@ class Drill:
 
     @property
     def _epochs(self) -> int:
-        """The number of epochs that were taken since the fault."""
+        """The number of epochs consumed since the fault."""
         return max(node.running.epoch for node in self.cluster.running) - self.epoch
 
     def expect_same_master(self, seconds: float = STEADY_S) -> None:
@@ -89,13 +94,13 @@ class Drill:
 
     @property
     def machine(self) -> Master:
-        """The machine of the first master, which must still be the master."""
+        """The state machine of the original master, which must still hold that role."""
         machine = self.master.running
         assert isinstance(machine, Master)
         return machine
 
     def idle_or_not(self) -> None:
-        """Pause the posts in half of the runs: a fault must be found without them, too."""
+        """Pause posts in half of the runs, because faults must also be detected in an idle cluster."""
         if self.world.chance(0.5):
             self.cluster.posts_pause_until = self.world.now + GIVEN_WAY_S + UNHEALTHY_S
 
@@ -104,7 +109,7 @@ class Drill:
             self.fail(28, f"{node.name} does not report {reasons}, but {list(node.monitor.problems)}")
 
     def expect_posts_to_commit(self) -> None:
-        """The new master must stay, and commit posts."""
+        """Check that the new master keeps its role and can commit posts."""
         master, self.cluster.posts_pause_until = self.cluster.master, 0.0
         assert master is not None
         self.wait(STEADY_S)
@@ -121,7 +126,7 @@ DRILLS: dict[str, Callable[[Drill], None]] = {}
 
 
 def drill(function: Callable[[Drill], None]) -> Callable[[Drill], None]:
-    """Add a drill. Its name, with hyphens, is a value for ``--fault-mix``."""
+    """Register a drill. Select it with ``--fault-mix``, using hyphens instead of underscores in its name."""
     DRILLS[function.__name__.replace("_", "-")] = function
     return function
 
@@ -147,7 +152,7 @@ def killed_voter(d: Drill) -> None:
 
 @drill
 def killed_source(d: Drill) -> None:
-    """The next master lacks records, and the node that it fetches them from is killed."""
+    """The next master is missing records, and the node from which it is fetching them crashes."""
     behind, *others = d.workers
     d.prefer([behind])
     d.cut([behind], [d.master])
@@ -172,14 +177,14 @@ def hung_disk(d: Drill) -> None:
 
 @drill
 def full_disk(d: Drill) -> None:
-    """The master is moved although it can write nothing."""
+    """The master must be replaced even though it cannot write anything."""
     d.master.fill_disk(LONG_S, share=1.0)
     d.expect_new_master()
 
 
 @drill
 def power_cut(d: Drill) -> None:
-    """Only a majority returns, one of them perhaps with a promise from a campaign that failed."""
+    """Only a majority restarts after a power failure. One node may hold a promise from a failed campaign."""
     nodes = d.world.rng.sample([d.master, *d.workers], d.majority)
     for node in d.cluster.running:
         node.crash()
@@ -194,7 +199,7 @@ def power_cut(d: Drill) -> None:
 
 @drill
 def clean_stop(d: Drill) -> None:
-    """Invariant 25. The checker compares the logs when the switchover ends."""
+    """The master hands over before it stops (invariant 25). The checker compares the logs after the switchover."""
     machine, checker = d.master.running, d.cluster.checker
     assert isinstance(machine, Master)
     unknown = checker.unknown_outcomes
@@ -208,7 +213,7 @@ def clean_stop(d: Drill) -> None:
 
 @drill
 def unknown_key(d: Drill) -> None:
-    """One worker cannot verify the last records. If it campaigns, it must give way to the others."""
+    """One worker cannot verify the latest records. If it campaigns, it must yield to another candidate."""
     d.prefer(d.workers[:1])
     d.cluster.keys.replace_at_once(d.master.name, unknown_to=d.workers[0].name)
     d.wait(FAILOVER_S)
@@ -219,7 +224,7 @@ def unknown_key(d: Drill) -> None:
 
 @drill
 def manual_failover(d: Drill) -> None:
-    """An operator replaces a master that is cut off. When the new one fails, the old one must not take its place."""
+    """An operator replaces an isolated master. When the new master fails, the old one must not take over."""
     d.set_manual(d.cluster.running)
     d.cut([d.master], d.workers)
     d.workers[0].happen(Promote())
@@ -275,7 +280,7 @@ def firewall(d: Drill) -> None:
 
 @drill
 def large_batches(d: Drill) -> None:
-    """All heartbeats wait behind a batch for longer than the failover timeout."""
+    """Heartbeats queue up behind a large batch for longer than the failover timeout."""
     d.wait(FAILOVER_S, lambda: bool(d.master.running.log.tip > d.master.running.log.stored_size))
     for stream in d.master.outbound.values():
         stream.to_worker.delay(1.3 * FAILOVER_S)
@@ -284,16 +289,16 @@ def large_batches(d: Drill) -> None:
 
 @drill
 def late_frame(d: Drill) -> None:
-    """The Truncate from the beginning of a session arrives a second time."""
+    """The Truncate frame from the start of a session is delivered a second time."""
     d.master.outbound[d.workers[0].name].to_worker.send(Truncate(1))
     d.expect_same_master()
 
 
 @drill
 def two_sites(d: Drill) -> None:
-    """Two candidates cannot reach each other, and each is nearer to other voters."""
+    """Two candidates cannot reach each other, and each is closer to a different group of voters."""
     d.prefer(d.workers[:2])
-    d.network.dial_jitter_s = 0.0  # chance must not break the tie
+    d.network.dial_jitter_s = 0.0  # so that random jitter cannot break the tie
     d.master.crash()
     if d.spare > 1:
         d.cut(d.workers[:1], d.workers[1:2])
@@ -301,12 +306,12 @@ def two_sites(d: Drill) -> None:
     d.expect_new_master(2 * LIVE_S)
 
 
-# --- a node or a link works in part -----------------------------------------------------------------------------
+# --- a node or link is degraded ---------------------------------------------------------------------------------
 
 
 @drill
 def master_not_callable(d: Drill) -> None:
-    """A firewall closes the master's ports. Its own calls still work."""
+    """A firewall blocks connections to the master, but its outgoing connections still work."""
     d.idle_or_not()
     d.network.firewalled |= {(node.name, d.master.name) for node in d.workers}
     d.expect_new_master(GIVEN_WAY_S)
@@ -325,7 +330,7 @@ def master_with_a_slow_disk(d: Drill) -> None:
 
 @drill
 def master_sends_only_small_frames(d: Drill) -> None:
-    """The master still hears its workers, which ask whether it leads."""
+    """The master cannot send large frames, but still receives its workers' pre-vote requests."""
     d.idle_or_not()
     d.network.narrow |= {(d.master.name, node.name) for node in d.workers}
     d.expect_new_master(GIVEN_WAY_S + UNHEALTHY_S)
@@ -334,7 +339,7 @@ def master_sends_only_small_frames(d: Drill) -> None:
 
 @drill
 def idle_master_with_a_full_disk(d: Drill) -> None:
-    """No write fails, because a load balancer sends no posts to a master that is not ready."""
+    """The disk is full but no write fails, as when a load balancer stops sending posts to an unready master."""
     d.cluster.posts_pause_until = d.world.now + GIVEN_WAY_S + FAILOVER_S
     d.wait(FAILOVER_S)
     d.master.fill_disk(LONG_S, share=0.0)
@@ -353,7 +358,7 @@ def disks_of_idle_workers_are_full(d: Drill) -> None:
 
 @drill
 def expired_certificate(d: Drill) -> None:
-    """The master gives way, and not to a preferred worker whose certificate has expired too."""
+    """The master must step down, skipping any preferred worker whose certificate has also expired."""
     expired = [d.master, *d.workers[: d.spare - 1]]
     d.prefer(expired)
     for node in expired:
@@ -367,7 +372,7 @@ def expired_certificate(d: Drill) -> None:
 
 @drill
 def all_disks_are_slow(d: Drill) -> None:
-    """No node would do better, also not while the disks recover."""
+    """The master must keep its role, even while the disks recover, because no other node would do better."""
     for node in d.cluster.running:
         node.storage.slow_s = 1.5 * CHECK_S
     d.expect_same_master(GIVEN_WAY_S)
@@ -390,7 +395,7 @@ def disks_of_the_workers_hang(d: Drill) -> None:
 
 @drill
 def one_worker_works_in_part(d: Drill) -> None:
-    """The master stays, and no longer counts the worker as spare."""
+    """The master must keep its role and stop counting the degraded worker toward fault tolerance."""
     d.idle_or_not()
     worker, spare = d.workers[0], d.machine.spare
     match d.world.rng.randrange(3):
@@ -427,7 +432,7 @@ def manual_master_only_reports(d: Drill) -> None:
 
 @drill
 def fault_returns_to_the_same_master(d: Drill) -> None:
-    """The checker compares the times at which the node gives way."""
+    """A node has to step down twice. The checker verifies that it waits for the minimum interval."""
     closed = {(node.name, d.master.name) for node in d.workers}
     d.network.firewalled |= closed
     d.expect_new_master(GIVEN_WAY_S)
@@ -441,12 +446,12 @@ def fault_returns_to_the_same_master(d: Drill) -> None:
         d.expect_new_master(GIVE_WAY_S + LIVE_S)
 
 
-# --- disks are lost, and nodes are copied -----------------------------------------------------------------------
+# --- lost disks and cloned nodes --------------------------------------------------------------------------------
 
 
 @drill
 def emptied_majority(d: Drill) -> None:
-    """Emptied nodes begin no second log, with or without the last nodes that have the first."""
+    """A majority with empty disks must not start a second log, whether or not the remaining nodes are running."""
     nodes = list(d.cluster.nodes.values())
     for node in nodes:
         node.crash()
@@ -460,7 +465,7 @@ def emptied_majority(d: Drill) -> None:
 
 @drill
 def promotion_over_an_emptied_disk(d: Drill) -> None:
-    """The last records were on a bare majority. One of these nodes is emptied, and the others are gone."""
+    """Only a bare majority has the latest records. One of those nodes loses its disk, and the rest are down."""
     behind, (emptied, *others) = d.workers[: d.spare], d.workers[d.spare :]
     for node in behind:
         node.crash()
@@ -476,7 +481,7 @@ def promotion_over_an_emptied_disk(d: Drill) -> None:
 
 @drill
 def data_loss_accepted(d: Drill) -> None:
-    """Invariant 29: a majority loses committed records, and the operator goes on without them while nodes crash."""
+    """A majority loses committed records, and the operator accepts the loss while nodes crash (invariant 29)."""
     cluster, world, nodes = d.cluster, d.world, [d.master, *d.workers]
     behind, lost = d.workers[: d.spare], [d.master, *d.workers[d.spare :]]
     history = d.master.running.log.history
@@ -502,9 +507,9 @@ def data_loss_accepted(d: Drill) -> None:
 
 @drill
 def emptied_disk_meets_old_master(d: Drill) -> None:
-    """The old master is cut off and still open when a voter of the new one returns without its disk."""
+    """An isolated old master is still active when one of the new master's voters returns with an empty disk."""
     d.set_manual([d.master])
-    d.cluster.posts_pause_until = d.world.now + LIVE_S + STEADY_S  # so that the old master has committed its whole log
+    d.cluster.posts_pause_until = d.world.now + LIVE_S + STEADY_S  # lets the old master commit its entire log
     d.wait(HEARTBEAT_S)
     d.cut([d.master], d.workers)
     d.expect_new_master()
@@ -518,7 +523,7 @@ def emptied_disk_meets_old_master(d: Drill) -> None:
 
 @drill
 def disk_lost_in_an_election(d: Drill) -> None:
-    """A voter promises, and loses its disk before the others hear of the new epoch."""
+    """A voter makes a promise, then loses its disk before the other nodes learn of the new epoch."""
     d.master.crash()
     d.wait(LIVE_S, lambda: any(node.is_master for node in d.workers))
     candidates = [node for node in d.workers if node.is_master]
@@ -533,7 +538,7 @@ def disk_lost_in_an_election(d: Drill) -> None:
 
 @drill
 def restored_node(d: Drill) -> None:
-    """One node is restored from a backup under a running cluster. It has another log id and a far higher promise."""
+    """A node in a running cluster is restored from a backup, so it has a new log ID and a much higher promise."""
     node = d.workers[0]
     node.crash()
     store, node.storage.store = node.storage.store, node.storage.store.copy()
@@ -546,7 +551,7 @@ def restored_node(d: Drill) -> None:
 
 @drill
 def removed_node(d: Drill) -> None:
-    """A node starts that the others have removed from their configs."""
+    """A node that its peers have removed from their configs is started, and must shut itself down."""
     node, wanted = d.workers[0], d.cluster.members.wanted
     node.crash()
     d.cluster.members.wanted = {name: vote for name, vote in wanted.items() if name != node.name}
@@ -561,7 +566,7 @@ def removed_node(d: Drill) -> None:
 
 @drill
 def clone(d: Drill) -> None:
-    """Invariant 27: an older copy of a node is started beside it, while other nodes restart."""
+    """A stale clone of a node starts alongside the original while other nodes restart (invariant 27)."""
     original, *others = d.world.rng.sample([d.master, *d.workers], len(d.cluster.nodes))
     copy = Node(d.cluster, original.name, is_copy=True)
     copy.storage.store = original.storage.store.copy()

@@ -1,6 +1,6 @@
-"""The invariants of elections that hold after every step: 19, 22 and 24.
+"""Check the election invariants that must hold after every step: 19, 22 and 24.
 
-Those about time (20, 21, 25 to 27) need a cluster whose faults are known, and are in :mod:`tests.simulation.drills`.
+The timing invariants (20, 21 and 25 to 27) require known faults, so :mod:`tests.simulation.drills` checks them.
 """
 
 from __future__ import annotations
@@ -16,16 +16,16 @@ if TYPE_CHECKING:
 
 
 class ElectionChecks:
-    """Watches the events and effects of one machine."""
+    """Observes the events and effects of one state machine."""
 
     def __init__(self, node: Node) -> None:
         self._node, self._world, self._fail = node, node.world, node.checker.fail
-        self._heard_at: dict[str, float] = {}  # any frame, by node
+        self._heard_at: dict[str, float] = {}  # arrival time of each node's latest frame
         self._granted_at: dict[str, float] = {}
-        self._promised: dict[str, int] = {}  # the epochs in these pre-votes
+        self._promised: dict[str, int] = {}  # the promised epoch in each granted pre-vote
         self._heartbeat_at = float("-inf")
         self._is_requested = False
-        self._longest_pause_s = 0.0  # as an open master
+        self._longest_pause_s = 0.0  # counts only pauses while this node is the active master
 
     def paused(self, duration_s: float) -> None:
         if self._node.running.state is State.OPEN:
@@ -48,7 +48,7 @@ class ElectionChecks:
             self._is_requested = True
 
     def grants(self) -> None:
-        """Check a pre-vote that this node grants."""
+        """Check that this node is allowed to grant a pre-vote."""
         node = self._node
         if self._world.now < self._heartbeat_at + node.running.settings.heartbeat_s:
             self._fail(19, f"{node.name} grants a pre-vote, and hears a master")
@@ -56,22 +56,22 @@ class ElectionChecks:
             self._fail(19, f"{node.name} grants a pre-vote, and is partial")
 
     def campaigns(self, lead: Lead) -> None:
-        """Check a worker that takes an epoch."""
+        """Check that this worker is allowed to campaign."""
         node, settings = self._node, self._node.running.settings
         if self._is_requested or (lead.bootstrap and node.storage.store.load().membership.bootstrap):
             return
         since = self._world.now - 2 * settings.heartbeat_s - 1e-9
         granted = {node.name, *(name for name, at in self._granted_at.items() if at >= since)}
-        granted -= {name for name, epoch in self._promised.items() if epoch > lead.above_epoch}  # these would refuse
+        granted -= {name for name, epoch in self._promised.items() if epoch > lead.above_epoch}  # they would reject it
         for voters in node.running.log.lists_in_force(lead.voters):
             if 2 * len(granted.intersection(voters)) <= len(voters):
                 self._fail(19, f"{node.name} campaigns with the pre-votes of {sorted(granted)}, of {voters}")
-        is_unfit = node.unfit and settings.voters > 1  # the only voter leads even then: it serves the reads
+        is_unfit = node.unfit and settings.voters > 1  # a sole voter leads even when unfit, to serve reads
         if is_unfit or not settings.priority or node.name in settings.non_voters or node.checker.log_of(node).partial:
             self._fail(24, f"{node.name} campaigns by itself, and must not lead")
 
     def acknowledges(self) -> None:
-        """Check a master that answers a post with success."""
+        """Check that this master is allowed to acknowledge a post."""
         node, settings = self._node, self._node.running.settings
         if not settings.elects:
             return

@@ -1,4 +1,4 @@
-"""Faults at random times, as often as the profile says."""
+"""Inject faults at random times, at the rates set by the run's profile."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from tests.simulation.profile import NEVER
 from tests.simulation.snapshots import Snapshot
 
 SNAPSHOT_EVERY_S = 0.1
-RESTORE_EVERY_S = 0.2  # most attempts find no snapshot that may be restored
+RESTORE_EVERY_S = 0.2  # most attempts find no eligible snapshot
 
 
 class Storm:
-    """Lets faults happen until :meth:`end`."""
+    """Injects random faults until :meth:`end` is called."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster, self._world = cluster, cluster.world
@@ -51,7 +51,7 @@ class Storm:
         return self._world.rng.choice(list(self._cluster.nodes))
 
     def _crash(self) -> None:
-        """Kill a node, or several at once (power); they come back one by one."""
+        """Crash one node, or all nodes as in a power failure. Each restarts after a random delay."""
         victims = list(self._cluster.nodes) if self._world.chance(0.1) else [self._any_name()]
         for name in victims:
             self._cluster.nodes[name].crash()
@@ -68,7 +68,7 @@ class Storm:
             self._snapshots.append(Snapshot(node))
 
     def _restore(self) -> None:
-        """Roll one node back. Any majority may elect next, so all other nodes must be witnesses."""
+        """Roll back one node. All peers must be able to detect this, since any majority may hold the next election."""
         cluster = self._cluster
         witnessed = [
             snapshot
@@ -88,7 +88,7 @@ class Storm:
             stream.lose("connection reset")
 
     def _stall(self) -> None:
-        """One direction between two nodes, both, or all from and to one node."""
+        """Stall traffic between two nodes in one or both directions, or isolate a node completely."""
         world, network = self._world, self._cluster.network
         one, other = self._any_name(), self._any_name()
         duration_s = world.around(0.3)
@@ -107,7 +107,7 @@ class Storm:
         self._cluster.nodes[name].fill_disk(duration_s)
 
     def _degrade(self) -> None:
-        """Slow down a disk, or damage links of one node in one direction. The master is the likeliest victim."""
+        """Slow down a node's disk, or degrade its links in one direction. The master is the most likely target."""
         world, cluster, duration_s = self._world, self._cluster, self._world.between(0.5, 2.5)
         name = cluster.master.name if cluster.master and world.chance(0.6) else self._any_name()
         kind = world.rng.choice(("slow disk", "firewall", "narrow links"))
@@ -142,7 +142,7 @@ class Storm:
         name, by_the_old = self._world.rng.choice(others), self._world.chance(0.4)
         old = self._cluster.master
         if not by_the_old and old is not None and self._world.chance(0.7):
-            duration_s = self._world.around(0.3)  # what makes an operator promote another node
+            duration_s = self._world.around(0.3)  # the outage that prompts the promotion
             for one, other in ((old.name, name), (name, old.name)):
                 self._cluster.network.stall(one, other, duration_s)
         self._cluster.move_master(name, by_the_old=by_the_old)
@@ -151,6 +151,6 @@ class Storm:
             self._world.after(self._world.around(0.3), self._remember, name)
 
     def _remember(self, name: str) -> None:
-        """Somebody remembers the old master, which knows of nothing, and restarts it."""
+        """Restart a former master that has not noticed its replacement, as an operator eventually would."""
         if name != self._cluster.appointed and self._cluster.nodes[name].is_master and not self._over:
             self._cluster.restart(name)

@@ -1,7 +1,7 @@
-"""Invariant 29: all committed sizes of one origin are prefixes of one log.
+"""Check invariant 29: all committed logs with the same origin are prefixes of a single log.
 
-In some runs, the first history begins in the middle of the log, as it does in logs created before release 0.5. Their
-nodes start as *old* ones, which begin no history.
+In logs created before release 0.5, the first history starts partway through the log. To simulate this, some runs start
+with *old* nodes, which do not create a history until they are upgraded.
 """
 
 from __future__ import annotations
@@ -17,43 +17,43 @@ if TYPE_CHECKING:
     from tests.simulation.node import Node
     from tests.simulation.world import World
 
-UPGRADE_SHARE = 0.25  # of the runs without a drill
+UPGRADE_SHARE = 0.25  # fraction of non-drill runs that start with old nodes
 
 
 class Histories:
-    """Knows which nodes are still old, and the committed log of each origin."""
+    """Tracks which nodes are still old, and the committed log for each origin."""
 
     def __init__(self, world: World, names: list[str], *, may_upgrade: bool) -> None:
         self._world, self.rng = world, Random(f"histories {world.seed}")
         self.old = set(names) if may_upgrade and self.rng.random() < UPGRADE_SHARE else set()
         self.data_loss_accepted = False
-        self._roots: dict[tuple[int, str], dict[int, bytes]] = {}  # by origin: of each batch, by its first offset
+        self._roots: dict[tuple[int, str], dict[int, bytes]] = {}  # batch roots, by origin and first offset
 
     def new_history(self, node: Node) -> bytes:
-        """Return the random bytes for a master's new history; none if an old master would begin the first one."""
+        """Return random bytes for a new history, or empty bytes if an old master would start the first history."""
         if node.name in self.old and not node.running.log.history:
             return b""
         return self.rng.randbytes(HISTORY_BYTES)
 
     def starts(self, node: Node) -> None:
-        """A process starts, perhaps of the new release."""
+        """Possibly upgrade the node as it restarts."""
         if node.life and (node.cluster.calm or self.rng.random() < 0.7):
             self.old.discard(node.name)
 
     def began(self, node: Node, batch: Batch) -> None:
-        """A master has sealed the first record of its epoch."""
+        """Check that the first record of an epoch names a history, unless its master is old."""
         lists = parse_lists(decode_records(batch.body).payloads[0])
         if node.name not in self.old and not (lists and lists.history):
             self._fail(f"{node.name} begins epoch {batch.epoch} without a history")
 
     def committed(self, node: Node, batches: list[Batch]) -> None:
-        """A node's commit size has risen; ``batches`` is its log on disk. It could now cosign that size."""
+        """Check a node's new commit size, which it could now cosign. ``batches`` is its on-disk log."""
         log = node.running.log
         if log.commit_size <= log.epoch_offset:
             return
         origin = (log.membership.log_id, log.history)
         if origin not in self._roots and node.running.epoch != log.last_epoch:
-            return  # it catches up through an earlier epoch, and cosigns only in its own
+            return  # still catching up through an earlier epoch, for which it does not cosign
         if self._roots and origin not in self._roots and not self.data_loss_accepted:
             longest = max(max(roots) for roots in self._roots.values())
             if log.history or log.commit_size > longest:

@@ -1,4 +1,4 @@
-"""All messages that clients have posted, with the answers that they got."""
+"""A record of every message that the simulated clients posted, and its outcome."""
 
 from __future__ import annotations
 
@@ -6,20 +6,20 @@ from dataclasses import dataclass, field
 
 from replicad.log.record import Messages
 
-Content = tuple[str, bytes, bytes]  # id, payload, encoded headers
+Content = tuple[str, bytes, bytes]  # ID, payload, encoded headers
 
 
 @dataclass(slots=True, eq=False)
 class Message:
-    """One message of a client.
+    """A client's message, which may be posted several times.
 
-    ``open_posts`` counts the posts of it that reached a master and were not answered applied=no.
+    ``open_posts`` counts the posts that reached a master and have not been rejected with applied=no.
     """
 
     content: Content
-    posts: int = 0  # that reached a master
+    posts: int = 0  # number of posts that reached a master
     open_posts: int = 0
-    settled: bool = False  # the client knows all it wants to know
+    settled: bool = False  # the client knows the outcome
 
     @property
     def id(self) -> str:
@@ -34,18 +34,18 @@ class Message:
         self.open_posts += 1
 
     def refused(self) -> None:
-        """One of its posts was answered applied=no."""
+        """Record that a post of this message was rejected with applied=no."""
         self.open_posts -= 1
 
 
 @dataclass(slots=True, eq=False)
 class Attempt:
-    """A frame as posted once."""
+    """A single attempt to post a frame of messages."""
 
     messages: list[Message]
     nodes: int
     deadline: float
-    good: set[int] = field(default_factory=set)  # indexes that were answered with an offset
+    good: set[int] = field(default_factory=set)  # indexes of the messages acknowledged with an offset
 
     def concluded(self, index: int) -> None:
         self.good.add(index)
@@ -58,17 +58,17 @@ class Attempt:
 
 
 class History:
-    """All messages of a simulation, by content."""
+    """All messages in a run, keyed by content."""
 
     def __init__(self) -> None:
         self.messages: dict[Content, Message] = {}
 
     def message(self, content: Content) -> Message:
-        """The message of that content, made when there is none."""
+        """Return the message with this content, creating it if necessary."""
         return self.messages.setdefault(content, Message(content))
 
     def fault_of_record(self, content: Content) -> str | None:
-        """Why a record of this content must not be in a committed log, or None."""
+        """Return the reason why this content must not be committed, or None if it may be."""
         message = self.messages.get(content)
         if message is None:
             return "nobody posted that content"

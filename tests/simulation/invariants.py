@@ -1,11 +1,11 @@
-"""The guarantees of docs/understand/semantics.md, checked after every step of the simulation.
+"""Check the guarantees in docs/understand/semantics.md after every simulation step.
 
-The numbers in parentheses are those of the invariants in docs/understand/guarantees.md. The checker keeps a copy of
-every node's log on disk, of the committed log, and of all answers to clients. The checks are incremental, so that the
-cost of a step does not depend on the length of the log.
+Numbers in parentheses refer to the invariants in docs/understand/guarantees.md. The checker mirrors every node's
+on-disk log, the committed log and all responses to clients. Checks are incremental, so the cost of a step does not grow
+with the log.
 
-Records below a node's own commit size must be those of the committed log. Above it, a node that was away may have
-records that were never committed.
+Below its own commit size, a node's log must match the committed log. Above it, a node that has been disconnected may
+have records that were never committed.
 """
 
 from __future__ import annotations
@@ -60,27 +60,27 @@ if TYPE_CHECKING:
 
 Key = tuple[
     int, int, str, bytes
-]  # (epoch, first offset, signer, root) of a batch: no two batches of a cluster share it
-Content = tuple[str, bytes, bytes]  # id, payload, encoded headers
+]  # (epoch, first offset, signer, root), which uniquely identifies a batch within a cluster
+Content = tuple[str, bytes, bytes]  # ID, payload, encoded headers
 
 
 @dataclass(slots=True)
 class DurableLog:
-    """A node's log as its disk has it, and all that ever was on it."""
+    """The checker's copy of a node's on-disk log, along with every batch that the node has ever stored."""
 
     batches: list[Batch] = field(default_factory=list)
     starts: list[int] = field(default_factory=list)
     size: int = 0
     promise: tuple[int, str] = (0, "")
     commit_size: int = 0  # on disk
-    shown_commit: int = 0  # the largest that any reader of this node was shown
-    checked_commit: int = 0  # up to here this node's log was compared with the committed one
-    commit_in_memory: int = 0  # in this life
-    ever: set[Key] = field(default_factory=set)  # while the node was whole, on lost disks too
+    shown_commit: int = 0  # the highest commit size shown to any reader of this node
+    checked_commit: int = 0  # how much of the log has been compared with the committed log
+    commit_in_memory: int = 0  # in the current process
+    ever: set[Key] = field(default_factory=set)  # batches held while recovered, including on lost disks
     partial: bool = True
-    is_unaware: bool = False  # it was restored from a snapshot, and is not partial yet
-    owed: tuple[int, int] = (0, 0)  # the fenced epoch and the committed size when the former disk was lost
-    stored_at: dict[int, float] = field(default_factory=dict)  # by the first offset of a batch
+    is_unaware: bool = False  # rolled back to a snapshot, but not yet marked as recovering
+    owed: tuple[int, int] = (0, 0)  # the fenced epoch and commit size when the previous disk was lost
+    stored_at: dict[int, float] = field(default_factory=dict)  # write time of each batch, by first offset
 
     def copy(self) -> DurableLog:
         """Return a copy that shares only ``ever``."""
@@ -94,47 +94,47 @@ class DurableLog:
             self.ever.add(_key(batch))
 
     def at(self, offset: int) -> Batch | None:
-        """The batch that holds the offset."""
+        """Return the batch that contains ``offset``, or None."""
         return self.batches[bisect_right(self.starts, offset) - 1] if 0 <= offset < self.size else None
 
 
 class Checker:
-    """Checks the invariants.
+    """Checks the invariants as simulated nodes report their actions.
 
-    ``committed`` holds every batch that any node ever called committed, in order: nothing ever leaves it.
+    ``committed`` is an append-only log of every batch that any node has ever considered committed.
     """
 
     def __init__(self, world: World, history: History, histories: Histories, *, voters: int, same_lists: bool) -> None:
-        """``same_lists``: all nodes have the same voters, ``voters`` of them, all the time."""
+        """``same_lists`` means that all nodes share one voter list, of length ``voters``, for the entire run."""
         self.world, self.history, self.histories = world, history, histories
         self.same_lists, self._voters = same_lists, voters
-        self.fenced = 0  # the highest epoch that a majority of whole disks had promised at one time
-        self.copies: dict[Node, DurableLog] = {}  # of cloned nodes
-        self.unknown_outcomes = 0  # of posts that asked for a majority at most
+        self.fenced = 0  # the highest epoch that a majority of recovered nodes has promised simultaneously
+        self.copies: dict[Node, DurableLog] = {}  # logs of cloned nodes
+        self.unknown_outcomes = 0  # counts only posts with a write concern of majority or less
         self.logs: dict[str, DurableLog] = {}
         self.committed = DurableLog()
-        self.committed_in: list[int] = []  # the epoch of the master that committed it, by batch
+        self.committed_in: list[int] = []  # the epoch in which each batch was committed
         self.committed_ids: dict[str, int] = {}
-        self.retains: dict[int, RetentionRecord] = {}  # the committed ones, by their begins
+        self.retains: dict[int, RetentionRecord] = {}  # committed retention records, by start offset
         self.sealed: dict[Key, Batch] = {}
         self._sealed_at: dict[tuple[int, int, str], Batch] = {}  # by epoch, first offset and signer
         self.contents: dict[Key, list[Content]] = {}
-        self.epoch_masters: dict[int, str] = {}  # the master that began each epoch
+        self.epoch_masters: dict[int, str] = {}  # the master that started each epoch
         self.epoch_opened: dict[int, tuple[str, int]] = {}
-        self.epoch_voters: dict[int, VoterList] = {}  # of the epochs that opened
-        self.answered_offsets: dict[str, tuple[int, int]] = {}  # id: offset and epoch it was answered with
-        self.told_first: set[tuple[int, int]] = set()  # (offset, epoch) answered with duplicate=false
-        self.stepped_down_at: dict[tuple[str, int], float] = {}  # by node and life
+        self.epoch_voters: dict[int, VoterList] = {}  # for epochs whose master became active
+        self.answered_offsets: dict[str, tuple[int, int]] = {}  # acknowledged offset and epoch, by ID
+        self.told_first: set[tuple[int, int]] = set()  # (offset, epoch) pairs acknowledged with duplicate=false
+        self.stepped_down_at: dict[tuple[str, int], float] = {}  # by node name and ``Node.life``
         self.moved = False  # whether a second node was ever made master
         self.may_open: set[str] = set()  # nodes that were promoted and have not been the master since
 
     def fail(self, invariant: int, text: str) -> None:
-        if not self.histories.data_loss_accepted:  # the operator has then given up all but invariant 29
+        if not self.histories.data_loss_accepted:  # accepting data loss waives every invariant except 29
             self.world.fail(f"invariant {invariant}: {text}")
 
     @property
     def begin(self) -> int:
-        """The greatest begin of a committed retain record: ids are remembered from here on."""
+        """The highest start offset in a committed retention record. IDs are deduplicated from this offset on."""
         return max(self.retains, default=0)
 
     def log_of(self, node: Node) -> DurableLog:
@@ -154,7 +154,7 @@ class Checker:
                 self.fail(23, f"{node.name} is whole with epoch and size {epoch, log.size}, and owes {log.owed}")
             log.partial = False
             log.ever.update(map(_key, log.batches))
-        # Before a disk is lost, partial nodes are those of a new cluster, whose promises count.
+        # Until a disk is lost, a node can be recovering only because the cluster is new, so its promise counts.
         promises = [each.promise[0] for each in self.logs.values() if not each.partial or not any(each.owed)]
         if len(promises) > self._voters // 2:
             self.fenced = max(self.fenced, sorted(promises, reverse=True)[self._voters // 2])
@@ -164,12 +164,12 @@ class Checker:
         self.logs[node.name] = DurableLog(ever=self.log_of(node).ever, owed=(self.fenced, self.committed.size))
 
     def restored(self, node: Node, log: DurableLog) -> None:
-        """A node's disk is replaced by a snapshot, which has this log."""
+        """Record that a node's disk was replaced with a snapshot that contains ``log``."""
         self.moved = True
         self.logs[node.name] = replace(log.copy(), is_unaware=not log.partial, owed=(self.fenced, self.committed.size))
 
     def rolled_back(self, node: Node, effect: RolledBack) -> None:
-        """Only a restored node or a copy reports a rollback, and not again once it has stored that (33)."""
+        """Check that only a restored or cloned node reports a rollback, and only until that is persisted (33)."""
         if not (self.log_of(node).is_unaware or node.is_copy):
             self.world.fail(f"invariant 33: {node.name} was not restored, and reports: {effect.text}")
 
@@ -179,7 +179,7 @@ class Checker:
         log.is_unaware = False
 
     def appended(self, node: Node, append: Append) -> None:
-        """A batch has come on a node's disk."""
+        """Check and record a batch that a node has written to disk."""
         log, batch = self.log_of(node), append.batch
         key = _key(batch)
         if batch.first_offset != log.size:
@@ -201,7 +201,8 @@ class Checker:
 
     def truncated(self, node: Node, size: int) -> None:
         log = self.log_of(node)
-        if log.checked_commit <= self.begin:  # before a base, a node gives up what only its former process knew
+        # Before installing a log base, a node may truncate records that only an earlier process knew to be committed.
+        if log.checked_commit <= self.begin:
             log.checked_commit = min(log.checked_commit, size)
         if size < max(log.commit_size, log.checked_commit):
             self.fail(11, f"{node.name} truncated to {size}, below its commit size {log.commit_size}")
@@ -214,7 +215,7 @@ class Checker:
         del log.batches[len(kept) :], log.starts[len(kept) :]
         log.size = size
 
-    # --- machines ----------------------------------------------------------------------------------
+    # --- state machines ----------------------------------------------------------------------------
 
     def started(self, node: Node) -> None:
         """Record that a process has started from its disk."""
@@ -227,7 +228,7 @@ class Checker:
         """Check that a process and its disk agree on the voters of its last epoch."""
         log, durable = node.running.log, self.log_of(node)
         if node.cutting or not log.stored_size == log.tip == durable.size:
-            return  # it has yet to hear of what is on the disk, or has not stored all
+            return  # a write or its completion event is still pending
         record = node.storage.store.load().epoch_record
         said = (record.offset, parse_lists(record.payload)) if record else (-1, None)
         if (log.epoch_offset, log.lists) != said:
@@ -239,7 +240,7 @@ class Checker:
                 self.fail(32, f"{node.name} has the voters {said} and its root, and a whole log has {whole}")
 
     def stepped(self, node: Node) -> None:
-        """After every step of a machine, before its effects."""
+        """Run the checks that apply after each state machine step, before its effects are performed."""
         log, machine = self.log_of(node), node.running
         commit_size = machine.log.commit_size
         if commit_size != log.commit_in_memory:
@@ -254,7 +255,7 @@ class Checker:
             self.fail(3, f"{node.name} believes {machine.log.stored_size} records on disk, {log.size} are")
 
     def performed(self, node: Node, event: Event) -> None:
-        """After the effects of a step."""
+        """Run the checks that apply after a step's effects have been performed."""
         if isinstance(event, TailDropped | BaseStored):
             self.knows_its_voters(node)
         if isinstance(node.machine, Master):
@@ -263,7 +264,7 @@ class Checker:
                 self.fail(17, f"{node.name} has left a frame without an answer long after its deadline")
 
     def _compare_committed(self, node: Node, log: DurableLog, commit_size: int) -> None:
-        """Check the node's committed records against the committed log, and extend that log by any new ones."""
+        """Compare the node's committed records with the committed log, and append any new ones to that log."""
         at = bisect_right(log.starts, log.checked_commit - 1) if log.checked_commit else 0
         for batch in log.batches[at:]:
             if batch.first_offset >= commit_size:
@@ -311,7 +312,7 @@ class Checker:
         return sum(key in self.logs[name].ever for name in voters if name in self.logs), len(voters)
 
     def _bounded(self, node: Node, master: Master) -> None:
-        """Memory per worker is bounded, dead or alive (17)."""
+        """Check that the master's memory usage per worker is bounded, whether the worker is up or down (17)."""
         settings = master.settings
         for worker in master.workers.values():
             if worker.phase is Phase.DOWN and (worker.window or worker.in_flight_bytes):
@@ -329,12 +330,12 @@ class Checker:
     # --- masters -----------------------------------------------------------------------------------
 
     def sealed_by(self, node: Node, batch: Batch) -> None:
-        """A master asks its disk to store a batch of its own (again, perhaps)."""
+        """Check and record a batch that a master is about to store. The same batch may be reported more than once."""
         key = _key(batch)
         if self.sealed.get(key) == batch:
             return
         place = (batch.epoch, batch.first_offset, batch.signer)
-        # A master that resumes from a snapshot of its memory cannot know which offsets it has used since.
+        # A master resumed from a memory snapshot cannot know which offsets it used after the snapshot.
         if self._sealed_at.setdefault(place, batch) != batch and not self.log_of(node).is_unaware:
             self.fail(8, f"{node.name} made a second batch at {place}")
         if batch.signer != node.name or batch.epoch != node.running.epoch:
@@ -351,7 +352,7 @@ class Checker:
             self._began(node, batch)
 
     def _began(self, node: Node, batch: Batch) -> None:
-        """A master begins its epoch: every record that was committed in an earlier one is in its log."""
+        """Check that a master starts its epoch with every record that was committed in earlier epochs."""
         log = self.log_of(node)
         self.histories.began(node, batch)
         if log.promise != (batch.epoch, node.name):
@@ -367,12 +368,12 @@ class Checker:
                 self.fail(4, f"{node.name} begins epoch {batch.epoch} without {_name(committed)}, which is committed")
 
     def called(self, name: str) -> None:
-        """The operator wants this node to be the master."""
+        """Record that the operator has chosen this node as master."""
         self.moved = True
         self.may_open.add(name)
 
     def noted(self, node: Node, note: LogEvent) -> None:
-        """A master gives way only with automatic failover (8), and not twice in a short time (26)."""
+        """Check that a master steps down only with automatic failover (8), and not twice in quick succession (26)."""
         if note.event != "giving_way":
             return
         settings, now = node.running.settings, self.world.now
@@ -383,12 +384,12 @@ class Checker:
         self.stepped_down_at[node.name, node.life] = now
 
     def stops(self, node: Node, stop: Stop) -> None:
-        """Only copies and removed nodes are stopped."""
+        """Check that only clones and removed nodes shut themselves down."""
         if not node.is_copy and (stop.event != "removed" or self.same_lists):
             self.fail(27, f"{node.name} is no copy, and is stopped: {stop.text}")
 
     def switched_over(self, node: Node, ended: SwitchoverEnded) -> None:
-        """A switchover is done: the other node has all that this one has, and so all that it ever acknowledged."""
+        """Check that after a switchover, the successor has the old master's full log, and so all it acknowledged."""
         if ended.error is not None:
             return
         ours, theirs = self.log_of(node), self.logs[ended.to]
@@ -419,7 +420,7 @@ class Checker:
         promise = self.log_of(node).promise
         if isinstance(frame, Prepare) and (promise[0] < frame.epoch or frame.master != node.name):
             self.fail(7, f"{node.name} greets {stream.worker.name} in epoch {frame.epoch}, has promised {promise}")
-        if isinstance(frame, Prepare) and stream.prepare not in (None, frame):  # Promise and Ack name no epoch
+        if isinstance(frame, Prepare) and stream.prepare not in (None, frame):  # Promise and Ack carry no epoch
             self.fail(4, f"{node.name} cannot tell answers to {frame} from those to {stream.prepare} on one stream")
         if isinstance(frame, TimeoutNow) and _key(self.log_of(node).batches[-1]) not in self.log_of(stream.worker).ever:
             self.fail(25, f"{node.name} asks {stream.worker.name} to take over, which lacks its last records")
@@ -427,7 +428,7 @@ class Checker:
     # --- workers -----------------------------------------------------------------------------------
 
     def worker_sends(self, node: Node, stream: Stream, frame: WorkerFrame) -> None:
-        """Nothing is answered below the promise, or before it is on disk (7); nothing acknowledged before it is (3)."""
+        """Check that a worker responds only under its persisted promise (7) and acknowledges only stored data (3)."""
         if isinstance(frame, PreVoteReply) and frame.granted:
             node.checks.grants()
         if isinstance(frame, (Refused, PreVoteReply, Ping)):
@@ -441,7 +442,7 @@ class Checker:
             self.fail(5, f"{node.name} claims commit size {frame.commit_size} of {log.size}")
 
     def before_step(self, node: Node, event: object) -> tuple[object, ...] | None:
-        """Return the state that must not change if this event brings a forged batch (13)."""
+        """If the event carries a forged batch, return the state that must remain unchanged (13)."""
         if not isinstance(event, FrameArrived) or not isinstance(event.frame, AppendBatch):
             return None
         batch = event.frame.batch
@@ -458,10 +459,10 @@ class Checker:
         log = node.running.log
         return log.tip, log.tree.root(), log.stored_size, log.commit_size, log.last_epoch
 
-    # --- answers -----------------------------------------------------------------------------------
+    # --- responses to clients ----------------------------------------------------------------------
 
     def answered(self, node: Node, submit: Submit, attempt: Attempt, result: FrameResult) -> None:
-        """A master answers a frame: each message once, and nothing that is not so."""
+        """Check that a master's response covers each message in the frame exactly once, and is accurate."""
         if result.runs:
             node.checks.acknowledges()
         count = len(submit.messages)
@@ -504,7 +505,7 @@ class Checker:
             self.fail(10, f"{node.name} says that {message.id} is in conflict with {content} at {error.offset}")
 
     def _stands(self, node: Node, message: Message, offset: int, *, nodes: int) -> None:
-        """The record is at that offset, on the answering master's disk and on as many as that."""
+        """Check that the message is at ``offset`` on the master's disk and has reached at least ``nodes`` voters."""
         log = self.log_of(node)
         batch = log.at(offset)
         if batch is None:
@@ -521,7 +522,7 @@ class Checker:
         self._same_offset(node, message.id, offset, batch.epoch)
 
     def _first_or_not(self, node: Node, message: Message, offset: int, *, duplicate: bool) -> None:
-        """Check that at most one post of a record is answered as new, and only a retry as a duplicate."""
+        """Check that a record is reported as new at most once, and that only retries are reported as duplicates."""
         batch = self.log_of(node).at(offset)
         place = (offset, batch.epoch if batch else 0)
         if (place in self.told_first) if not duplicate else message.posts == 1:
@@ -530,13 +531,13 @@ class Checker:
             self.told_first.add(place)
 
     def _same_offset(self, node: Node, message_id: str, offset: int, epoch: int) -> None:
-        """Every retry gets the same offset, unless another master never had the record (10)."""
+        """Check that every retry returns the same offset, unless a later master never received the record (10)."""
         earlier = self.answered_offsets.get(message_id)
         if earlier is not None and earlier[0] != offset and min(earlier[0], offset) >= self.begin:
             batch = self.committed.at(earlier[0])
             kept = batch is not None and self._content(batch, earlier[0])[0] == message_id
             if kept and batch is not None and epoch < batch.epoch and self.moved:
-                return  # of a master that has not heard that its epoch is over: w=1 asks for its own disk alone
+                return  # a stale master can still acknowledge w=1, which requires only its own disk
             if kept or not self.moved:
                 self.fail(10, f"{node.name} answers offset {offset} for {message_id}, before it was {earlier[0]}")
         self.answered_offsets[message_id] = (offset, epoch)
@@ -550,7 +551,7 @@ class Checker:
         return [self._content(batch, offset)] if batch is not None and offset is not None else []
 
     def check_answers(self) -> None:
-        """Check at the end that acknowledged messages are at their offsets and refused ones are in no log."""
+        """Check, after the run, that acknowledged messages are at their offsets and rejected ones are absent."""
         for message_id, (offset, _) in self.answered_offsets.items():
             committed = self.committed_ids.get(message_id)
             if committed != offset >= self.begin and not self.moved:
@@ -562,14 +563,14 @@ class Checker:
     # --- readers -----------------------------------------------------------------------------------
 
     def shown(self, node: Node, size: int) -> None:
-        """A reader of this node is shown this commit size."""
+        """Check that a commit size shown to a reader has been persisted."""
         log = self.log_of(node)
         if log.commit_size < size:
             self.fail(5, f"{node.name} shows commit size {size}, on disk is {log.commit_size}")
         log.shown_commit = max(log.shown_commit, size)
 
     def read(self, node: Node, batches: list[Batch], *, from_offset: int, commit_size: int) -> int:
-        """Check that a committed read is contiguous and committed (6, 18). Returns the offset after it."""
+        """Check that a read returned contiguous, committed records (6, 18), and return the next offset."""
         offset = from_offset
         for batch in batches:
             if not batch.first_offset <= offset < batch.end or batch.end > commit_size:
@@ -583,7 +584,7 @@ class Checker:
 
 
 def _lists(master: Node) -> tuple[VoterList, ...]:
-    """The lists of voters in the first record of the master's epoch."""
+    """Return the voter lists from the first record of the master's epoch."""
     lists = master.running.log.lists
     return (lists.voters, *lists.prior) if lists else ()
 

@@ -1,4 +1,4 @@
-"""The nodes' keys, in each node's config and key file, and an operator who replaces them now and then."""
+"""Simulated signing keys and key rotation, tracking each node's config and key file separately."""
 
 from __future__ import annotations
 
@@ -15,19 +15,19 @@ from replicad.security.signing_key import Signer
 if TYPE_CHECKING:
     from tests.simulation.cluster import Cluster
 
-INTRODUCED_S = 0.1  # mean time until a node has a new public key; some hear of it after it is used
+INTRODUCED_S = 0.1  # mean delay until a node learns a new public key, which may already be in use by then
 ACTIVATED_S = 0.15
 
 
 @cache
 def signer(name: str, generation: int = 1) -> Signer:
-    """The node's own key: real, and the same in every run; its next ones are later generations."""
+    """Return a real but deterministic signing key for a node. Each rotation increments ``generation``."""
     number = f" {generation}" if generation > 1 else ""
     return Signer(name, Ed25519PrivateKey.from_private_bytes(sha256(f"simulated {name}{number}".encode()).digest()))
 
 
 class RememberingVerifier:
-    """A node's public key; the same signature on the same statement is worked out once, not once a node."""
+    """A public key that caches its results, so each signature is verified once rather than once per node."""
 
     def __init__(self, name: str, generation: int) -> None:
         self._verifier = signer(name, generation).verifier
@@ -41,16 +41,17 @@ class RememberingVerifier:
 
 
 class Keys:
-    """The signing keys of all nodes. A node signs with a key that its own config knows; others may not know it yet."""
+    """All nodes' signing keys. A node signs with a key from its own config, which its peers may not have yet."""
 
     def __init__(self, cluster: Cluster, names: list[str]) -> None:
         self._cluster, self._world = cluster, cluster.world
-        self.made = {name: [TrustedKey("1", RememberingVerifier(name, 1))] for name in names}  # all there are, by node
-        self._known = {name: dict.fromkeys(names, 1) for name in names}  # how many of them each node's config has
+        # All keys so far, by node.
+        self.made = {name: [TrustedKey("1", RememberingVerifier(name, 1))] for name in names}
+        self._known = {name: dict.fromkeys(names, 1) for name in names}  # how many of them each config lists
         self._used = dict.fromkeys(names, 1)  # the generation in each node's key file
 
     def ring(self, name: str) -> Keyring:
-        """Return the keys in this node's config, the newest first."""
+        """Return the keys in this node's config, newest first."""
         known = self._known[name]
         return Keyring({each: list(reversed(keys[: known[each]])) for each, keys in self.made.items()})
 
@@ -59,12 +60,12 @@ class Keys:
         return signer(name, self._used[name])
 
     def rotate(self) -> None:
-        """Replace a node's key: every node hears of it sooner or later, and the node uses it, perhaps before that."""
+        """Rotate a random node's key. All peers learn the new key eventually, but the node may use it sooner."""
         world = self._world
         name = world.rng.choice(list(self.made))
         generation = len(self.made[name]) + 1
         if self._used[name] != generation - 1 or any(known[name] != generation - 1 for known in self._known.values()):
-            return  # the last time is not over
+            return  # the previous rotation is still in progress
         world.log("operator", "REPLACES the key of", name)
         self.made[name].append(TrustedKey(str(generation), RememberingVerifier(name, generation)))
         for other in self.made:
@@ -92,14 +93,14 @@ class Keys:
         self._cluster.nodes[name].reload()
 
     def finish(self) -> None:
-        """Every node hears of every key."""
+        """Distribute all outstanding public keys to every node."""
         for node in self.made:
             for name in self.made:
                 if self._known[node][name] < len(self.made[name]):
                     self._introduce(node, name)
 
     def retired(self) -> Keyring:
-        """Return the final keys: every former key is valid up to the end of its last batch in the log."""
+        """Return the final keyring, in which each former key is valid through the last batch that it signed."""
         batches = self._cluster.checker.committed.batches
         rings = {}
         for name, keys in self.made.items():

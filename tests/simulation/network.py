@@ -1,10 +1,11 @@
-"""Streams between nodes that behave like gRPC streams: ordered and reliable, but they can break at any point.
+"""A simulated network whose streams behave like gRPC's: ordered and reliable, but liable to break at any time.
 
-When a stream breaks, each direction loses its last frames. Each end learns of the break at its own time, or never. So
-frames of an old stream can arrive while a new one is up. One direction between two nodes can stall while the other
-works. A firewall can stop the streams that one node has opened to another, and a link with a wrong MTU
-stops a stream at its first large frame. A "nasty" network also loses, duplicates and reorders single frames. gRPC never
-does that, but safety must not depend on it.
+When a stream breaks, the last frames in each direction are lost. Each end notices the break independently, if at all,
+so frames from an old stream can still arrive after a new one is established.
+
+A link can also stall in just one direction, a firewall can block the streams that one node opens to another, and an MTU
+mismatch can block a stream at its first large frame. In addition, the "nasty" network loses, duplicates and reorders
+individual frames. gRPC never does this, but safety must not rely on that.
 """
 
 from __future__ import annotations
@@ -24,17 +25,17 @@ if TYPE_CHECKING:
     from tests.simulation.node import Node
 
 Frame = MasterFrame | WorkerFrame
-SITE_S = 0.01  # from one site to the other
+SITE_S = 0.01  # latency between sites
 RETRANSMIT_S = 0.03
-RESET_NOTICED = 0.7  # share of broken streams whose end hears of it; the others only hear nothing any more
+RESET_NOTICED = 0.7  # probability that the receiver is notified of a break; otherwise the stream just goes silent
 
 
 class _Up:
-    """The stream is there."""
+    """Signals that a stream has been established."""
 
 
 class _End:
-    """No more comes."""
+    """Signals the end of a stream."""
 
     def __init__(self, reason: str) -> None:
         self.reason = reason
@@ -45,26 +46,26 @@ Item = Frame | _Up | _End
 
 
 class Network:
-    """The connections between all nodes. From one node to another nothing arrives before ``_open_at`` of the two."""
+    """The links between all nodes. A stalled link delivers nothing until its time in ``_open_at``."""
 
     def __init__(self, world: World, profile: Profile) -> None:
         self.world, self.profile = world, profile
         self.faults = True  # off while the cluster recovers
         self._open_at: dict[tuple[str, str], float] = {}
-        self.streams: dict[str, Stream] = {}  # all that one end at least still holds
+        self.streams: dict[str, Stream] = {}  # streams with at least one end still open
         self._opened = 0
         self.blocked: set[str] = set()  # nodes that cannot open streams
-        self.firewalled: set[tuple[str, str]] = set()  # (caller, called): nothing passes on their streams
+        self.firewalled: set[tuple[str, str]] = set()  # (initiator, acceptor) pairs whose streams are blocked
         self.narrow: set[tuple[str, str]] = set()  # (source, target): only small frames pass
-        self.dial_jitter_s = 0.02  # of the first connections of a machine
+        self.dial_jitter_s = 0.02  # maximum delay before a state machine's initial connections
         self.far: set[str] = set()  # nodes at a second site
 
     def stall(self, source: str, target: str, duration_s: float) -> None:
-        """Nothing passes from source to target for so long; nothing is lost either."""
+        """Hold back traffic from ``source`` to ``target`` for ``duration_s``, without losing any."""
         self._open_at[source, target] = self.world.now + duration_s
 
     def heal(self) -> None:
-        """End all network faults."""
+        """Clear all network faults."""
         self.faults = False
         self._open_at.clear()
         self.blocked.clear()
@@ -81,7 +82,7 @@ class Network:
         return is_allowed and max(self.open_at(source, target), self.open_at(target, source)) <= now
 
     def connect(self, master: Node, worker: Node) -> Stream:
-        """A new stream; both ends hear of it."""
+        """Open a new stream from ``master`` to ``worker``."""
         self._opened += 1
         stream = Stream(self, f"{master.name}/{self._opened}", master, worker)
         self.streams[stream.id] = stream
@@ -102,7 +103,7 @@ class Pipe:
         self._network, self._source, self._target, self._deliver = network, source, target, deliver
         self._queue: deque[Item] = deque()
         self._last_due = 0.0
-        self._stuck = 0  # frames that are due, and wait for a firewall or a narrow link
+        self._stuck = 0  # number of due frames held up by a firewall or an MTU mismatch
         self.closed = False
 
     def send(self, item: Item) -> None:
@@ -122,7 +123,7 @@ class Pipe:
             self._be_nasty(item)
 
     def delay(self, duration_s: float) -> None:
-        """Let the next frames wait, as behind a large one."""
+        """Delay subsequent frames, as if they were queued behind a large one."""
         self._last_due = self._network.world.now + duration_s
 
     def _schedule(self, delay_s: float) -> None:
@@ -132,7 +133,7 @@ class Pipe:
         world.at(due, self._arrive)
 
     def _be_nasty(self, item: Item) -> None:
-        """Lose the frame, let those that follow overtake it, or let it come twice."""
+        """Randomly drop, reorder or duplicate the frame."""
         world, profile = self._network.world, self._network.profile
         if not world.chance(profile.nasty):
             return
@@ -148,12 +149,12 @@ class Pipe:
             self._schedule(0.0)
 
     def finish(self, reason: str) -> None:
-        """End the stream after delivering the sent frames."""
+        """Close the stream gracefully, after delivering the frames already sent."""
         self.send(_End(reason))
         self.closed = True
 
     def cut(self, reason: str) -> None:
-        """Break the stream. Some frames in transit still arrive, and perhaps the notice of the break."""
+        """Break the stream. Some frames in transit may still arrive, and the receiver may or may not be notified."""
         if self.closed:
             return
         world = self._network.world
@@ -182,7 +183,7 @@ class Pipe:
         return self._call in network.firewalled or (is_large and (self._source, self._target) in network.narrow)
 
     def _retransmit(self) -> None:
-        """Try again to deliver the frames that were due."""
+        """Retry delivery of the blocked frames."""
         if self._queue and self._is_stuck(self._queue[0]):
             self._network.world.after(RETRANSMIT_S * (5 if self.closed else 1), self._retransmit)
             return
@@ -205,7 +206,7 @@ class Stream:
         self.to_worker.send(UP)
 
     def lose(self, reason: str) -> None:
-        """Both directions break."""
+        """Break the stream in both directions."""
         self.to_worker.cut(reason)
         self.to_master.cut(reason)
 
@@ -214,12 +215,12 @@ class Stream:
         self._network.world.after(self._network.world.around(0.005), self._at_master, _End(reason))
 
     def worker_hangs_up(self, reason: str) -> None:
-        """Frames that are under way to the worker may still be handed to it before its end is gone."""
+        """Close the worker's end after a short delay, during which frames in transit may still reach it."""
         self.to_master.finish(reason)
         self._network.world.after(self._network.world.around(0.002), self._at_worker, _End(reason))
 
     def dropped_by(self, node: Node, reason: str) -> None:
-        """Close one end. Its sent frames are delivered first, and it receives nothing more."""
+        """Close ``node``'s end. Frames that it has sent are still delivered, but it receives no more."""
         if node is self.master:
             self.master_holds = False
             self.to_worker.finish(reason)
@@ -229,7 +230,7 @@ class Stream:
         self._network.forget(self)
 
     def process_ended(self, node: Node) -> None:
-        """One of the two processes is gone; the other end has to find out."""
+        """Break the stream because ``node`` has crashed, leaving the other end to detect the failure."""
         if node is self.master:
             self.master_holds = False
             self.to_worker.cut(f"{node.name} is gone")
@@ -269,7 +270,7 @@ class Stream:
 
 
 def corrupted(world: World, frame: AppendBatch | Supply | InstallBase) -> AppendBatch | Supply | InstallBase:
-    """The same frame with one of its batches changed in one place."""
+    """Return a copy of the frame with a single corruption in one of its batches or in its log base."""
     if isinstance(frame, InstallBase):
         return replace(frame, base=frame.base._replace(edge=tuple(tile[::-1] for tile in frame.base.edge)))
     if isinstance(frame, AppendBatch):

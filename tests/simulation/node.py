@@ -1,7 +1,7 @@
-"""A simulated node: it feeds events to a machine and performs its effects, and it can pause, crash and restart.
+"""A simulated node, which feeds events to the real state machine and performs the resulting effects.
 
-It stands for replicad.node.runtime, replicad.node.disk and replicad.transport.peers, with simulated time and
-randomness.
+It stands in for replicad.node.runtime, replicad.node.disk and replicad.transport.peers, using simulated time and
+randomness. A node can pause, crash and restart.
 """
 
 from __future__ import annotations
@@ -76,47 +76,45 @@ if TYPE_CHECKING:
 
 
 WALL_MS = 1_700_000_000_000
-DIAL_S = (0.01, 0.06)  # between the end of a stream and the next try
-OVERDUE_S = 2.0  # longer than the disk ever takes to be asked about ids
+DIAL_S = (0.01, 0.06)  # range of reconnect delays
+OVERDUE_S = 2.0  # longer than any ID lookup on disk
 SWITCHOVER_S = 0.5
-TICKS_AT_ONCE = 4  # a machine that is woken so often without time passing would spin
+TICKS_AT_ONCE = 4  # more ticks than this at a single instant indicate a busy loop
 
 
 class Node:
-    """A simulated node. ``life`` counts its processes; requests of an earlier process have no effect."""
+    """A simulated node. ``life`` identifies the current process, so that callbacks from earlier ones are ignored."""
 
     def __init__(self, cluster: Cluster, name: str, *, is_copy: bool = False) -> None:
         self.cluster, self.name, self.is_copy = cluster, name, is_copy
         self.world, self.checker, self.network = cluster.world, cluster.checker, cluster.network
         self.storage = StableStorage()
         self.life = 0
-        self.was_removed = False  # the last process stopped because it was missing in the others' configs
+        self.was_removed = False  # the last process exited because its peers' configs did not list it
         self.was_asked_to_lead = False  # its last campaign came from a promotion or a switchover
-        self.turns = 0  # machines of all lives: what was asked of the disk by one before comes to nothing
+        self.turns = 0  # incremented for each new state machine, so that stale disk results are ignored
         self.machine: Machine | None = None
         self.disk: Disk | None = None
-        self.inbound: dict[str, Stream] = {}  # a worker's streams, by id
-        self.outbound: dict[str, Stream] = {}  # those that this node opened, by the other node
-        self._dialling: set[str] = set()  # the nodes that it tries to reach
+        self.inbound: dict[str, Stream] = {}  # incoming streams, by ID
+        self.outbound: dict[str, Stream] = {}  # outgoing streams, by peer name
+        self._dialling: set[str] = set()  # peers with a connection attempt in progress
         self.skew_ms, self.keep_s = 0, float("inf")
-        self.cutting = False  # records were dropped, and the machine has not heard of it
-        self.still = False  # the process stands still (SIGSTOP)
-        self._waiting: deque[Event | TurnWrite] = (
-            deque()
-        )  # what comes while it does, or while one machine follows another
-        self._held: list[Event] | None = None  # events from outside while one machine follows another
-        self._role_change: Lead | Follow | None = None  # the latest one, unless a rollback has cancelled it
-        self.stopped_at = self.went_on_at = 0.0  # the last time that it stood still
+        self.cutting = False  # the log was truncated, but the state machine has not been notified yet
+        self.still = False  # the process is paused (SIGSTOP)
+        self._waiting: deque[Event | TurnWrite] = deque()  # events queued during a pause
+        self._held: list[Event] | None = None  # external events held back during a role change
+        self._role_change: Lead | Follow | None = None  # the latest one, unless a rollback canceled it
+        self.stopped_at = self.went_on_at = 0.0  # start and end of the last pause
         self.unfit = ""
         self.checks = ElectionChecks(self)
         self._monitor: Monitor | None = None
         self._attempts: dict[int, tuple[Submit, Attempt, Callable[..., None]]] = {}
         self._read_index: dict[int, Callable[[bool], None]] = {}
         self._tickets = 0
-        self.commit_on_disk = self._commit_asked = 0  # as this process knows
-        self._readers: list[tuple[int, Callable[[int], None]]] = []  # who want to see a larger one
+        self.commit_on_disk = self._commit_asked = 0  # as known to this process
+        self._readers: list[tuple[int, Callable[[int], None]]] = []  # readers waiting for a commit size write
         self._wake_at = float("inf")
-        self._ticked = (0.0, 0)  # when, and how often then
+        self._ticked = (0.0, 0)  # time of the last tick, and the number of ticks at that time
 
     @property
     def running(self) -> Machine:
@@ -136,13 +134,13 @@ class Node:
 
     @property
     def is_changing_role(self) -> bool:
-        """Whether one machine is done, and the next has not begun."""
+        """Whether one state machine has finished and the next has not yet started."""
         return self._held is not None
 
-    # --- life --------------------------------------------------------------------------------------
+    # --- lifecycle ---------------------------------------------------------------------------------
 
     def start(self) -> None:
-        """Start a new process from the disk."""
+        """Start a new process from the state on disk."""
         self.life += 1
         self.was_removed = False
         self.storage.had_wrong_clock |= bool(self.skew_ms)
@@ -155,7 +153,7 @@ class Node:
         self._go(Worker(settings, state, keyring=keyring))
 
     def start_from_memory(self, machine: Machine, monitor: Monitor, streams: list[str]) -> None:
-        """Continue a process from a snapshot. It finds that the streams which it had then are broken."""
+        """Resume a process from a memory snapshot. The streams that were open at the time are reported as broken."""
         self.life += 1
         self.turns += 1
         self.machine = machine
@@ -172,7 +170,7 @@ class Node:
         self.commit_on_disk = self._commit_asked = self.cluster.loaded(self).commit_size
 
     def _go(self, machine: Machine) -> None:
-        """A machine begins."""
+        """Install and start a new state machine."""
         self.machine, self._wake_at = machine, float("inf")
         self.turns += 1
         self.checks = ElectionChecks(self)
@@ -187,15 +185,15 @@ class Node:
         self._schedule_tick()
 
     def _end_machine(self, effect: RolledBack) -> None:
-        """Let the machine answer its callers, and run none until the monitor asks for the next one."""
+        """Let the state machine respond to pending requests, then suspend it until the monitor starts a new one."""
         self.checker.rolled_back(self, effect)
         self._step(effect)
         self._held = self._held or []
         self._role_change = None
-        self._dial_all()  # the transport replaces a master's streams without waiting for the next machine
+        self._dial_all()  # the real transport reconnects without waiting for the next state machine
 
     def _turn(self, effect: Lead | Follow) -> None:
-        """Replace the machine, once the disk has completed its earlier writes."""
+        """Start a role change, which replaces the state machine once its pending writes have completed."""
         if isinstance(effect, Lead) and isinstance(self.machine, Worker):
             self.checks.campaigns(effect)
             self.was_asked_to_lead = self.machine.election.request is not None
@@ -208,7 +206,7 @@ class Node:
         self._on_disk.write(TurnWrite(effect))
 
     def turn_written(self, write: TurnWrite) -> None:
-        """The disk has done all that the last machine asked of it."""
+        """Finish a role change, now that the previous state machine's writes have completed."""
         if self.still:
             self._waiting.append(write)
             return
@@ -244,12 +242,15 @@ class Node:
         return Sealer(self.cluster.name, self.name, self.cluster.keys.signer(self.name).sign, random_bytes)
 
     def reload(self) -> None:
-        """The process, if there is one, reads its config and its key file again."""
+        """Reload the config and key file, if the node is running."""
         if self.machine is not None:
             self.happen(Reconfigured(self._settings, self._keyring, self._sealer()))
 
     def fill_disk(self, duration_s: float, *, share: float = 0.9) -> None:
-        """Let this share of the writes fail: a small one may still find room. The node notices it a little later."""
+        """Simulate a full disk, which the node notices after a short delay.
+
+        Writes fail with probability ``share``, because a small write may still fit.
+        """
         self.storage.full_until, self.storage.full_share = self.world.now + duration_s, share
         self.world.after(self.world.around(0.05), self.watch_space)
         self.world.after(duration_s + self.world.around(0.05), self.watch_space)
@@ -259,7 +260,7 @@ class Node:
         self.happen(Unfit("the disk is full" if is_full else "", no_space=is_full))
 
     def crash(self) -> None:
-        """The process is gone, with all that was not synced."""
+        """Kill the process, losing all unsynced data."""
         if self.machine is None or self.disk is None:
             return
         self.checker.knows_its_voters(self)
@@ -283,7 +284,7 @@ class Node:
         self.still, self.cutting, self._wake_at = False, False, float("inf")
 
     def pause(self, duration_s: float) -> None:
-        """Pause the process for this time. Incoming events wait."""
+        """Pause the process for ``duration_s``, queuing incoming events."""
         if self.machine is not None and not self.still:
             self.world.log(self.name, "STANDS STILL for", duration_s)
             self.still, self.stopped_at = True, self.world.now
@@ -304,7 +305,7 @@ class Node:
             if self.turns != turns and isinstance(
                 event, BatchesRead | RootRead | BaseRead | IdsFound | ContentRead | ReadFailed
             ):
-                continue  # the runtime gives a machine no answers that were meant for the former one
+                continue  # like the real runtime, discard read results meant for the previous state machine
             if isinstance(event, TurnWrite):
                 self.turn_written(event)
             else:
@@ -313,7 +314,7 @@ class Node:
     # --- events and effects ------------------------------------------------------------------------
 
     def happen(self, event: Event) -> None:
-        """Give the machine an event, or keep it while the process stands still."""
+        """Deliver an event to the state machine, or queue it if the process is paused."""
         machine = self.machine
         if machine is None:
             return
@@ -438,7 +439,7 @@ class Node:
                 self.world.after(self.world.between(0.0, self.network.dial_jitter_s), self._dial, self.life, worker)
 
     def _dial(self, life: int, worker: str) -> None:
-        if life != self.life or self.machine is None:  # the end of its last stream may have stopped the process
+        if life != self.life or self.machine is None:  # closing the previous stream may have stopped the process
             return
         target = self.cluster.nodes[worker]
         if not self.still and target.machine is not None and self.network.reachable(self.name, worker):
@@ -451,11 +452,11 @@ class Node:
             self.world.after(self.world.between(*DIAL_S), self._dial, life, worker)
 
     def expected(self, stream: Stream) -> None:
-        """A master has dialled; its stream is known from when its first frame arrives."""
+        """Register an incoming stream. The state machine learns of it only when the first frame arrives."""
         self.inbound[stream.id] = stream
 
     def stream_ended(self, stream: Stream, reason: str) -> None:
-        """A stream of this master's is gone."""
+        """Handle the loss of an outgoing stream, and schedule a reconnect."""
         worker = stream.worker.name
         if self.outbound.get(worker) is not stream:
             return
@@ -483,7 +484,7 @@ class Node:
     # --- clients -----------------------------------------------------------------------------------
 
     def submit(self, attempt: Attempt, told: Callable[..., None]) -> None:
-        """A client's frame has come through the gate of a master."""
+        """Submit a client's frame to this master, and call ``told`` with the result."""
         self._tickets += 1
         more_until = self.world.now + 0.01 if self.cluster.profile.announces and self.world.chance(0.7) else 0.0
         submit = Submit(self._tickets, attempt.frame(), "anonymous", attempt.nodes, attempt.deadline, None, more_until)
@@ -500,7 +501,7 @@ class Node:
         self.world.after(self.world.around(self.cluster.profile.network_s), told, effect.result)
 
     def switchover(self, to: str) -> None:
-        """An operator wants that node to be the master."""
+        """Request a switchover to node ``to``, as an operator would."""
         self._tickets += 1
         self.happen(Switchover(self._tickets, to, self.world.now + SWITCHOVER_S))
 
@@ -510,22 +511,22 @@ class Node:
 
     @property
     def is_idle(self) -> bool:
-        """Whether the process waits for no write, and owes no answer."""
+        """Whether the process has no pending writes or client requests."""
         return self._on_disk.is_idle and not (self._attempts or self._read_index)
 
     @property
     def behind(self) -> bool:
-        """Whether events wait because of a pause or a role change."""
+        """Whether events are being held back by a pause or a role change."""
         return self.still or self.is_changing_role or bool(self._waiting)
 
     @property
     def overdue(self) -> bool:
-        """Whether a frame has had no answer long after its deadline."""
+        """Whether any frame is still awaiting a response long after its deadline."""
         latest = self.world.now - OVERDUE_S
         return self.went_on_at < latest and any(submit.deadline < latest for submit, _, _ in self._attempts.values())
 
     def confirm(self, confirmed: Callable[[bool], None]) -> None:
-        """Ask whether this still is the master."""
+        """Ask the node to confirm its leadership, and call ``confirmed`` with the result."""
         self._tickets += 1
         self._read_index[self._tickets] = confirmed
         self.happen(Confirm(self._tickets))
@@ -564,5 +565,5 @@ class Node:
             self._write_commit()
 
     def wake_up(self) -> None:
-        """Go on at once, if it stands still."""
+        """Resume the process immediately if it is paused."""
         self._resume(self.life)

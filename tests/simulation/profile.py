@@ -1,6 +1,7 @@
-"""The parameters of a run, drawn from its seed: the number of nodes, delays, and how often each fault happens.
+"""The parameters of a run, derived from its seed: cluster size, latencies and fault rates.
 
-Not every run has every fault: some bugs need ten quiet seconds between two crashes.
+Each run enables only some of the faults, because certain bugs need a long quiet period, such as ten seconds between two
+crashes.
 """
 
 from __future__ import annotations
@@ -11,33 +12,33 @@ from dataclasses import dataclass, fields, replace
 from typing import Any
 
 NEVER = float("inf")
-MIXED = "mixed"  # any faults in any mixture, and now and then one of the other mixes
+MIXED = "mixed"  # a random combination of faults, or sometimes one of the other mixes
 ANY_DRILL = "drills"
 
 
 @dataclass(frozen=True, slots=True)
 class Profile:
-    """Times in seconds; ``*_every_s`` is the mean time between two such faults, NEVER for none of them."""
+    """The parameters of a run. Each ``*_every_s`` is the mean interval between faults in seconds, or NEVER."""
 
     nodes: int
     duration_s: float
     clients: int
-    think_s: float  # mean pause of a client between two frames
+    think_s: float  # mean delay between a client's frames
     frame_messages: int
-    network_s: float  # mean time of a frame on its way
-    disk_s: float  # mean time of a transaction
-    read_s: float  # mean time of a read
-    uneven: float  # by how much disks differ at the most: one may be so many times as slow, or as fast
+    network_s: float  # mean network latency
+    disk_s: float  # mean transaction latency
+    read_s: float  # mean read latency
+    uneven: float  # maximum factor by which a node's disk is slower or faster than disk_s
     crash_every_s: float
     break_every_s: float  # a stream breaks
-    stall_every_s: float  # nothing passes from one node to another, one way or both
+    stall_every_s: float  # a link stalls in one or both directions
     full_every_s: float  # a disk is full
-    pause_every_s: float  # a process stands still
+    pause_every_s: float  # a process is paused
     jump_every_s: float  # a wall clock jumps
-    move_every_s: float  # another node is made master, while the old one may still be at work
-    corrupt: float  # probability that a frame with batches arrives changed
-    nasty: float  # probability that a frame inside a stream is lost, doubled or overtaken: gRPC never does it
-    rising_ids: float  # share of clients whose ids rise with time, as the library's do
+    move_every_s: float  # the operator changes the master, possibly while the old one is still running
+    corrupt: float  # probability that a frame carrying batches is corrupted
+    nasty: float  # probability that a frame is lost, duplicated or reordered, which gRPC never does
+    rising_ids: float  # fraction of clients that use time-ordered IDs, as the client library does
     batch_records: int
     window_bytes: int
     cache_bytes: int
@@ -46,16 +47,16 @@ class Profile:
     waiting_frames: int
     min_nodes: int
     unstored_batches: int
-    rotate_every_s: float = NEVER  # a node's key is replaced
-    change_every_s: float = NEVER  # the list of nodes, or who of them has a vote
+    rotate_every_s: float = NEVER  # a node's key is rotated
+    change_every_s: float = NEVER  # the node list or the set of voters changes
     lose_every_s: float = NEVER  # a node returns with an empty disk
-    degrade_every_s: float = NEVER  # a disk is slow, a firewall closes, or a link passes only small frames
+    degrade_every_s: float = NEVER  # a disk slows down, or a link is firewalled or passes only small frames
     has_rollbacks: bool = False  # nodes are restored from snapshots
-    drill: str = ""  # the name of a drill in place of random faults, or ANY_DRILL
-    spare_nodes: int = 0  # machines that the first config does not have
-    automatic: bool = False  # the nodes replace a failed master; otherwise an operator does
-    announces: bool = False  # most posts say that another one follows, whether or not it does
-    keep_s: float = NEVER  # retention.keep of all nodes
+    drill: str = ""  # the drill to run instead of random faults, or ANY_DRILL
+    spare_nodes: int = 0  # extra hosts that are not in the initial config
+    automatic: bool = False  # automatic rather than manual failover
+    announces: bool = False  # most posts announce that another will follow, whether or not it does
+    keep_s: float = NEVER  # the retention.keep setting
 
     @property
     def changes_nodes(self) -> bool:
@@ -63,12 +64,12 @@ class Profile:
 
     @property
     def honest(self) -> bool:
-        """Streams are as gRPC has them."""
+        """Whether streams are ordered and reliable, as in gRPC."""
         return not self.nasty
 
 
 def draw(rng: random.Random, *, nodes: int | None = None, fault_mix: str = MIXED) -> Profile:
-    """Draw the profile of a seed, optionally with a given number of nodes and mix of faults."""
+    """Generate a random profile, optionally with a fixed cluster size and fault mix."""
     profile = _mixed(rng, nodes or rng.choice((1, 2, 3, 3, 3, 3, 3, 3, 3, 4, 5, 5)))
     if fault_mix == MIXED:
         fault_mix = rng.choices((MIXED, ANY_DRILL, *FAULT_MIXES), weights=(36, 25, 8, 8, 4, 1, 6, 8, 8))[0]
@@ -79,14 +80,14 @@ def draw(rng: random.Random, *, nodes: int | None = None, fault_mix: str = MIXED
 
 
 def _without_faults(profile: Profile, nodes: int, *, drill: str) -> Profile:
-    """A healthy and quick cluster, in which a drill can measure time."""
+    """Return the profile for a drill: a fast, fault-free cluster in which deadlines can be checked."""
     never: dict[str, Any] = {each.name: NEVER for each in fields(Profile) if each.name.endswith("_every_s")}
     profile = replace(profile, network_s=0.0005, disk_s=0.001, read_s=0.0005, uneven=1.0, corrupt=0.0, **never)
     return replace(profile, nodes=nodes, clients=1, think_s=0.015, min_nodes=1, automatic=True, drill=drill)
 
 
 def _lost_disks(rng: random.Random, profile: Profile) -> Profile:
-    """Disks are lost while masters come and go."""
+    """Disks are lost during frequent master changes."""
     return replace(
         _duel(rng, profile),
         duration_s=2.0,
@@ -97,7 +98,7 @@ def _lost_disks(rng: random.Random, profile: Profile) -> Profile:
 
 
 def _gray(rng: random.Random, profile: Profile) -> Profile:
-    """Nodes and links work in part, for long enough that masters give way."""
+    """Gray failures: nodes and links stay degraded for long enough that masters step down."""
     return replace(
         profile,
         duration_s=rng.choice((2.5, 4.0)),
@@ -111,7 +112,7 @@ def _gray(rng: random.Random, profile: Profile) -> Profile:
 
 
 def _duel(rng: random.Random, profile: Profile) -> Profile:
-    """Masters change faster than their epochs open, and nodes are partitioned, as in figure 8 of the Raft paper."""
+    """Masters are replaced faster than they can become active, amid partitions, as in figure 8 of the Raft paper."""
     return replace(
         profile,
         duration_s=rng.choice((1.0, 2.0)),
@@ -130,7 +131,7 @@ def _duel(rng: random.Random, profile: Profile) -> Profile:
 
 
 def _nasty(rng: random.Random, profile: Profile) -> Profile:
-    """A network that loses, duplicates and reorders frames, while logs diverge and are truncated again and again."""
+    """The network loses, duplicates and reorders frames while logs repeatedly diverge and are truncated."""
     return replace(
         profile,
         nasty=rng.choice((0.02, 0.1, 0.3)),
@@ -143,7 +144,7 @@ def _nasty(rng: random.Random, profile: Profile) -> Profile:
 
 
 def _slow_disks(rng: random.Random, profile: Profile) -> Profile:
-    """Disks that are slow, each in its own way, and full now and then: much is sent that is not stored yet."""
+    """Disks are unevenly slow and sometimes full, so many batches are sent before they are stored."""
     return replace(
         profile,
         network_s=rng.choice((0.0005, 0.002)),
@@ -158,7 +159,7 @@ def _slow_disks(rng: random.Random, profile: Profile) -> Profile:
 
 
 def _new_keys(rng: random.Random, profile: Profile) -> Profile:
-    """Keys are replaced again and again, also before all nodes have heard of the next one; masters come and go."""
+    """Keys are rotated repeatedly during master changes, and may be used before all nodes know them."""
     return replace(
         profile,
         rotate_every_s=rng.choice((0.05, 0.15, 0.3)),
@@ -168,7 +169,7 @@ def _new_keys(rng: random.Random, profile: Profile) -> Profile:
 
 
 def _new_nodes(rng: random.Random, profile: Profile) -> Profile:
-    """The list of nodes changes repeatedly, also before the last change has taken effect. The master changes too."""
+    """Membership and master change repeatedly, sometimes before the previous change has taken effect."""
     return replace(
         profile,
         spare_nodes=rng.choice((0, 1, 2, 3)),
@@ -197,7 +198,7 @@ FAULT_MIXES: dict[str, Callable[[random.Random, Profile], Profile]] = {
 
 
 def _mixed(rng: random.Random, nodes: int) -> Profile:
-    """Any faults in any mixture."""
+    """Return a profile with a random combination of faults."""
 
     def sometimes(probability: float, *every_s: float) -> float:
         return rng.choice(every_s) if rng.random() < probability else NEVER

@@ -1,4 +1,4 @@
-"""Retention in the simulation: what replicad.services.retention.retainer does, with the same rules."""
+"""A simulated counterpart of replicad.services.retention.retainer that applies the same retention rules."""
 
 from __future__ import annotations
 
@@ -16,16 +16,16 @@ if TYPE_CHECKING:
     from tests.simulation.cluster import Cluster
     from tests.simulation.node import Node
 
-LONGER = 5  # some nodes keep their records so many times as long
-STEP_S = 0.06  # mean time between two looks of a node
+LONGER = 5  # some nodes multiply the retention period by this factor
+STEP_S = 0.06  # mean interval between a node's retention passes
 
 
 class Retention:
-    """Lets each node mark, propose, drop and sweep at random times."""
+    """Runs each node's retention steps (mark, propose, delete and sweep) at random times."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster, self._world, self._checker = cluster, cluster.world, cluster.checker
-        self._expired: dict[str, tuple[int, int]] = {}  # by node: the life of its process, and its last result
+        self._expired: dict[str, tuple[int, int]] = {}  # ``Node.life`` and the latest expired size, by node
         for node in cluster.nodes.values():
             is_longer = not cluster.profile.drill and self._world.chance(0.2)
             node.keep_s = cluster.profile.keep_s * (LONGER if is_longer else 1)

@@ -1,4 +1,4 @@
-"""Drills with retention, after failures of other systems."""
+"""Retention drills, modeled on failures reported in other systems."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from replicad.node.reads import read_base
 from tests.simulation.drills import Drill
 from tests.simulation.node import Node
 
-DROPPED_S = 5.0  # until the other nodes have dropped what a stopped one lacks
+DROPPED_S = 5.0  # time allowed for the other nodes to delete records that a stopped node is missing
 YEARS_MS = 10 * 365 * 86_400_000
 
 
 def _leave_behind(drill: Drill, node: Node, *, retains: int = 1) -> None:
-    """Stop a node until all others have dropped records that it lacks."""
+    """Crash a node, and wait until all other nodes have deleted records that it is missing."""
     checker, size = drill.cluster.checker, node.running.log.tip
     node.crash()
 
@@ -33,19 +33,22 @@ def _expect_in_sync(drill: Drill, node: Node) -> None:
 
 
 def master_dies_with_a_worker_behind_the_begin(drill: Drill) -> None:
-    """camunda/camunda#4451. In half of the runs, the node that is behind has the highest priority."""
+    """The master crashes while a worker is behind the start offset (camunda/camunda#4451).
+
+    In half of the runs, that worker has the highest priority.
+    """
     behind = drill.workers[0]
     drill.prefer([behind] if drill.world.chance(0.5) else [])
     _leave_behind(drill, behind)
     drill.master.crash()
     drill.cluster.start(behind.name)
-    drill.wait(0.2)  # a node that starts waits for its master
+    drill.wait(0.2)  # a starting node first waits for its master
     drill.expect_new_master(1.5)
     _expect_in_sync(drill, behind)
 
 
 def a_worker_behind_the_begin_is_promoted(drill: Drill) -> None:
-    """It takes no epoch, and its error names another node."""
+    """A worker behind the start offset must reject a promotion and name another node to promote."""
     behind = drill.workers[0]
     drill.set_manual(list(drill.cluster.nodes.values()))
     _leave_behind(drill, behind)
@@ -63,7 +66,7 @@ def a_worker_behind_the_begin_is_promoted(drill: Drill) -> None:
 
 
 def a_worker_returns_after_two_retain_records(drill: Drill) -> None:
-    """hashicorp/raft#212. Its disk is slow, so more records are dropped while it catches up."""
+    """A worker's disk is so slow that more records are deleted while it catches up (hashicorp/raft#212)."""
     behind = drill.workers[0]
     _leave_behind(drill, behind, retains=2)
     behind.storage.slow_s = 0.1
@@ -74,7 +77,7 @@ def a_worker_returns_after_two_retain_records(drill: Drill) -> None:
 
 
 def a_base_arrives_late(drill: Drill) -> None:
-    """camunda/camunda#6092: it changes nothing."""
+    """A delayed log base must have no effect (camunda/camunda#6092)."""
     worker = drill.workers[0]
     drill.wait(DROPPED_S, lambda: drill.master.storage.store.begin > 0)
     late = read_base(drill.master.storage.store)
@@ -86,7 +89,7 @@ def a_base_arrives_late(drill: Drill) -> None:
 
 
 def a_worker_that_keeps_more_returns(drill: Drill) -> None:
-    """It refuses the base until its own records have expired."""
+    """A worker with a longer retention period must reject the log base until its own records have expired."""
     behind = drill.workers[0]
     behind.keep_s = DROPPED_S + 2
     drill.wait(0.5)
@@ -99,9 +102,12 @@ def a_worker_that_keeps_more_returns(drill: Drill) -> None:
 
 
 def the_clock_of_the_master_is_wrong(drill: Drill) -> None:
-    """apache/kafka#19137, redpanda-data/redpanda#9820: no other node drops too early, and none stops dropping."""
+    """A wrong clock on the master must not make other nodes delete records early, or stop deleting them.
+
+    See apache/kafka#19137 and redpanda-data/redpanda#9820.
+    """
     master, keep_s = drill.master, drill.cluster.profile.keep_s
-    drill.wait(0.3)  # all nodes have a first mark
+    drill.wait(0.3)  # let every node record its first mark
     master.skew_ms = drill.world.rng.choice((YEARS_MS, -YEARS_MS, round(keep_s * 500)))
     master.storage.had_wrong_clock = True
     drill.wait(0.3)

@@ -1,8 +1,11 @@
-"""Drills in which nodes are restored from snapshots (replicad/core/rollback.py).
+"""Drills that restore nodes from snapshots, to test replicad/core/rollback.py.
 
-A *witness* is a node that has stored a later stamp of the restored node than the snapshot has. Most drills vary one
-story: a minority stops, the rest commits more records and fails, and one of them returns from a snapshot. With the
-minority it would be a majority that lacks committed records, so invariant 4 fails if it keeps its vote.
+An *informed peer* (``witness`` in the code) has stored a newer rollback counter for the restored node than the snapshot
+contains, so it can reveal the rollback.
+
+Most drills are variations of one scenario: a minority stops, the other nodes commit more records and then crash, and
+one of them returns from a snapshot. Together with the minority, that node would form a majority that is missing
+committed records, so invariant 4 fails if it keeps its vote.
 """
 
 from __future__ import annotations
@@ -20,13 +23,13 @@ from tests.simulation.profile import NEVER
 from tests.simulation.retention_drills import YEARS_MS
 from tests.simulation.snapshots import MemorySnapshot, Snapshot
 
-MET_S = 3 * CHECK_S  # until each node has stored that the others have called it
-WITNESSED_S = 6 * CHECK_S  # from a snapshot until all nodes that run are witnesses
-PATIENCE_S = 10.0  # for what must happen, but at no particular time
+MET_S = 3 * CHECK_S  # time for every node to persist its first contact with each peer
+WITNESSED_S = 6 * CHECK_S  # time from a snapshot until all running peers are informed
+PATIENCE_S = 10.0  # timeout for events that must happen but have no specific deadline
 
 Script = Callable[[Drill], None]
 ROLLBACK_DRILLS: dict[str, Script] = {}
-BEYOND_THE_RULE: dict[str, Script] = {}  # these lose committed records
+BEYOND_THE_RULE: dict[str, Script] = {}  # undetectable rollbacks, which lose committed records
 
 
 def _drill_of(drills: dict[str, Script]) -> Callable[[Script], Script]:
@@ -57,7 +60,7 @@ def _minority(d: Drill) -> list[Node]:
 
 
 def _snapshot(d: Drill, node: Node, *, with_memory: bool = False) -> Snapshot:
-    """Take a snapshot at any moment between two writes of stamps, and wait until it has its witnesses."""
+    """Take a snapshot at a random point between rollback counter writes, and wait until the peers are informed."""
     d.wait(MET_S + d.world.between(0.0, 2 * CHECK_S))
     if with_memory:
         _await(d, "an idle moment", lambda: node.is_idle)
@@ -67,14 +70,14 @@ def _snapshot(d: Drill, node: Node, *, with_memory: bool = False) -> Snapshot:
 
 
 def _commit_more(d: Drill) -> None:
-    """Commit records that no stopped node has."""
+    """Commit new records, which the stopped nodes will miss."""
     size = max(node.running.log.tip for node in d.cluster.running)
     d.cluster.posts_pause_until = 0.0
     _await(d, "a commit", lambda: d.cluster.checker.committed.size > size)
 
 
 def _lose_records(d: Drill, snapshot: Snapshot) -> None:
-    """Commit records without the minority. Then stop all nodes, and restore the snapshot."""
+    """Commit records while the minority is down, then crash all nodes and restore the snapshot."""
     _crash(_minority(d))
     _commit_more(d)
     _crash(d.cluster.running)
@@ -82,10 +85,10 @@ def _lose_records(d: Drill, snapshot: Snapshot) -> None:
 
 
 def _tempt(d: Drill, snapshot: Snapshot) -> None:
-    """Run the restored node with the minority. They must elect no master, even if an operator asks for one."""
+    """Start the restored node and the minority, and check that none becomes master, even if promoted."""
     snapshot.start()
     if d.world.chance(0.5):
-        d.wait(WITNESSED_S)  # alone, it must not outrun its lost stamp
+        d.wait(WITNESSED_S)  # while isolated, the node must not overtake its lost rollback counter
     _start(d, _minority(d))
     if d.world.chance(0.5):
         d.world.rng.choice(d.cluster.running).happen(Promote())
@@ -105,7 +108,7 @@ def _roll_back(d: Drill, node: Node, *, with_memory: bool = False) -> None:
 
 
 def _accept_data_loss(d: Drill, node: Node) -> None:
-    """Promote the node as an operator must if too few are whole. The log must get a new history (29)."""
+    """Force a promotion, as is necessary when too few nodes are recovered. A new history must start (29)."""
     history = node.running.log.history
     d.cluster.checker.histories.data_loss_accepted = True
     node.happen(Promote(accept_data_loss=True))
@@ -128,7 +131,7 @@ def restored_master(d: Drill) -> None:
 
 @_drill_of(ROLLBACK_DRILLS)
 def restored_after_idle_time(d: Drill) -> None:
-    """The witnesses have the same log and the same promise as the snapshot."""
+    """The cluster is idle, so the informed peers have the same log and promise as the snapshot."""
     d.cluster.posts_pause_until = LONG_S
     _roll_back(d, d.world.rng.choice([d.master, d.workers[-1]]))
 
@@ -147,7 +150,7 @@ def restored_with_wrong_clocks(d: Drill) -> None:
 
 @_drill_of(ROLLBACK_DRILLS)
 def restored_in_a_healthy_cluster(d: Drill) -> None:
-    """No records are at risk. The node gets its vote back without an operator."""
+    """No records are at risk, and the node must regain its vote without operator action."""
     snapshot = _snapshot(d, d.world.rng.choice(d.cluster.running))
     d.cluster.restore(snapshot)
     _recover(d)
@@ -166,7 +169,7 @@ def restored_twice(d: Drill) -> None:
 
 @_drill_of(ROLLBACK_DRILLS)
 def restored_below_the_begin(d: Drill) -> None:
-    """If the run has retention, the others have dropped records that the snapshot lacks."""
+    """With retention enabled, the other nodes have already deleted records that the snapshot is missing."""
     snapshot = _snapshot(d, d.workers[-1])
     if d.cluster.profile.keep_s != NEVER:
         _await(d, "retention", lambda: all(node.storage.store.begin > snapshot.log.size for node in d.cluster.running))
@@ -176,7 +179,7 @@ def restored_below_the_begin(d: Drill) -> None:
 
 @_drill_of(ROLLBACK_DRILLS)
 def restored_to_a_full_disk(d: Drill) -> None:
-    """The node cannot store that it is partial, though a promise may find room."""
+    """The node cannot persist its recovering state, although a promise might still fit on the disk."""
     snapshot = _snapshot(d, d.workers[-1])
     _lose_records(d, snapshot)
     snapshot.node.fill_disk(WITNESSED_S + FAILOVER_S, share=d.world.rng.choice((0.5, 1.0)))
@@ -186,7 +189,7 @@ def restored_to_a_full_disk(d: Drill) -> None:
 
 @_drill_of(ROLLBACK_DRILLS)
 def restored_and_killed(d: Drill) -> None:
-    """The node crashes when it has noticed the rollback. Whether its write has happened is random."""
+    """The node crashes right after detecting the rollback, which it may or may not have persisted."""
     node = d.workers[-1]
     snapshot = _snapshot(d, node)
     _lose_records(d, snapshot)
@@ -198,18 +201,18 @@ def restored_and_killed(d: Drill) -> None:
 
 @_drill_of(ROLLBACK_DRILLS)
 def restored_in_a_role_change(d: Drill) -> None:
-    """The node campaigns on the first pre-votes, and learns of the rollback before its master has started."""
+    """The node wins a pre-vote, then learns of the rollback before it has switched to the master role."""
     node = d.master
     snapshot = _snapshot(d, node)
     _lose_records(d, snapshot)
     _start(d, _minority(d))
     d.wait(LIVE_S)
-    # The first ping of a stream is large, so it waits on these links. The PreVote before it passes.
+    # A stream's first ping is large, so these links hold it back but let the preceding PreVote through.
     d.network.narrow = set(product(d.cluster.nodes, d.cluster.nodes))
     node.storage.slow_s = HEARTBEAT_S
     snapshot.start()
     node.happen(Promote())
-    if len(d.cluster.running) >= d.majority:  # two of four nodes are too few
+    if len(d.cluster.running) >= d.majority:  # two out of four nodes cannot campaign
         _await(d, "a campaign", lambda: node.is_changing_role)
     node.storage.slow_s = 0.0
     d.network.narrow.clear()
@@ -219,7 +222,7 @@ def restored_in_a_role_change(d: Drill) -> None:
 
 @_drill_of(ROLLBACK_DRILLS)
 def restored_behind_a_firewall(d: Drill) -> None:
-    """The witnesses cannot call the node, so only their answers tell it."""
+    """The informed peers cannot connect to the node, so it can learn of the rollback only from their responses."""
     node = d.master
     snapshot = _snapshot(d, node)
     _lose_records(d, snapshot)
@@ -234,9 +237,12 @@ def resumed_from_memory(d: Drill) -> None:
 
 @_drill_of(ROLLBACK_DRILLS)
 def resumed_master_writes_on(d: Drill) -> None:
-    """Before it notices, it writes a longer log than the committed one, in the same epoch. No node must fetch that."""
+    """Before detecting its rollback, a resumed master outgrows the committed log within the same epoch.
+
+    No other node may fetch that longer log.
+    """
     cluster = d.cluster
-    d.set_manual([d.master])  # it stays open, as it would if its monotonic clock had been restored too
+    d.set_manual([d.master])  # keeps it active, as if its monotonic clock had been restored too
     cluster.posts_pause_until = LONG_S
     snapshot = _snapshot(d, d.master, with_memory=True)
     _commit_more(d)
@@ -259,7 +265,7 @@ def resumed_master_writes_on(d: Drill) -> None:
 
 @_drill_of(ROLLBACK_DRILLS)
 def restored_majority(d: Drill) -> None:
-    """Each meets a witness before it meets the others. An operator must promote a node, but no record is lost."""
+    """Each restored node contacts an informed peer first. A manual promotion is needed, but no records are lost."""
     d.wait(MET_S)
     snapshots = [Snapshot(node) for node in (d.master, *d.workers[d.spare :])]
     d.wait(WITNESSED_S)
@@ -285,7 +291,7 @@ def restored_majority(d: Drill) -> None:
 
 @_drill_of(ROLLBACK_DRILLS)
 def all_restored_from_different_times(d: Drill) -> None:
-    """Records are lost, but not silently: each snapshot is a witness of the earlier ones."""
+    """Records are lost, but the loss is detected because each snapshot reveals the rollback of the earlier ones."""
     snapshots = [_snapshot(d, node) for node in (*d.workers, d.master)]
     for snapshot in snapshots:
         d.cluster.restore(snapshot)
@@ -299,7 +305,10 @@ def all_restored_from_different_times(d: Drill) -> None:
 
 @_drill_of(ROLLBACK_DRILLS)
 def emptied_while_a_witness_is_down(d: Drill) -> None:
-    """The new machine's clock is behind. With five nodes, it is whole before the witness of its former disk returns."""
+    """A replacement host whose clock is behind must not report a rollback.
+
+    With five nodes, it finishes recovering before the return of a peer that remembers its old disk.
+    """
     witness, node, *_ = d.workers
     d.wait(WITNESSED_S)
     witness.crash()
@@ -309,12 +318,12 @@ def emptied_while_a_witness_is_down(d: Drill) -> None:
     _recover(d)
 
 
-# --- what the rule does not catch -------------------------------------------------------------------------------
+# --- rollbacks that cannot be detected --------------------------------------------------------------------------
 
 
 @_drill_of(BEYOND_THE_RULE)
 def restored_without_a_witness(d: Drill) -> None:
-    """The minority was already down at the snapshot. To the nodes that run, this is a power cut."""
+    """The minority was already down when the snapshot was taken, so the rollback looks like a power failure."""
     d.wait(MET_S)
     _crash(_minority(d))
     _roll_back(d, d.workers[-1])
@@ -343,7 +352,7 @@ def _restore_together(d: Drill, nodes: Collection[Node]) -> None:
 
 @_drill_of(BEYOND_THE_RULE)
 def restored_without_a_link_to_the_witness(d: Drill) -> None:
-    """For five voters: the restored node and its witness both promise to a node that was down at the snapshot."""
+    """With five voters, the restored node and its informed peer both promise to a node that missed the snapshot."""
     candidate, witness = _minority(d)
     d.prefer([candidate])
     d.wait(MET_S)

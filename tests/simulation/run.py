@@ -1,6 +1,9 @@
-"""One simulation run: first with faults, then without but with a minority of nodes dead, then with all nodes.
+"""Run one simulation. Start reading the simulator here.
 
-In the end all logs and all answers to clients must agree.
+The real state machines run on simulated nodes (node.py), disks (disk.py) and a simulated network (network.py), and
+invariants.py checks every step. A run has up to three phases: one with random faults (faults.py) or a scripted drill
+(drills.py), one without faults but with a minority of the nodes down, and one with all nodes healthy. At the end, all
+logs must match each other and the responses that clients received.
 """
 
 from __future__ import annotations
@@ -24,30 +27,30 @@ from tests.simulation.retention_drills import RETENTION_DRILLS
 from tests.simulation.rollback_drills import BEYOND_THE_RULE, ROLLBACK_DRILLS
 from tests.simulation.world import World
 
-TEND_S = 2.0  # the operator looks after the master so often
-CALM_S = 60.0  # of simulated time; a cluster without faults needs a fraction of one second
+TEND_S = 2.0  # how often the operator checks that there is a master
+CALM_S = 60.0  # simulated time allowed to converge; a healthy cluster needs less than a second
 STEADY_S = 1.0  # four failover timeouts
 KEEP_S = (0.02, 0.05, 0.15, 0.4)
-CALM_POSTS = 3  # of each client
-CALM_ACTIONS = 60_000  # beyond that it does not come to rest
-ROLLBACK_SHARE = 0.3  # of the runs that can have rollbacks
-ROLLBACK_RUN_S = 2.5  # of faults at least: a snapshot needs time to get its witnesses
+CALM_POSTS = 3  # per client
+CALM_ACTIONS = 60_000  # a cluster that needs more steps than this is not converging
+ROLLBACK_SHARE = 0.3  # fraction of eligible runs that include rollbacks
+ROLLBACK_RUN_S = 2.5  # minimum length of the fault phase, because a rollback takes time to become detectable
 ALL_DRILLS = DRILLS | RETENTION_DRILLS | ROLLBACK_DRILLS | BEYOND_THE_RULE
 
 
 @dataclass(frozen=True, slots=True)
 class Scenario:
-    """The parameters that replay a run."""
+    """The parameters needed to reproduce a run."""
 
     seed: int
     nodes: int | None = None
     fault_mix: str = MIXED
     retention: bool = False
-    rollbacks: bool = True  # whether the seed may draw them; off for fixed seeds that were found without them
+    rollbacks: bool = True  # allow random rollbacks; disabled for fixed seeds that were found without them
 
     @property
     def command(self) -> str:
-        """The command that runs exactly this again."""
+        """The command that replays this scenario."""
         nodes = f" --nodes {self.nodes}" if self.nodes else ""
         fault_mix = f" --fault-mix {self.fault_mix}" if self.fault_mix != MIXED else ""
         retention = " --retention" if self.retention else ""
@@ -61,8 +64,8 @@ class Outcome:
 
     scenario: Scenario
     steps: int
-    records: int  # committed
-    root: bytes  # of the committed log
+    records: int  # number of committed records
+    root: bytes  # root hash of the committed log
     report: str = ""
 
     @property
@@ -71,7 +74,7 @@ class Outcome:
 
 
 def simulate(scenario: Scenario) -> Outcome:
-    """Run a scenario to its end, or to the first broken promise."""
+    """Run a scenario to completion or until an invariant is violated."""
     profile = draw(Random(f"profile {scenario.seed}"), nodes=scenario.nodes, fault_mix=scenario.fault_mix)
     if scenario.retention or profile.drill in (*RETENTION_DRILLS, "restored-below-the-begin"):
         profile = replace(profile, keep_s=Random(f"keep {scenario.seed}").choice(KEEP_S))
@@ -82,7 +85,7 @@ def simulate(scenario: Scenario) -> Outcome:
     report = ""
     try:
         _run(cluster)
-    except Exception as exc:  # whatever it is, it is a failure of this seed
+    except Exception as exc:  # any exception counts as a failure of this seed
         report = _report(scenario, cluster, exc)
     committed = cluster.checker.committed
     root = committed.batches[-1].root if committed.batches else b""
@@ -92,7 +95,7 @@ def simulate(scenario: Scenario) -> Outcome:
 def _has_rollbacks(scenario: Scenario, profile: Profile) -> bool:
     if profile.drill not in ("", ANY_DRILL):
         return profile.drill in ROLLBACK_DRILLS | BEYOND_THE_RULE
-    # Stamps rely on the order of the frames in a stream, and a node that is added later is no witness.
+    # Rollback detection relies on in-order delivery, and a node that is added later cannot reveal a rollback.
     is_covered = profile.nodes >= 3 and profile.honest and not profile.changes_nodes
     return scenario.rollbacks and is_covered and Random(f"rollbacks {scenario.seed}").random() < ROLLBACK_SHARE
 
@@ -101,7 +104,7 @@ def _run(cluster: Cluster) -> None:
     world, profile = cluster.world, cluster.profile
     for name in cluster.nodes:
         cluster.start(name)
-    if profile.drill or world.chance(0.8):  # a new cluster needs all nodes, and would seldom begin among faults
+    if profile.drill or world.chance(0.8):  # bootstrap needs all nodes, so it would rarely finish during faults
         world.run(TEND_S, cluster.in_sync)
     posters = [Poster(cluster, number) for number in range(profile.clients)]
     Tail(cluster)
@@ -110,14 +113,14 @@ def _run(cluster: Cluster) -> None:
     if profile.keep_s != NEVER:
         Retention(cluster)
     if profile.drill:
-        drills = DRILLS if profile.keep_s == NEVER else RETENTION_DRILLS  # the others would miss their times
+        drills = DRILLS if profile.keep_s == NEVER else RETENTION_DRILLS  # the others would miss their deadlines
         if profile.has_rollbacks and profile.keep_s == NEVER:
             drills = ROLLBACK_DRILLS
         name = world.rng.choice(list(drills)) if profile.drill == ANY_DRILL else profile.drill
         world.run(world.now + world.between(0.05, 0.15))
         world.log("fault", "DRILL", name)
         ALL_DRILLS[name](Drill(cluster))
-        if cluster.checker.histories.data_loss_accepted:  # the logs no longer agree with the answers to clients
+        if cluster.checker.histories.data_loss_accepted:  # the logs no longer match the responses to clients
             return
     else:
         _storm(cluster, posters)
@@ -131,21 +134,21 @@ def _storm(cluster: Cluster, posters: list[Poster]) -> None:
     storm = Storm(cluster)
     cluster.world.run(cluster.world.now + cluster.profile.duration_s)
     storm.end()
-    if cluster.profile.changes_nodes or not cluster.is_whole:  # only then may any minority be dead
+    if cluster.profile.changes_nodes or not cluster.is_whole:  # recover first, so that any minority can be stopped
         _calm(cluster, posters, "all nodes in the config", dead=frozenset())
     if minority := _minority(cluster):
         _calm(cluster, posters, "a minority dead", dead=minority)
 
 
 def _minority(cluster: Cluster) -> frozenset[str]:
-    """Choose as many voters as may be dead while posts at w <= W still work; none in half of the runs."""
+    """Choose as many voters as can be down without blocking commits, or none in half of the runs."""
     others = [name for name in cluster.members.voters if name != cluster.appointed]
     count = (len(others) + 1) - commit_quorum(len(others) + 1)
     return frozenset(cluster.world.rng.sample(others, count)) if cluster.world.chance(0.5) else frozenset()
 
 
 def _calm(cluster: Cluster, posters: list[Poster], what: str, *, dead: frozenset[str]) -> None:
-    """Run without faults and with some nodes dead: in time, all posts must be answered and the other nodes in sync."""
+    """Run without faults while ``dead`` nodes stay down. All posts must complete and the other nodes converge."""
     world = cluster.world
     world.log("operator", "REPAIRS ALL;", what, sorted(dead))
     cluster.repair(but=dead)
@@ -158,7 +161,7 @@ def _calm(cluster: Cluster, posters: list[Poster], what: str, *, dead: frozenset
     calm_until, last_action = world.now + CALM_S, world.actions + CALM_ACTIONS
     while not done() and world.now < calm_until and world.actions < last_action:
         for name, node in cluster.nodes.items():
-            if node.was_removed and name not in dead:  # it stopped just after it was added again
+            if node.was_removed and name not in dead:  # it shut down just after being re-added
                 cluster.start(name)
         cluster.tend()
         world.run(min(world.now + TEND_S, calm_until), done)
@@ -169,7 +172,7 @@ def _calm(cluster: Cluster, posters: list[Poster], what: str, *, dead: frozenset
 
 
 def _stays_calm(cluster: Cluster) -> None:
-    """Without faults, no node takes an epoch (26). The last command or fault may still take effect first."""
+    """Check that the epoch is stable in the absence of faults (26), once the last command or fault has settled."""
 
     def is_settled() -> bool:
         workers = [node.machine for node in cluster.running if isinstance(node.machine, Worker)]
@@ -191,7 +194,7 @@ def _stays_calm(cluster: Cluster) -> None:
 
 
 def _check_final_state(cluster: Cluster) -> None:
-    """Check that all logs are equal and verify, and that they agree with all answers to clients."""
+    """Check that all logs are identical, pass verification and match the responses to clients."""
     checker, world = cluster.checker, cluster.world
     for name, log in checker.logs.items():
         if log.batches != checker.committed.batches:
@@ -206,7 +209,7 @@ def _check_final_state(cluster: Cluster) -> None:
 
 
 def _audit(cluster: Cluster) -> None:
-    """Verify every leaf, root and signature with only the public keys."""
+    """Verify every leaf, root and signature using only the public keys."""
     tree, last_epoch, ids = Tree(), 0, list[str]()
     keyring = cluster.keys.retired()
     for batch in cluster.checker.committed.batches:

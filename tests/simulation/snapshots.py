@@ -1,4 +1,4 @@
-"""Snapshots of a node's disk and of its memory, as a hypervisor takes them."""
+"""Simulated VM snapshots of a node's disk and memory."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.simulation.node import Node
 
 
 class Snapshot:
-    """A node's disk at one moment, for ``Cluster.restore``. It can be restored any number of times."""
+    """A point-in-time copy of a node's disk, which ``Cluster.restore`` can restore any number of times."""
 
     def __init__(self, node: Node) -> None:
         self.node = node
@@ -21,7 +21,7 @@ class Snapshot:
         self.log = node.checker.log_of(node).copy()
 
     def has_witness(self, other: Node) -> bool:
-        """Return whether the other node has a stamp on its disk that is too high for this snapshot."""
+        """Return whether ``other`` has stored a rollback counter that would reveal a restore of this snapshot."""
         stamps = self.storage.store.stamps()
         heard = other.storage.store.stamps().heard.get(self.node.name, 0)
         return other.name in stamps.excused and heard > max(stamps.own, stamps.excused[other.name])
@@ -32,7 +32,7 @@ class Snapshot:
 
 
 class MemorySnapshot(Snapshot):
-    """Also the process, which must wait for no write and owe no answer. It can be restored once."""
+    """A snapshot that also captures the process, which must be idle. It can be restored only once."""
 
     def __init__(self, node: Node) -> None:
         super().__init__(node)
@@ -50,7 +50,7 @@ def _share(value: object, _memo: dict[int, Any]) -> object:
 
 
 def _copy_closure(function: FunctionType, memo: dict[int, Any]) -> FunctionType:
-    """Copy a lambda of a machine. ``deepcopy`` would share it, and it would go on to call the original machine."""
+    """Deep-copy a closure. ``deepcopy`` shares functions, so they would still refer to the original state machine."""
     if not function.__closure__:
         return function
     cells = tuple(CellType(copy.deepcopy(cell.cell_contents, memo)) for cell in function.__closure__)

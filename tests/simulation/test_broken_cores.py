@@ -1,4 +1,4 @@
-"""The simulation finds each planted bug within the number of seeds that is stated for it."""
+"""Test that the simulator detects each bug in broken.py within its stated number of seeds."""
 
 from __future__ import annotations
 

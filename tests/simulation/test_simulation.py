@@ -1,4 +1,4 @@
-"""Simulated clusters keep all guarantees for many seeds, and a run depends only on its seed."""
+"""Test that simulated clusters uphold every guarantee across many seeds, and that runs are deterministic."""
 
 from __future__ import annotations
 

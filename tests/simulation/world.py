@@ -1,6 +1,7 @@
-"""Simulated time, the sources of randomness, and the transcript.
+"""The simulator's clock, scheduler, random number generators and transcript.
 
-A run is a function of its seed: there is no clock, no thread and no iteration over sets.
+A run is fully determined by its seed, because the simulation uses no real clocks or threads and never iterates over
+sets.
 """
 
 from __future__ import annotations
@@ -11,19 +12,19 @@ from collections import deque
 from collections.abc import Callable
 from typing import NoReturn
 
-TRANSCRIPT_STEPS = 200  # enough to see the cause in nearly all cases, few enough to read
+TRANSCRIPT_STEPS = 200  # usually enough to show the cause of a failure while staying readable
 
 
 class Violation(AssertionError):
-    """A guarantee of semantics.md is violated, or a machine did something forbidden."""
+    """A guarantee in semantics.md was violated, or a state machine did something that it must not do."""
 
 
 class World:
-    """The simulated clock and random generator. Actions run in order of time, and then of scheduling."""
+    """A discrete-event scheduler. Actions run in time order, with ties broken by scheduling order."""
 
     def __init__(self, seed: int) -> None:
         self.seed, self.rng = seed, random.Random(seed)
-        self.side_rng = random.Random(f"side {seed}")  # for what must not shift the numbers of ``rng``
+        self.side_rng = random.Random(f"side {seed}")  # for draws that must not disturb the sequence of ``rng``
         self.now = 0.0
         self.actions = 0
         self._queue: list[tuple[float, int, Callable[..., None], tuple[object, ...]]] = []
@@ -31,17 +32,17 @@ class World:
         self._transcript: deque[tuple[float, str, tuple[object, ...]]] = deque(maxlen=TRANSCRIPT_STEPS)
 
     def after(self, delay_s: float, action: Callable[..., None], *args: object) -> None:
-        """Let ``action(*args)`` happen ``delay_s`` from now."""
+        """Schedule ``action(*args)`` to run after ``delay_s``."""
         self._asked += 1
         heapq.heappush(self._queue, (self.now + delay_s, self._asked, action, args))
 
     def at(self, when: float, action: Callable[..., None], *args: object) -> None:
-        """Let ``action(*args)`` happen at a time that is not past."""
+        """Schedule ``action(*args)`` for time ``when``, or for the current time if that has passed."""
         self._asked += 1
         heapq.heappush(self._queue, (max(when, self.now), self._asked, action, args))
 
     def run(self, until: float, done: Callable[[], bool] | None = None) -> bool:
-        """Let things happen until ``done()`` (asked after every action), or until that time; whether it was done."""
+        """Run actions until ``done()`` is true or time ``until`` is reached. Return whether ``done()`` was true."""
         queue = self._queue
         while queue and queue[0][0] <= until:
             self.now, _, action, args = heapq.heappop(queue)
@@ -59,7 +60,7 @@ class World:
         return self.rng.uniform(low, high)
 
     def around(self, mean: float) -> float:
-        """A duration: exponential, so that now and then one is many times as long as another."""
+        """Return an exponentially distributed duration, so that occasional values far exceed the mean."""
         return self.rng.expovariate(1.0 / mean)
 
     def log(self, who: str, *what: object) -> None:
@@ -70,7 +71,7 @@ class World:
         raise Violation(text)
 
     def transcript(self, describe: Callable[[object], str]) -> list[str]:
-        """The last steps, a line each, oldest first."""
+        """Return the most recent steps, one per line, oldest first."""
         return [
             f"{when:10.6f}  {who:<10} {' '.join(describe(part) for part in what)}"
             for when, who, what in self._transcript

@@ -1,4 +1,4 @@
-"""One node, the archiver and DuckDB, with the SQL of the docs."""
+"""Smoke test that archives a single node's log and runs the documented SQL queries in DuckDB."""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
-"""One cluster of three real nodes, from the first post to the verified data directory: the first look at any change.
+"""Smoke tests on a real three-node cluster, from the first post to verifying the data directories.
 
-Each test runs alone, too, and leaves all nodes running. `make test-cluster` looks closer.
+Run these first after any change; `make test-cluster` is more thorough. Each test can run independently and leaves all
+nodes running.
 """
 
 from __future__ import annotations

@@ -121,7 +121,7 @@ class WatchedDirectory(Directory):
     def open(self, path: str, version: str = "") -> Iterator[BinaryIO]:
         self.opened.add(path)
         if path in self.cold:
-            raise ColdFileError("it is in cold storage")
+            raise ColdFileError("file is in cold storage")
         with super().open(path, version) as file:
             yield file
 

@@ -1,4 +1,4 @@
-"""Pickling of errors."""
+"""Test that errors survive pickling."""
 
 from __future__ import annotations
 

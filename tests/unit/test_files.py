@@ -1,4 +1,4 @@
-"""Whether a file exists, who has access to it, and the error if it is unreadable."""
+"""Tests for file existence and permission checks, and the errors for unreadable files."""
 
 import errno
 import os

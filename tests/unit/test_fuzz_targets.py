@@ -1,4 +1,4 @@
-"""Every parser of external input needs a fuzz target or a stated exemption."""
+"""Check that every parser of external input has a fuzz target or a documented exemption."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Regular expressions must mean the same in each supported Python."""
+"""Check that regular expressions behave the same in every supported Python version."""
 
 import re
 

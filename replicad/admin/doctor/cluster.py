@@ -71,7 +71,10 @@ def _verdict(statuses: Mapping[str, Status]) -> Finding:
 
 
 def _different_logs(statuses: Mapping[str, Status]) -> Iterator[Finding]:
-    """Fail if nodes store different logs. A node does not report this as a fork until a master contacts it."""
+    """Yield a failure if the nodes have different log IDs.
+
+    The nodes themselves do not report such a fork until a master contacts them.
+    """
     nodes_by_log_id = defaultdict(list)
     for name, status in statuses.items():
         if status.size:
@@ -79,4 +82,6 @@ def _different_logs(statuses: Mapping[str, Status]) -> Iterator[Finding]:
     if len(nodes_by_log_id) > 1:
         logs = [f"{log_id} on {', '.join(names)}" for log_id, names in nodes_by_log_id.items()]
         text = f"the nodes have different logs, with IDs {'; '.join(logs)}"
-        yield failed("cluster", text, "do not delete anything; choose the log to keep: replicad-cli reset --help")
+        yield failed(
+            "cluster", text, "do not delete anything; choose the log to keep (see `replicad-cli reset --help`)"
+        )

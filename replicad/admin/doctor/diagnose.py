@@ -60,7 +60,7 @@ async def _check_files(site: Site, timeout_s: float) -> list[Finding]:
         await _in_thread(collect, timeout_s)
     except TimeoutError:
         text = f"reading the node's files took more than {timeout_s:g} s; the remaining files were not checked"
-        remedy = "look for disk errors: journalctl -k; if the disk is just busy, increase --timeout"
+        remedy = "check `journalctl -k` for disk errors; if the disk is just busy, increase --timeout"
         return [*findings, failed("disk", text, remedy)]
     return findings
 

@@ -157,7 +157,11 @@ def _key(config: Config) -> Finding:
 
 
 def _certificate(site: Site, config: Config, section: Tls, *, can_read_keys: bool) -> Iterator[Finding]:
-    """Check the TLS files. The CA is kept in ``site`` even if the rest fail, because it suffices for token logins."""
+    """Check the TLS files.
+
+    The CA is stored in ``site`` even if the certificate or key is unusable, because connecting with a token requires
+    only the CA.
+    """
     now_s = time.time()
     with suppress(ConfigError):  # reported below
         site.ca_pem, _, _ = certificates.load_client(section.ca, "", "", now_s=now_s)
@@ -174,7 +178,7 @@ def _certificate(site: Site, config: Config, section: Tls, *, can_read_keys: boo
     if identity is not None:
         until = f"{os.path.normpath(section.certificate)} is valid until {certificates.day(identity.expires_s)}"
         if tls.expiry_notice(identity.expires_s - now_s, section):
-            yield warning("certificate", f"{until} and expires soon", "renew it: replicad-cli pki renew")
+            yield warning("certificate", f"{until} and expires soon", "renew it with `replicad-cli pki renew`")
         else:
             yield ok("certificate", until)
 
@@ -188,8 +192,10 @@ def _tokens(config: Config) -> list[Finding]:
     now_s = time.time()
     valid = {principal.name for principal in principals if not principal.expired(now_s)}
     if expired := sorted({principal.name for principal in principals} - valid):
-        remedy = "create a new token: replicad-cli tokens create NAME, or remove the entry: tokens revoke NAME"
-        return [warning("tokens", f"{config.tokens_file}: expired: {', '.join(expired)}", remedy)]
+        remedy = (
+            "issue a new token with `replicad-cli tokens create NAME`, or remove the entry with `tokens revoke NAME`"
+        )
+        return [warning("tokens", f"{config.tokens_file}: all tokens have expired for {', '.join(expired)}", remedy)]
     return [ok("tokens", f"{config.tokens_file} defines {count_text(len(valid), 'principal')}")]
 
 
@@ -226,14 +232,18 @@ def _disk(config: Config) -> Finding:
     free = usage.f_bavail * usage.f_frsize + reusable
     share = used / max(1, used + free)  # like df(1), excludes blocks reserved for root
     text = f"{_size_text(free)} free, {share:.0%} used"
-    remedy = f"enlarge the file system, or delete other files from it: df -h {data_dir}"
+    remedy = f"enlarge the file system or delete other files from it (check usage with `df -h {data_dir}`)"
     if free < max(1, reserve):  # a full disk is a failure even if the reserve is 0
         why = f"the node stops storing records when free space is below limits.disk_reserve ({_size_text(reserve)})"
         return failed("disk", f"{text}: {why}", remedy)
     if usage.f_files:  # 0 if the file system has no fixed number of inodes
         inode_share = 1 - usage.f_favail / usage.f_files
         if inode_share >= DISK_WARNING_RATIO:
-            return warning("disk", f"{text}; {inode_share:.0%} of inodes used", f"delete other files: df -i {data_dir}")
+            return warning(
+                "disk",
+                f"{text}; {inode_share:.0%} of inodes used",
+                f"delete other files (check usage with `df -i {data_dir}`)",
+            )
     return warning("disk", text, remedy) if share >= DISK_WARNING_RATIO else ok("disk", text)
 
 
@@ -244,7 +254,10 @@ def _size_text(size_bytes: int) -> str:
 
 
 def _log(config: Config) -> list[Finding]:
-    """Check the log's ownership and signing keys. Checking the records is left to the scrub and `verify`."""
+    """Check that the log belongs to this node and that the config lists the keys that signed it.
+
+    The records themselves are not checked; the scrub and `verify` do that.
+    """
     path, *_ = log_files(Path(config.data_dir))
     if not exists(path):
         return [ok("log", "the node has no log yet")]
@@ -253,9 +266,9 @@ def _log(config: Config) -> list[Finding]:
     except (DataDirectoryError, DiskFullError) as exc:
         return [from_error("log", str(exc))]
     except CorruptionError as exc:
-        return [failed("log", str(exc), "stop the node and repair its log: replicad-cli rebuild")]
+        return [failed("log", str(exc), "stop the node and repair its log with `replicad-cli rebuild`")]
     except StorageError as exc:
-        return [failed("log", str(exc), "check free space and look for disk errors: journalctl -k")]
+        return [failed("log", str(exc), "check free space, and look for disk errors in `journalctl -k`")]
     missing = [failed("log", key.fault, key.remedy) for key in missing_keys(config)]
     text = f"{path.name} belongs to this node, and the config lists the keys that signed it"
     return missing or [ok("log", text)]
@@ -270,5 +283,5 @@ def _retention(config: Config, keep_s: float) -> Finding:
     age_s = time.time() - backup_s
     if age_s > keep_s / 2:
         why = f"the last backup is {period_text(age_s)} old, so records may be deleted before they are backed up"
-        return warning("retention", f"{text}; {why}", "run replicad-cli backup now and schedule it more often")
+        return warning("retention", f"{text}; {why}", "run `replicad-cli backup` now and schedule it more often")
     return ok("retention", text)

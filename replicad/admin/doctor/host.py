@@ -70,7 +70,10 @@ def check_ports(config: Config, targets: Targets) -> tuple[bool | None, list[Fin
 
 
 def _bind_errors(targets: list[str] | ConnectionError) -> set[int]:
-    """Try to bind each IP address and return the errnos (or ``_BOUND``). Empty if the name did not resolve."""
+    """Try to bind each IP address and return the set of errno values, with ``_BOUND`` for success.
+
+    The set is empty if the host name did not resolve.
+    """
     if isinstance(targets, ConnectionError):
         return set()
     return {bind_error(*host_and_port(target)) for target in targets}
@@ -96,7 +99,7 @@ def _port(key: str, address: str, errors: set[int], *, runs: bool | None) -> Fin
         return skipped("listen", f"{what}: {why}")
     if errno.EADDRINUSE in errors:
         if runs is False:
-            remedy = f"find it: ss -atnp 'sport = :{port}'; stop it, or change `{key}`"
+            remedy = f"identify the program with `ss -atnp 'sport = :{port}'` and stop it, or change `{key}`"
             return failed("listen", f"another program is using {what}", remedy)
         return ok("listen", f"{what} is in use{' and the node is running' if runs else ''}")
     if _BOUND not in errors:
@@ -141,7 +144,7 @@ async def check_service(site: Site, *, timeout_s: float) -> list[Finding]:
     try:
         _, errors = await asyncio.wait_for(child.communicate(), max(SERVICE_TIMEOUT_S, timeout_s))
     except TimeoutError:
-        return [skipped("service", f"the check with the privileges of {site.unit} timed out", command)]
+        return [skipped("service", f"timed out checking the config with the privileges of {site.unit}", command)]
     finally:
         with suppress(ProcessLookupError):
             child.kill()
@@ -152,5 +155,5 @@ async def check_service(site: Site, *, timeout_s: float) -> list[Finding]:
 
 def _service_errors(text: str, command: str) -> Iterator[Finding]:
     """Yield a failure for each line of error output. The default remedy is to run the command manually."""
-    for line in text.splitlines() or ["the check with the unit's privileges failed"]:
+    for line in text.splitlines() or ["the config check failed when run with the unit's privileges"]:
         yield from_error("service", line) if "; " in line else failed("service", line, command)

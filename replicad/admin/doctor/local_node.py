@@ -1,7 +1,7 @@
 """The "node" check: the local node's state, and whether it is running the installed version and config.
 
 A running node compares itself with its peers but does not notice changes to its config file or the installed release,
-so this check compares both with the node's status. If that status is unavailable, it compares them with the peers
+so this check compares both with the node's status. If that status is unavailable, the check uses the peers' statuses
 instead, to predict the problems that the node will encounter on startup.
 """
 
@@ -105,7 +105,7 @@ def _differences_from_peers(results: ProbeResults) -> Iterator[Finding]:
 
 
 def _difference_in_nodes(config: Config, status: Status) -> str:
-    """Describe the `nodes` entries that differ between the config file and a running node, or return ""."""
+    """Describe how `nodes` differs between the config file and a running node. Return "" if it is the same."""
     running = {entry.name: entry for entry in status.nodes}
     differing = []
     for configured in config.nodes:

@@ -16,7 +16,7 @@ from replicad.transport.listeners import host_and_port
 
 
 def check_outbound(site: Site, results: ProbeResults) -> Iterator[Finding]:
-    """Yield at least one finding for each peer, and for the local node unless it is stopped."""
+    """Yield at least one finding for each node. The local node is skipped if it is stopped."""
     if not results.is_stopped:
         yield from _connections_to(results.local, site, results)
     for probe in results.peers:
@@ -43,7 +43,7 @@ def _connections_to(probe: Probe, site: Site, results: ProbeResults) -> Iterator
 
 
 def _reached(probe: Probe, site: Site, results: ProbeResults) -> Finding:
-    """Return the finding for a node that doctor can reach, although the local daemon may be unable to."""
+    """Return the finding for a reachable node, checking that the local daemon is also connected to it."""
     name = probe.node.name
     local_name = results.config.node
     text = f"this host can reach {name} at {' and '.join(probe.addresses)}"
@@ -61,14 +61,14 @@ def _rejected(probe: Probe) -> Finding:
     # Report only one port, because both use the same certificate and usually fail in the same way.
     address = probe.node_address if probe.node_address in probe.rejected else probe.node.address
     if obstacle := probe.rejected[address]:
-        remedy = f"check its addresses in `nodes`, and `tls.ca` on both hosts; run replicad-cli doctor on {name}"
+        remedy = f"check its addresses in `nodes`, and `tls.ca` on both hosts; run `replicad-cli doctor` on {name}"
         return failed("outbound", f"no usable connection to {name} at {obstacle}", remedy)
     remedy = f"check whether {name} is paused or overloaded, or another program on its host is using the port"
     return failed("outbound", f"{name} accepts connections at {address} but does not respond", remedy)
 
 
 def _closed(probe: Probe, results: ProbeResults) -> Finding:
-    """Return the finding for a node with a port that is unreachable over TCP from this host."""
+    """Return the finding for a node when a TCP connection to one of its ports has failed."""
     name = probe.node.name
     closed = [address for address in probe.addresses if address in probe.closed]
     text = f"this host cannot reach {name} at {' and '.join(closed)}: {probe.closed[closed[0]]}"

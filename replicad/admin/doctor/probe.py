@@ -69,7 +69,7 @@ class Probe:
 
 
 def _node_dial(node: NodeEntry, identity: Identity) -> Dial:
-    """Return a Dial for the node's mutual TLS address that presents this host's node certificate."""
+    """Return a Dial that connects to the node's mutual TLS address using the local node's certificate."""
     credentials = grpc.ssl_channel_credentials(identity.ca_pem, identity.key_pem, identity.certificate_pem)
     return Dial(node.mutual_address, name=node.name, credentials=credentials, shows_certificate=True)
 
@@ -128,7 +128,11 @@ class Prober:
         return probe
 
     async def _connect(self, probe: Probe, address: str, stack: AsyncExitStack) -> aio.Channel | None:
-        """Open a channel owned by ``stack``. Return None on failure (saved in ``probe``) or missing TLS files."""
+        """Open a channel to ``address`` and register it with ``stack`` for cleanup.
+
+        Return None if the required TLS files are missing or the connection fails. Connection errors are stored in
+        ``probe``.
+        """
         targets = self._targets[address]
         if isinstance(targets, ConnectionError):
             probe.unresolved.append(address)

@@ -79,7 +79,7 @@ def _remedy_without_master(rows: Sequence[Row], fullest: Status, *, is_master_he
 
 
 def _remedy_for_fork(rows: Sequence[Row]) -> str:
-    """Return the remedy if the log has forked, which neither waiting nor promotion resolves; otherwise ""."""
+    """Return the remedy for a forked log, or "" if there is no fork. Waiting or promotion cannot resolve a fork."""
     if len({status.root for status in statuses_of(rows) if status.size}) < 2:
         return ""  # the node whose log was kept still reports the fork after the others are reset
     fault = _worst_problem(rows, with_warnings=False)
@@ -102,7 +102,7 @@ def _remedy_for_new_disks(rows: Sequence[Row]) -> str:
 
 
 def _remedy_after_rollback(rows: Sequence[Row]) -> str:
-    """Return the remedy if a rollback of voters has stopped posts, or "" if no intervention is needed."""
+    """Return the remedy for an outage caused by rolled-back voter disks, or "" if no intervention is needed."""
     voters = [row for row in rows if row.voter]
     if not any(row.has_problem(Reason.ROLLED_BACK) for row in voters):
         return ""
@@ -122,7 +122,10 @@ def _remedy_after_rollback(rows: Sequence[Row]) -> str:
 
 
 def _promotion_without_majority(candidate: Status, rows: Sequence[Row]) -> str:
-    """Return the command to promote ``candidate``, or to promote a non-voter that has more records."""
+    """Return instructions for promoting ``candidate`` without a majority.
+
+    If a non-voter has more records than the candidate, the instructions promote that node instead.
+    """
     fullest = max(statuses_of(row for row in rows if not row.voter), key=_progress, default=None)
     if fullest and fullest.commit_size > candidate.size:  # promoting the candidate would ignore these records
         return (
@@ -150,11 +153,13 @@ def _two_masters(master: Status, rows: Sequence[Row]) -> Verdict | None:
         return None
     for rival in statuses_of(row for row in rows if row.is_open and row.status is not master):
         if rival.obstacle:  # it has been deposed but does not know it yet
-            remedy = f"stop {rival.node}, or repair its network; it will step down once it reaches the other nodes"
+            remedy = (
+                f"stop {rival.node}, or restore its connectivity; it will step down once it reaches the other nodes"
+            )
         elif rival.log_id != master.log_id or _votes(rival) != _votes(master):
             remedy = (
-                "do not delete anything; stop one of them, correct `nodes`, and choose the log to keep: "
-                "replicad-cli reset --help"
+                "do not delete anything; stop one of them, correct `nodes`, and choose the log to keep "
+                "(see `replicad-cli reset --help`)"
             )
         else:
             # Two masters cannot both hold a majority of the same voters, so this response predates a switchover.
@@ -165,7 +170,7 @@ def _two_masters(master: Status, rows: Sequence[Row]) -> Verdict | None:
 
 
 def _votes(status: Status) -> dict[str, bool]:
-    """Map each node in the reporting node's config to whether it is a voter."""
+    """Return the ``voter`` flag of every node listed in ``status``, keyed by node name."""
     return {node.name: node.voter for node in status.nodes}
 
 
@@ -183,22 +188,28 @@ def _master_cannot_commit(master: Status, rows: Sequence[Row]) -> Verdict | None
     if obstacle == Obstacle.NOT_OPEN and not _unreachable(rows):
         remedy = f"wait; if the state does not change, check the log of {name}"
     elif obstacle == Obstacle.DISK_FULL:
-        remedy = f"free disk space on {name}, or move the master: replicad-cli switchover"
+        remedy = f"free disk space on {name}, or change the master with `replicad-cli switchover`"
     elif obstacle == Obstacle.DISK_STALLED:
         summary = f"{_NO_POSTS}: the disk of the master {name} is stalled"
-        remedy = f"check the disk of the data directory on {name}, or move the master: replicad-cli switchover"
+        remedy = f"check the data disk on {name}, or change the master with `replicad-cli switchover`"
     elif obstacle == Obstacle.NO_MAJORITY:
         causes = "".join(f"; {row.name}: {row.note}" for row in rows if row.voter and row.health == "DEGRADED")
         summary = f"The master has no majority: {name} cannot commit posts{causes}"
     elif obstacle == Obstacle.WRITE_CONCERN:
-        summary = f"Posts with the default write concern time out: {name} has fewer voters than write_concern.default"
+        summary = (
+            f"Posts with the default write concern time out: {name} has fewer available voters than "
+            "write_concern.default requires"
+        )
     if obstacle not in (Obstacle.DISK_FULL, Obstacle.DISK_STALLED):
         remedy = _remedy_for_fork(rows) or _remedy_after_rollback(rows) or remedy
     return Verdict(Condition.CRITICAL, str(obstacle), summary, remedy)
 
 
 def _fork(master: Status, rows: Sequence[Row]) -> Verdict | None:
-    """Report a node with committed records that the master is missing. This is critical even if posts commit."""
+    """Report a node that has committed records missing from the master's log.
+
+    A fork is critical even if the cluster still accepts posts.
+    """
     for row in rows:
         for problem in row.problems:
             if problem.reason == Reason.FORK:
@@ -217,7 +228,10 @@ def _node_unreachable(_: Status, rows: Sequence[Row]) -> Verdict | None:
 
 
 def _nodes_differ(master: Status, rows: Sequence[Row]) -> Verdict | None:
-    """Compare the configured node lists. Nodes do this too, but only with the peers that they list."""
+    """Warn if any node's `nodes` setting differs from the master's.
+
+    Each node makes the same comparison, but only against the peers in its own config.
+    """
     names = [status.node for status in statuses_of(rows) if _votes(status) != _votes(master)]
     if not names:
         return None
@@ -249,11 +263,11 @@ def _worst_problem(rows: Sequence[Row], *, with_warnings: bool) -> Verdict | Non
 
 
 def _partial_view(_: Status, rows: Sequence[Row]) -> Verdict | None:
-    """Warn if a proxy hides nodes, because their problems are unknown."""
+    """Warn if some nodes could not be queried through a proxy, because they may have unreported problems."""
     names = ", ".join(row.name for row in rows if row.is_out_of_reach)
     if not names:
         return None
-    summary = f"The status is incomplete: only the master reports on {names}; the cluster accepts posts"
+    summary = f"The status is incomplete: {names} could not be queried directly; the cluster accepts posts"
     return Verdict(Condition.WARNING, "partial_view", summary, "check from a host that can reach the nodes directly")
 
 

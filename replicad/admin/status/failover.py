@@ -45,7 +45,7 @@ def failover_of(rows: Sequence[Row]) -> Failover:
     if not any(status.failover == "automatic" for status in statuses_of(voters)):
         if master is not None and master.spare is not None and master.spare < 1:
             return Failover("manual: posts stop if one more node fails")
-        return Failover("manual: if the master fails, run replicad-cli promote NODE")
+        return Failover("manual: if the master fails, run `replicad-cli promote NODE`")
     if master is None:
         return Failover("NONE, no master is accepting posts", is_lost=True)
     return _automatic_failover(master, [row for row in voters if row is not master_row])
@@ -60,7 +60,10 @@ def fault_tolerance_of(rows: Sequence[Row]) -> int | None:
 
 
 def _checked_spare(master: Status, workers: Sequence[Row]) -> int | None:
-    """Return the master's reported fault tolerance, capped at the failures after which an election could succeed."""
+    """Return the number of additional voters that can fail.
+
+    This is the number reported by the master, reduced if the remaining workers would be unable to elect a successor.
+    """
     if master.spare is None or master.spare <= 0 or master.failover != "automatic":
         return master.spare
     if _with_other_lists(master, workers):
@@ -91,7 +94,7 @@ def _with_other_lists(master: Status, workers: Sequence[Row]) -> list[str]:
 
 
 def _doubt(master: Status, workers: Sequence[Row]) -> str:
-    """Return the reason that an election might fail even though enough workers are ready, or ""."""
+    """Explain why an election might fail even though enough workers are ready. Return "" if it should succeed."""
     if names := _with_other_lists(master, workers):
         return f"the voters or keys in the config of {', '.join(names)} differ from the master's"
     for status in (master, *statuses_of(workers)):

@@ -107,7 +107,10 @@ def _warning_of(problem: Problem) -> Verdict:
 
 
 def retention_text(rows: Sequence[Row]) -> str:
-    """Describe the start offset and what retention is waiting for, or "" if it is off and has deleted nothing."""
+    """Describe the retention period, the start offset and anything that is delaying deletion.
+
+    Return "" if retention is disabled and no records have been deleted.
+    """
     statuses = statuses_of(rows)
     shown = newest_master(statuses) or statuses[0]
     if not shown.keep_ms and not any(status.begin for status in statuses):

@@ -77,7 +77,7 @@ class Row:
 
     @property
     def _best_entry(self) -> NodeStatus | None:
-        """The node's entry in its own status, falling back to another node's entry for it."""
+        """The node's own view of itself or, if that is unavailable, another node's view of it."""
         if self.status is not None:
             for entry in self.status.nodes:
                 if entry.name == self.name:
@@ -227,7 +227,11 @@ def _links_down(status: Status, responding: Mapping[str, Status]) -> tuple[str, 
 
 
 def _lag_of(entry: NodeStatus, status: Status | None) -> int | None:
-    """Return the lag reported by the master, or None if unknown (it reports size 0 for nodes it never reached)."""
+    """Return the node's lag as reported by the master, or None if it is unknown.
+
+    The master reports size 0 for a node that it has never reached, so that size is trusted only if the node confirms
+    it.
+    """
     is_empty = status is not None and status.size == 0
     return entry.lag if entry.size or is_empty else None
 

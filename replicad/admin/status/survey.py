@@ -117,7 +117,11 @@ async def _through_proxy(
 async def fetch_statuses(
     fetch_status: StatusFetcher, addresses: Iterable[str], *, within_s: float = math.inf, straggler_s: float = math.inf
 ) -> dict[str, StatusResult]:
-    """Query all addresses concurrently, for up to ``within_s`` in total or ``straggler_s`` after the first status."""
+    """Query all addresses concurrently and return each status or error, keyed by address.
+
+    Outstanding requests time out after ``within_s``, or ``straggler_s`` after the first status arrives, whichever is
+    sooner.
+    """
     responses: dict[str, StatusResult] = {
         address: Unavailable(f"{address}: request timed out") for address in addresses
     }

@@ -19,7 +19,10 @@ class Verdict:
 
     @property
     def accepts_posts(self) -> bool:
-        """Whether posts can commit at the default write concern. A fork verdict implies that they can."""
+        """Whether posts can commit at the default write concern.
+
+        A fork is critical but is reported as the verdict only while the master can still commit.
+        """
         return self.condition is not Condition.CRITICAL or self.reason == Reason.FORK
 
     @property

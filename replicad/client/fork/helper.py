@@ -54,7 +54,7 @@ class Requests:
         """Do nothing. The response confirms that the helper is running."""
 
     async def ready(self, connection: int, address: str, token: str, tls: ClientTls | None) -> None:
-        """Connect, creating the connection the first time its number is used."""
+        """Wait until the connection with this number is ready, creating it on first use."""
         if connection not in self._connections:
             self._connections[connection] = Connection(address, token, tls)
         await self._connections[connection].ready()

@@ -151,7 +151,10 @@ def _kill_and_reap(pid: int) -> None:
 
 
 def _close_in_child(link: socket.socket) -> None:
-    """Close the socket to the parent's helper, so that a child that drops privileges cannot run code there."""
+    """Close a forked child's copy of the socket to the parent's helper process.
+
+    Otherwise a child that drops privileges could use the socket to run code in the still-privileged helper.
+    """
     if link.fileno() >= 0:
         os.close(link.detach())  # if uvloop is using the socket, close() would only mark it as closed
 
@@ -279,7 +282,10 @@ class RelayedConnection(Connection):
 
 
 class RelayedConnections(Connections):
-    """A connection pool that uses a single helper, started on demand, if this process needs one."""
+    """A connection pool that relays RPCs through a helper process if gRPC cannot run in this process.
+
+    The helper is started on demand and shared by all connections.
+    """
 
     helper: Helper | None = None  # the most recently started helper
     _relays = False  # connections are direct until this process needs a helper
@@ -298,7 +304,7 @@ class RelayedConnections(Connections):
         return self.helper
 
     def _refresh_settings(self) -> bool:
-        """Also switch to a helper if one is now needed. Return whether the connections must be replaced."""
+        """Check whether a helper is now needed or the TLS files have changed. Return True if either is the case."""
         if not self._relays and os_fork.needs_helper():  # gevent may patch the program after the first RPC
             self._relays = True
             return True

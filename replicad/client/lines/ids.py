@@ -25,7 +25,7 @@ class LineIds:
     """Sequential UUIDs. To resume a run, post the same lines with the same first ID."""
 
     def __init__(self, first_id: str | None, *, stream: str = "") -> None:
-        """Count from ``first_id``, or from a new ID if it is None. Raises ValueError if it is not a UUID."""
+        """Start the sequence at ``first_id`` (default: a new UUID). Raises ValueError if ``first_id`` is not a UUID."""
         first_uuid = PROCESS_IDS.one() if first_id is None else str(uuid.UUID(first_id.removeprefix(f"{stream}:")))
         self.first = id_in_stream(first_uuid, stream=stream)  # the prefix prevents resuming in a different stream
         self._prefix = self.first[:-_COUNTER_DIGITS]
@@ -51,10 +51,10 @@ class LineIds:
 
 
 class TextIds:
-    """IDs hashed from the line and headers, for input that may resume at any point after a restart.
+    """Derives each ID from a hash of the line and headers, so that the input can resume anywhere after a restart.
 
-    The "0-" prefix sorts them before every UUIDv7. The log needs a disk lookup for any ID that is not greater than all
-    existing IDs, so IDs that sorted last would slow down every client's posts.
+    The IDs start with "0-" so that they sort before every UUIDv7. The log can skip the disk lookup for a new ID only if
+    it is greater than all existing IDs, so hashes that sorted last would slow down every client's posts.
     """
 
     def __init__(self, headers: Mapping[str, str]) -> None:
@@ -63,9 +63,9 @@ class TextIds:
         self._headers_hash = sha256(len(encoded).to_bytes(8) + encoded)
 
     def is_taken(self, conflict: IdConflict, *, after_new_lines: bool) -> bool:
-        """Return whether the conflict shows that another writer took the ID.
+        """Return whether the conflict proves that another writer has used the ID for a different message.
 
-        This cannot be determined if the stored message is encrypted with a key that we do not have.
+        Returns False if the messages cannot be compared because the stored one is encrypted with an unknown key.
         """
         del after_new_lines
         return conflict.applied is Applied.NO

@@ -26,14 +26,14 @@ from replicad.errors import Applied, BadRequest, IdConflict, ServiceError, TooLa
 
 
 class _Piece(bytes):
-    """Marks a piece of a split line that continues in the next message."""
+    """A fragment of a split line, other than the last. The type indicates that the line is not yet complete."""
 
     __slots__ = ()
 
 
 @dataclass(slots=True)
 class LineCounts:
-    """The progress of a run. ``read``, ``split`` and ``confirmed`` count lines."""
+    """Progress counters for ``post --lines``. ``read``, ``split`` and ``confirmed`` are numbers of lines."""
 
     read: int = 0
     split: int = 0  # lines that became several messages
@@ -108,7 +108,7 @@ class LinePoster:
 
     @property
     def waited_s(self) -> float:
-        """How long lines have been waiting without any confirmation."""
+        """The number of seconds for which lines have been in flight without any being confirmed."""
         return time.monotonic() - self._waiting_since if self._in_flight else 0.0
 
     async def post(self, client: AsyncClient, descriptor: int) -> AsyncIterator[list[Posted]]:
@@ -131,7 +131,7 @@ class LinePoster:
                     raise error
 
     async def _repost_taken(self, client: AsyncClient, results: list[PostResult]) -> list[PostResult]:
-        """Repost messages with taken IDs under new IDs, and return ``results`` with their entries updated."""
+        """Repost each message whose ID another writer has used, under a new ID. Return the updated results."""
         conflicts: list[IdConflict] = []
         substitutes: dict[int, NewMessage] = {}  # by index in results
         for index, (result, message) in enumerate(zip(results, self._in_flight, strict=False)):
@@ -176,7 +176,7 @@ class LinePoster:
                     yield message
 
     def _split(self, line: bytes, line_max: int, line_id: str) -> Iterator[NewMessage]:
-        """Split a long line into messages. The first uses the line's ID, and the rest append .1, .2 and so on."""
+        """Split a long line into several messages, with the IDs ``ID``, ``ID.1``, ``ID.2`` and so on."""
         self.counts.split += 1
         pieces = list(pieces_of(line, line_max))
         for number, piece in enumerate(pieces):

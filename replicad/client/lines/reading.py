@@ -51,7 +51,7 @@ async def read_lines(
         parts_bytes += len(chunk)
         if parts_bytes > max_bytes:
             if not split_long:
-                raise TooLarge(f"the line is longer than {max_bytes >> 20} MiB, the maximum for a message")
+                raise TooLarge(f"the line is longer than {max_bytes >> 20} MiB, the maximum message size")
             line = b"".join(parts)
             parts = []
             parts_bytes = 0

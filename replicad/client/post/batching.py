@@ -60,7 +60,7 @@ class Lane:
 
 
 class Lanes:
-    """A client's lanes. ``on_new_frame`` is called whenever a frame is created for ``post`` calls."""
+    """All of a client's send queues. ``on_new_frame`` is called whenever :meth:`add` starts a new frame."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, on_new_frame: Callable[[CallsFrame], None]) -> None:
         self._loop = loop

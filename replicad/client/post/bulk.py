@@ -43,9 +43,10 @@ W = TypeVar("W", bound=Waiter)
 
 
 class UnreadWarning:
-    """Warns if the generator that holds it is discarded unstarted, like Python's "never awaited" warning.
+    """Emits a warning if a ``post_many`` generator is discarded without ever being iterated.
 
-    Must be created directly in ``post_many``, so that the warning points to that method's caller.
+    This resembles Python's "never awaited" warning. Create the object directly in ``post_many``, so that the warning
+    points to that method's caller.
     """
 
     def __init__(self) -> None:
@@ -61,7 +62,9 @@ class UnreadWarning:
 
     def __del__(self) -> None:
         if self._process == os.getpid():
-            text = "post_many() posted NOTHING because its results were never read; iterate over them and check each"
+            text = (
+                "post_many() posted NOTHING because its results were never read; iterate over them and check each one"
+            )
             warnings.warn_explicit(text, RuntimeWarning, self._file, self._line)
 
 

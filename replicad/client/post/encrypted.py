@@ -55,7 +55,10 @@ class EncryptedPosts:
         self._order_lock = asyncio.Lock()  # keeps a small frame from overtaking a large one during encryption
 
     async def add(self, send: Send, key: LaneKey, message_id: str, payload: bytes, headers: bytes) -> Posted:
-        """Post one message with ``send``, generating an ID if it is "". See :meth:`AsyncClient.post` for errors."""
+        """Encrypt one message and post it with ``send``. An ID is generated if ``message_id`` is empty.
+
+        See :meth:`AsyncClient.post` for the possible errors.
+        """
         message = Plaintext(message_id or PROCESS_IDS.one(), payload, headers)
         if len(message.payload) > LARGE_BYTES:
             return await self._post(send, key, message, await asyncio.to_thread(self._seal, message))
@@ -66,7 +69,7 @@ class EncryptedPosts:
         return asyncio.create_task(self._post_all(key, content))
 
     async def _post_all(self, key: LaneKey, content: Content) -> list[PostResult]:
-        """Encrypt and post a frame, splitting it if the larger ciphertexts no longer fit."""
+        """Encrypt and post a frame, splitting it if encryption makes it exceed the frame size limit."""
         headers = content.headers or [b""] * len(content.ids)
         messages = list(map(Plaintext, content.ids, content.payloads, headers))
         comparisons = asyncio.Semaphore(MAX_COMPARISONS)
@@ -102,9 +105,16 @@ class EncryptedPosts:
     async def _after_error(
         self, send: Send, key: LaneKey, message: Plaintext, error: ServiceError, deadline: float
     ) -> Posted:
-        """Resolve a conflict with an identical plaintext as a duplicate. Raise for any other error."""
+        """Handle a failed post of an encrypted message.
+
+        If the error is an ID conflict and the stored record has the same plaintext, the post succeeds as a duplicate.
+        Otherwise the error is raised.
+        """
         if isinstance(error, TooLarge):
-            sizes = f"encryption expands its {len(message.payload)} bytes to {ciphertext_bytes(len(message.payload))}"
+            sizes = (
+                f"encryption expands the payload from {len(message.payload)}"
+                f" to {ciphertext_bytes(len(message.payload))} bytes"
+            )
             raise copy_error(error, f"{error.message}; {sizes}")
         if not isinstance(error, IdConflict):
             raise error
@@ -116,9 +126,9 @@ class EncryptedPosts:
     # --- conflicts --------------------------------------------------------------------------------------------------
 
     async def _same_message(self, conflict: IdConflict, message: Plaintext, deadline: float) -> Sealed:
-        """Return the stored ciphertext if it decrypts to this message. The log accepts it as a duplicate.
+        """Return the conflicting record's ciphertext if it decrypts to ``message``, and raise ``conflict`` otherwise.
 
-        Otherwise raises the conflict, with ``applied`` set to unknown if the messages cannot be compared.
+        If the two cannot be compared, the error's ``applied`` attribute is set to unknown.
         """
         try:
             async with asyncio.timeout_at(deadline):
@@ -144,7 +154,7 @@ class EncryptedPosts:
         sealed_bytes = ciphertext_bytes(len(message.payload))
         if sealed_bytes > MAX_PAYLOAD_BYTES:
             raise TooLarge(
-                f"payload of {size} bytes grows to {sealed_bytes} when encrypted, "
+                f"payload of {size} bytes grows to {sealed_bytes} bytes when encrypted, "
                 f"which exceeds the hard limit of {MAX_PAYLOAD_BYTES} bytes",
                 id=message.id,
             )
@@ -169,10 +179,11 @@ async def decrypt_batches(batches: RecordBatches, encryption: Encryption) -> Rec
 
 
 def _unknown_conflict(conflict: IdConflict, reason: str) -> ServiceError:
-    """Return the conflict with ``applied`` unknown: the record may be the same message, encrypted differently."""
+    """Copy the conflict with ``applied`` set to unknown, because the stored record may contain the same plaintext."""
     error = copy_error(
         conflict,
-        f"{conflict.message} (it may be an earlier encryption of this message, but they can't be compared: {reason})",
+        f"{conflict.message} (the stored record may be an encrypted copy of this message, but they can't be compared:"
+        f" {reason})",
     )
     error.applied = Applied.UNKNOWN
     return error

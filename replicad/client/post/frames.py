@@ -88,7 +88,7 @@ class PendingFrame:
             self._deliver(outcomes)
 
     def fail(self, error: ServiceError) -> None:
-        """Fail every message with a copy of the error that indicates whether it may have been applied."""
+        """Fail every message with a copy of the error, setting ``applied`` to account for earlier attempts."""
         self.settle([error] * len(self.ids))
 
     def split(self, *groups: Sequence[int]) -> list[CallsFrame]:
@@ -113,7 +113,7 @@ class PendingFrame:
         raise NotImplementedError
 
     def _waiter_of_each(self) -> list[asyncio.Future[Posted]]:
-        """Return one future per message, through which the parts of a split frame deliver their results."""
+        """Return a separate future for each message, for use when the frame is split."""
         raise NotImplementedError
 
 
@@ -124,7 +124,7 @@ class CallsFrame(PendingFrame):
     """
 
     def __init__(self, key: LaneKey, *, deadline: float, closes_at: float = 0.0) -> None:
-        """``closes_at`` is when the frame stops accepting messages."""
+        """Create an empty frame that accepts messages until the event loop time ``closes_at``."""
         super().__init__(key, Content([], [], [], 0), deadline=deadline)
         self.closes_at = closes_at
         self.waiters: list[asyncio.Future[Posted]] = []
@@ -196,10 +196,11 @@ def final_error(frame: PendingFrame, error: ServiceError, index: int) -> Service
 def timeout_error(frame: PendingFrame, cause: ServiceError | None) -> ServiceError:
     """Return the error for a frame that has timed out.
 
-    This is OutcomeUnknown if an attempt may have been applied, otherwise ``cause``, the most recent failure.
+    If any attempt may have been applied, the error is OutcomeUnknown. Otherwise it is ``cause``, the most recent
+    failure.
     """
     if frame.maybe_applied:
-        text = "no response in time, so the message may be in the log; call outcome(id) or retry with the same ID"
+        text = "the post timed out, but the message may be in the log; call outcome(id) or retry with the same ID"
         if cause:
             text += f" (last error: {cause})"
         error: ServiceError = OutcomeUnknown(text)

@@ -56,7 +56,10 @@ async def wait_for_newer_master(
 
 
 async def _find_master(connections: Connections, address: str, *, known: tuple[str, ...]) -> _FoundMaster | None:
-    """Return the node at ``address`` if it is a master, or follow its redirect unless the target is in ``known``."""
+    """Look for a master by contacting the node at ``address``. Return None if none is found.
+
+    If the node redirects to an address that is not in ``known``, that address is tried as well.
+    """
     with suppress(ServiceError, PeerError, TimeoutError):
         try:
             return _FoundMaster(address, await _master_epoch(connections, address))

@@ -123,7 +123,7 @@ class Snapshot:
 
 
 def _frozen(payload: Payload) -> Payload:
-    """Return an immutable payload. An invalid payload is replaced by its error, which later becomes its result."""
+    """Return an immutable copy of the payload. If it is invalid, return the error so that it can be reported later."""
     if isinstance(payload, (bytes, str)):
         return payload
     try:
@@ -133,7 +133,10 @@ def _frozen(payload: Payload) -> Payload:
 
 
 def iter_frames(messages: Iterable[BulkMessage], ids: UuidV7Source) -> Iterator[Part]:
-    """Yield frames, reading about one frame ahead. An input error is raised after the messages that preceded it."""
+    """Group the messages into frames, reading about one frame ahead.
+
+    If the iterable raises an exception, the messages read so far are yielded before it is re-raised.
+    """
     iterator = iter(messages)
     read_count = FIRST_READ
     while True:
@@ -218,6 +221,9 @@ def split(content: Content) -> Iterator[Content]:
 
 
 def reject_single_message(messages: object) -> None:
-    """Raise BadRequest if ``messages`` is a single message. A string would be posted one character at a time."""
+    """Raise BadRequest if ``messages`` is a single message rather than an iterable of messages.
+
+    Without this check, a string would be posted one character at a time.
+    """
     if isinstance(messages, str | bytes | bytearray | memoryview | Mapping | NewMessage):
         raise BadRequest(f"messages must be an iterable of messages, such as a list, not {type(messages).__name__}")

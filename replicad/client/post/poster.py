@@ -187,7 +187,10 @@ class Poster:
                 await self._send(stream, frame)
 
     def _is_too_late_to_retry(self, frame: PendingFrame) -> bool:
-        """Return whether a retry would only turn a definite rejection into an unknown outcome."""
+        """Return whether a rejected frame is too close to its deadline to be retried.
+
+        Such a retry would time out and report an unknown outcome for messages that are known not to be in the log.
+        """
         was_rejected = frame.last_error is not None and not frame.maybe_applied
         return was_rejected and self._left_s(frame) < self._timing.min_retry_left_s
 
@@ -198,7 +201,7 @@ class Poster:
         return frame.key.timeout_s - self._left_s(frame)
 
     async def _open_stream(self) -> PostStream | None:
-        """Open a stream to the route's address, or return None. Sends no frames, so none can be applied."""
+        """Open a post stream to the next reachable node, or return None on failure. No frames are sent yet."""
         if any(self._waited_s(frame) >= self._timing.unavailable_s for frame in self._waiting_frames()):
             self._availability.failed(self.delay_reason(), post=True)
         await asyncio.sleep(self._reopen_at - self._loop.time())
@@ -232,7 +235,7 @@ class Poster:
         return stream
 
     async def _watch(self, stream: PostStream, address: str) -> None:
-        """Close the stream if it is silent and the node at ``address`` is, or redirects to, a newer master."""
+        """Poll the node at ``address`` while the stream is unresponsive, and close the stream if the master changed."""
         known = (stream.address, *self._route.addresses)
         master = await wait_for_newer_master(
             stream, self._connections, address, known=known, silence_s=self._timing.silence_s
@@ -323,7 +326,7 @@ class Poster:
         self._retry_later(retry_part)
 
     def _remove_in_flight(self, stream: PostStream, frame: PendingFrame) -> None:
-        """Remove an in-flight frame and release its space in the lane's window."""
+        """Remove a frame from the stream's in-flight frames and subtract its size from the lane's in-flight bytes."""
         del stream.in_flight[frame.sequence]
         lane = self._lanes.of(frame.key)
         if lane.in_flight_bytes >= WINDOW_BYTES:
@@ -385,7 +388,7 @@ class Poster:
     # --- stream closure and timeouts --------------------------------------------------------------------------------
 
     def _end(self, stream: PostStream, error: ServiceError) -> None:
-        """Close the stream and requeue its frames for the next one."""
+        """Close the stream and requeue its in-flight frames so that they are resent on the next stream."""
         if stream.ended:
             return
         stream.ended = True
@@ -451,7 +454,7 @@ class Poster:
         frame.fail(timeout_error(frame, reason))
 
     def delay_reason(self) -> ServiceError | None:
-        """Return the oldest pending post's most recent error, or None if no attempt has failed."""
+        """Return the most recent error for the oldest pending post, or None if no attempt has failed."""
         waiting = self._waiting_frames()
         return self._reason(min(waiting, key=lambda frame: frame.deadline)) if waiting else None
 

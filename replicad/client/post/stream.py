@@ -42,7 +42,11 @@ class PostStream:
         return asyncio.get_running_loop().time() - oldest.sent_at
 
     def is_silent(self, silence_s: float) -> bool:
-        """Return whether a frame has waited ``silence_s``, or is in flight on a stream that is not yet accepted."""
+        """Return whether the stream appears unresponsive.
+
+        This is the case if a frame has been waiting for ``silence_s``, or if frames have been sent and the node has not
+        yet accepted the stream.
+        """
         if not self.in_flight:
             return False
         return not self.greeted_or_ended.is_set() or self.silent_s() >= silence_s

@@ -7,7 +7,8 @@ from __future__ import annotations
 
 from replicad.errors import NotMaster, ServiceError
 
-#: How long workers must keep redirecting to an unreachable master. If it has crashed, the redirects stop sooner.
+#: The client falls back to a worker after being redirected to an unreachable master for this long. If the master has
+#: crashed, the redirects stop before then.
 VIA_WORKER_S = 1.0
 
 

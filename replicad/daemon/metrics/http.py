@@ -118,7 +118,10 @@ class HttpServer:
 
 
 class _Handler(BaseHTTPRequestHandler):
-    """The standard library's request handler, run on buffers so that our limits cover all socket I/O."""
+    """The standard library's request handler, adapted to use in-memory buffers.
+
+    All socket I/O happens in setup() and finish(), where size limits and timeouts are enforced.
+    """
 
     server: HttpServer  # type: ignore[assignment]
     error_content_type = "text/plain; charset=utf-8"
@@ -164,7 +167,10 @@ class _Handler(BaseHTTPRequestHandler):
 
 
 def _read_head(connection: socket.socket, timeout_s: float) -> bytes:
-    """Read the request head. Raises OSError if it is incomplete, too long, or not received within ``timeout_s``."""
+    """Read the HTTP request line and headers.
+
+    Raises OSError if they are incomplete, too long, or not received within ``timeout_s``.
+    """
     head = b""
     deadline = time.monotonic() + timeout_s
     while b"\n\r\n" not in head and b"\n\n" not in head:  # a blank line terminates the head

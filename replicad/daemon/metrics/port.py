@@ -47,7 +47,7 @@ class MetricsPort:
     def __init__(
         self, config: Metrics, node: NodeContext, services: Sequence[Service], *, gate: Gate, health: HealthService
     ) -> None:
-        """Start listening. Must be called on the event loop. Raises BusyError."""
+        """Start listening. Must be called on the event loop. Raises BusyError if the port cannot be bound."""
         self._services = services
         self._metrics = [metric for service in services for metric in service.METRICS]
         self._gate = gate
@@ -95,7 +95,10 @@ class MetricsPort:
             return Response(HTTPStatus.INTERNAL_SERVER_ERROR, b"internal error; see the node's log\n")
 
     def _on_loop(self, work: Coroutine[Any, Any, T], timeout_s: float) -> T:
-        """Run ``work`` on the event loop and return its result. Raises Unavailable or any ServiceError from it."""
+        """Run ``work`` on the event loop and return its result, propagating any ServiceError.
+
+        Raises Unavailable if the node is stopping or ``timeout_s`` expires.
+        """
         try:
             future = asyncio.run_coroutine_threadsafe(work, self._loop)
         except RuntimeError:  # the loop is closed

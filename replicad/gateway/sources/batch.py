@@ -123,11 +123,12 @@ def parse_batch(
 
 
 def _stream_value(payload: bytes, pointer: Pointer) -> Work[str]:
-    """Return the value that selects the payload's stream, and thus its readers, or "" if it is ambiguous.
+    """Return the value at ``pointer`` that selects the payload's stream, or "" if it is ambiguous.
 
-    The value is ambiguous if it is repeated or if the payload contains several documents. A line with an unclosed
-    bracket can also swallow other tenants' events, up to a line that closes it. Splitting such a payload is unsafe too:
-    if it really is a single event, a nested object would get to select a stream.
+    The stream determines who can read the record, so the gateway must not guess. The value is ambiguous if its field is
+    repeated or if the payload may contain several events. For example, a line with an unclosed bracket can absorb other
+    tenants' events from the following lines. Splitting such a payload would also be unsafe: if it is really a single
+    event, a nested object could select a stream.
     """
     for start in range(0, len(payload), WINDOW_BYTES):
         if start:
@@ -140,7 +141,7 @@ def _stream_value(payload: bytes, pointer: Pointer) -> Work[str]:
 
 
 def _flaw_of(frame: Frame, entry: Entry, selection: Selection, array_pointer: Pointer) -> Flaw | None:
-    """Return how the entry deviates from the structure that the sender specified, or None."""
+    """Return the entry's flaw, or None if the entry has the structure that the sender specified."""
     if entry.key is None:
         if frame.kind is FrameKind.BINARY:
             return Flaw.BINARY
@@ -157,7 +158,7 @@ def _flaw_of(frame: Frame, entry: Entry, selection: Selection, array_pointer: Po
 
 
 def _is_json(frame: Frame) -> bool:
-    """Return whether the frame is JSON. Frames too large to decode only need balanced brackets."""
+    """Return whether the frame is JSON. A frame too large to decode is accepted if its brackets are balanced."""
     if frame.document is not None or frame.content == b"null":  # decoded() returns None for both null and errors
         return True
     if is_small(frame.content):
@@ -173,12 +174,12 @@ def _check_first_entry(flaw: Flaw) -> None:
     """
     if flaw is Flaw.BINARY:
         raise ValueError(
-            "it starts with binary data that is neither gzip nor zstd; unpack it first or remove that data"
+            "the file starts with binary data that is neither gzip nor zstd; unpack the file or remove the binary data"
         )
     if flaw is Flaw.TOO_LARGE:
-        raise ValueError(f"its first entry exceeds {FILE.max_bytes} bytes; select its event array with each=")
+        raise ValueError(f"the first entry exceeds {FILE.max_bytes} bytes; use each= to select the array of events")
     if flaw is Flaw.NO_ARRAY:
-        raise ValueError("its first document has no array at each=; fix that parameter or skip this file")
+        raise ValueError("the first document has no array at the each= pointer; fix the pointer or skip this file")
 
 
 def _text_at(value: Any, pointer: Pointer) -> str:

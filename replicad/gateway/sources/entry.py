@@ -102,7 +102,7 @@ class SenderIdentity:
 
 @dataclass(slots=True)  # not frozen, to avoid per-event overhead
 class EntryMessage:
-    """A message that contains all or part of an entry and fits within a node's limits."""
+    """A message that contains all or part of an entry and is small enough for a node to accept."""
 
     id: str
     payload: bytes
@@ -124,8 +124,8 @@ def key_of(values: Sequence[str]) -> str | None:
 
 def marked(entry: Entry, flaw: Flaw) -> Entry:
     """Return the entry marked with ``flaw``. Entries without a key also record the flaw in a header."""
-    # A keyed entry's ID covers its headers. If the flaw were a header, resending the event with a corrected each= would
-    # change its ID and store it twice.
+    # If an entry has a key, its ID depends on its headers. Storing the flaw in a header would change the ID, so
+    # resending the event with a corrected each= would store it twice.
     if entry.key is not None:
         return entry._replace(flaw=flaw)
     return entry._replace(flaw=flaw, headers={**entry.headers, UNRECOGNIZED: flaw.value})
@@ -207,7 +207,10 @@ def _parts_of(whole: EntryMessage, payload_bytes: int) -> Iterator[EntryMessage]
 
 
 def _end_of_part(payload: bytes, start: int, payload_bytes: int) -> int:
-    """Return the split position: after whitespace if possible, to keep words intact, or at a character boundary."""
+    """Return the position at which to end the part that starts at ``start``.
+
+    Split after whitespace if possible, to keep words intact, and otherwise at a character boundary.
+    """
     end = start + payload_bytes
     if end >= len(payload):
         return len(payload)

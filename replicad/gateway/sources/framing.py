@@ -97,7 +97,10 @@ class Frame:
 
 
 class _Attempt(Stream):
-    """A stream that reads ahead without consuming the body, up to ``max_bytes`` or the start of the next event."""
+    """A stream that reads ahead in the body without consuming it.
+
+    It ends after ``max_bytes`` or at the start of the next event, whichever comes first.
+    """
 
     def __init__(self, body: Lookahead, max_bytes: int) -> None:
         super().__init__()
@@ -222,10 +225,10 @@ class Framer:
         return frame
 
     def _has_cut_string(self, size_bytes: int) -> bool:
-        """Return whether the next value's brackets balance only because a line was truncated inside a string.
+        """Return whether the next value is a truncated event that merely appears to be complete.
 
-        In that case, the next event's first quote appears to close the string. Values that are too large to decode are
-        assumed to be intact.
+        If a line is cut off inside a string, the first quote of the next event seems to close that string, and the
+        brackets may then balance. Values that are too large to decode are assumed to be intact.
         """
         data = self._body.data
         if size_bytes > json_stream.DECODED_BYTES or data.find(_EVENT_START, 0, size_bytes) < 0:
@@ -236,7 +239,7 @@ class Framer:
         return is_small(content) and decoded(content) is None
 
     def _is_array_of_events(self) -> Work[bool]:
-        """Return whether an event array starts here, even though no pointer selects it."""
+        """Return whether the input at the current position looks like an array of events. Does not use ``each=``."""
         body = self._body
         empty_page = _EMPTY_PAGE if self._has_arrays else _EMPTY_FIRST_PAGE
         looks_like_one = (yield from body.match(_ARRAY_OF_OBJECTS)) or (yield from body.match(empty_page))
@@ -338,7 +341,10 @@ class Framer:
         return self._gap[len(self._gap.rstrip(b" \t")) :]
 
     def _take_lines(self, kind: FrameKind, line_end: re.Pattern[bytes]) -> Work[Frame]:
-        """Consume input up to the next ``line_end`` match, or just a fragment if that exceeds the frame size limit."""
+        """Consume input up to the next ``line_end`` match and return it as a frame.
+
+        If the frame would exceed the size limit, consume and return only the part that fits.
+        """
         end = yield from self._body.find(line_end, 0, self._max_bytes + 1)
         self._is_in_long_line = end > self._max_bytes
         if self._is_in_long_line:
@@ -354,7 +360,10 @@ class Framer:
 
 
 def _begins_with_binary(sample: bytes) -> bool:
-    """Return whether the first line is binary. Valid UTF-8 or data with few distinct control characters is text."""
+    """Return whether the sample's first line is binary data.
+
+    The sample is treated as text if it is valid UTF-8 or contains only a few distinct control characters.
+    """
     if _UTF16_TEXT.match(sample):
         return True
     line = sample.partition(b"\n")[0]

@@ -65,7 +65,10 @@ def parse_journal(stream: Stream, *, max_bytes: int = JOURNAL.max_bytes) -> Iter
 
 
 def _line(stream: Stream, keep_bytes: int) -> Work[tuple[bytes | None, int]]:
-    """Read a line. Return its first ``keep_bytes`` (None at EOF) and the number of bytes discarded."""
+    """Read a line. Return the line, truncated to ``keep_bytes``, and the number of bytes discarded.
+
+    At EOF, the line is None.
+    """
     kept = bytearray()
     size_bytes = 0
     while True:
@@ -87,7 +90,7 @@ def _line(stream: Stream, keep_bytes: int) -> Work[tuple[bytes | None, int]]:
 def _binary_value(stream: Stream, name: bytes, keep_bytes: int) -> Work[tuple[bytes, int]]:
     """Read a length-prefixed value. Return its first ``keep_bytes`` and the number of bytes discarded."""
     if not _IS_NAME(name):
-        raise ValueError("a line is neither NAME=VALUE nor a field name")
+        raise ValueError("invalid line: expected NAME=VALUE or a field name")
     length, _ = yield from stream.read(_LENGTH_BYTES, keep_bytes=_LENGTH_BYTES)
     value, size_bytes = yield from stream.read(int.from_bytes(length, "little"), keep_bytes=keep_bytes)
     terminator, _ = yield from stream.read(1, keep_bytes=1)
@@ -99,7 +102,10 @@ def _binary_value(stream: Stream, name: bytes, keep_bytes: int) -> Work[tuple[by
 
 
 def _entry(fields: Mapping[bytes, list[bytes]], cut_bytes: int) -> Entry:
-    """Build an entry with a JSON payload like `journalctl --output json`, except that all values are strings."""
+    """Build an entry from journal fields.
+
+    The payload resembles the output of `journalctl --output json`, except that all values are strings.
+    """
     document: dict[str, str | list[str]] = {}
     for field, values in fields.items():
         name = field.decode(errors="replace")

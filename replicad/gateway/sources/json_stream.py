@@ -135,7 +135,10 @@ def scalars_at(content: bytes, pointers: Sequence[Pointer]) -> Work[dict[Pointer
 def _collect_scalars(
     stream: Stream, pointers: Sequence[Pointer], scalars: dict[Pointer, bytes], *, depth: int
 ) -> Work[None]:
-    """Collect scalars from the next value, whose path is the first ``depth`` segments of every pointer."""
+    """Read the next value and add the scalars that ``pointers`` select within it to ``scalars``.
+
+    The first ``depth`` segments of every pointer have already been matched.
+    """
     for pointer in pointers:
         scalars.pop(pointer, None)
     deeper = [pointer for pointer in pointers if len(pointer) > depth]
@@ -165,7 +168,10 @@ def members_of(content: bytes) -> Iterator[tuple[str, bytes] | None]:
 
 
 def _steps(stream: Stream) -> Iterator[str | None]:
-    """Yield the next container's member names or indexes, or None to pause. The caller must consume each value."""
+    """Iterate over the next object or array, yielding each member name or index, or None to pause.
+
+    After each name or index, the caller must consume the corresponding value.
+    """
     is_object = (yield from _peek(stream)) == b"{"
     stream.at += 1
     closing = b"}" if is_object else b"]"
@@ -181,7 +187,7 @@ def _steps(stream: Stream) -> Iterator[str | None]:
 
 
 def _name(stream: Stream) -> Work[str | None]:
-    """Read a member's name and its colon. Return None if the name is too long for any pointer."""
+    """Read an object member's name and the colon after it. Return None if the name exceeds NAME_BYTES."""
     name = yield from _value(stream, keep_bytes=NAME_BYTES)
     if not (name.content.startswith(b'"') and (yield from _take(stream, b":"))):
         raise ValueError("an object member has no name")
@@ -189,7 +195,7 @@ def _name(stream: Stream) -> Work[str | None]:
 
 
 def check_one_value(content: bytes) -> Work[None]:
-    """Check that the content is exactly one value."""
+    """Raise ValueError unless the content consists of exactly one JSON value."""
     stream = Stream(content)
     yield from skip_value(stream)
     yield from _end(stream)
@@ -220,12 +226,15 @@ def enter_array(stream: Stream, pointer: Pointer) -> Work[None]:
 def leave_array(stream: Stream, pointer: Pointer) -> Work[None]:
     """Consume the closing bracket of the array at the pointer, and the rest of the document."""
     if not (yield from _take(stream, b"]")):
-        raise ValueError("] is missing")
+        raise ValueError("expected ] at the end of the array")
     yield from _leave(stream, pointer)
 
 
 def _leave(stream: Stream, pointer: Pointer) -> Work[None]:
-    """Consume the document after the value at the pointer, rejecting duplicate names along the pointer's path."""
+    """Consume the rest of the document after the value at ``pointer``.
+
+    Raises ValueError if a member name on the pointer's path appears a second time in the same object.
+    """
     open_brackets = len(pointer)  # one per pointer segment
     while open_brackets:
         if (yield from _take(stream, b",")):
@@ -237,7 +246,7 @@ def _leave(stream: Stream, pointer: Pointer) -> Work[None]:
         elif (yield from _take(stream, b"]")) or (yield from _take(stream, b"}")):
             open_brackets -= 1
         else:
-            raise ValueError("a comma or a bracket is missing")
+            raise ValueError("expected a comma or a closing bracket")
         yield
 
 
@@ -311,7 +320,7 @@ def _comma(stream: Stream, closing: bytes) -> Work[bool]:
     """Read a comma or the closing bracket. Return whether it was a comma."""
     byte = yield from _peek(stream)
     if byte not in (b",", closing):
-        raise ValueError(f"a comma or {closing.decode()} is missing")
+        raise ValueError(f"expected a comma or {closing.decode()}")
     stream.at += 1
     return byte == b","
 
@@ -333,7 +342,7 @@ def _value(stream: Stream, *, keep_bytes: int = sys.maxsize, constants: Sequence
         if ends_in_window or len(word) > SCALAR_BYTES or not (yield from stream.more()):
             break
     if len(word) > SCALAR_BYTES or not (_IS_SCALAR(word) or word in constants):
-        raise ValueError("a value is missing or is not JSON")
+        raise ValueError("missing or invalid JSON value")
     stream.at += len(word)
     return Value(word)
 
@@ -398,7 +407,9 @@ def _scan(data: bytes, at: int, depth: int, in_string: bool) -> tuple[int, int, 
 
 
 def _skip_pieces(data: bytes, at: int, depth: int) -> tuple[int, int]:
-    """Skip chunks that do not contain the end of the value. Return the new ``at`` (never in a string) and ``depth``.
+    """Skip ahead in chunks, stopping before the chunk in which the value ends.
+
+    Return the updated ``at`` and ``depth``. The new position is never inside a string.
 
     An attacker could fill an event with brackets to make the sender's request time out. This function avoids a
     per-bracket Python loop, which makes it twenty times faster than :func:`_scan`.

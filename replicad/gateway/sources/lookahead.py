@@ -39,7 +39,7 @@ class Lookahead:
         self._decoder: codecs.IncrementalDecoder | None = None  # None unless the stream must be converted to UTF-8
 
     def detect_encoding(self) -> Work[None]:
-        """Convert the body if it is UTF-16 or UTF-32. Call this first."""
+        """Detect a UTF-16 or UTF-32 body and convert it to UTF-8. Call this before any other method."""
         yield from self.fill(MATCH_BYTES)
         for encoding, beginning in _WIDE_ENCODINGS.items():
             if beginning.match(self.data):
@@ -62,7 +62,10 @@ class Lookahead:
         return match.end() if match else None
 
     def find(self, pattern: re.Pattern[bytes], start: int, end: int) -> Work[int]:
-        """Return the position of the first match at or after ``start``, capped at ``end`` and the end of the body."""
+        """Return the position of the first match between ``start`` and ``end``.
+
+        If there is no match, return ``end`` or the end of the body, whichever comes first.
+        """
         while True:
             window_end = min(start + WINDOW_BYTES, end)
             # A match that starts in this window may extend into the next.

@@ -87,7 +87,7 @@ def parse_logs(stream: Stream, *, encoding: Encoding) -> Iterator[Entry | None]:
             yield _entry({UNDECODED: encoding.as_text(resource_logs)}, request_hash, index=record_count)
     if not record_count and not has_unknown_form and not (yield from _is_empty(content, encoding)):
         # Reporting success would hide the fact that nothing was stored.
-        raise ValueError("found unknown fields instead of logRecords in resourceLogs and scopeLogs; send OTLP 1.x logs")
+        raise ValueError("found unknown fields instead of resourceLogs[].scopeLogs[].logRecords; send OTLP 1.x logs")
 
 
 def _is_empty(content: bytes, encoding: Encoding, *, level: int = 0) -> Work[bool]:
@@ -145,7 +145,7 @@ def _entry(record: Fields, request_hash: str, index: int) -> Entry:
     headers = {name: short_text(resource[name]) for name in HEADERS if isinstance(resource.get(name), str)}
     if key and "body" in record:
         # The record was decoded, but may have unknown fields. OTLP says to ignore them, and keeping them would change
-        # the payload from which the id is derived.
+        # the payload from which the ID is derived.
         record.pop(UNDECODED, None)
     is_undecoded = any(UNDECODED in fields for fields in (record, resource, record.get("scope", {})))
     entry = Entry(key, canonical_json(record), headers, hash_in_key)
@@ -171,7 +171,10 @@ def _without_empty(fields: Mapping[str, object]) -> Fields:
 
 
 def _time_text(time_ns: int) -> str:
-    """Format a timestamp as RFC 3339, since many programs would round a nanosecond count. Return "" if unset."""
+    """Format a timestamp as RFC 3339, or return "" if it is unset.
+
+    A string is used because many JSON parsers would round a timestamp in nanoseconds.
+    """
     if not 0 <= time_ns < 1 << 64:
         raise ValueError("timestamp out of range")
     if not time_ns:
@@ -288,7 +291,7 @@ _PROTOBUF_SCALARS: Mapping[str, Callable[[Any], object]] = {
 
 
 def _json_children(content: bytes, name: str) -> Iterator[bytes | None]:
-    """Yield the elements of every array called ``name``, or None to pause. A missing or null array is empty."""
+    """Yield the elements of every array called ``name``, or None to pause. Missing and null arrays are skipped."""
     if name == "resourceLogs":  # top level: reject trailing data, which would otherwise be lost
         yield from check_one_value(content)
     for member in members_of(content):
@@ -302,7 +305,10 @@ def _json_children(content: bytes, name: str) -> Iterator[bytes | None]:
 
 
 def _json_has_only(content: bytes, names: tuple[str, ...]) -> Work[bool]:
-    """Tolerate unknown scalars next to a known field, because later OTLP versions may add some."""
+    """Return whether the content is an object in which only the fields in ``names`` could contain log records.
+
+    Unknown scalar fields are tolerated alongside a known field, because later OTLP versions may add some.
+    """
     has_known = False
     has_unknown = False
     for member in members_of(content):
@@ -355,7 +361,7 @@ def _json_decode(content: bytes, kind: str) -> Fields:
 
 
 def _json_severity(value: Any) -> int:
-    """Return the 1-based severity number. OTLP requires a number, but protobuf's JSON mapping emits the name."""
+    """Convert a severity to its number. Names are accepted too, because protobuf's JSON mapping emits them."""
     return _SEVERITIES.index(value) + 1 if value in _SEVERITIES else int(value)
 
 

@@ -50,7 +50,10 @@ class Routing:
         if allowed.includes(default):
             return replace(self, default=default, allowed=allowed)
         if self.prefix:
-            text = f"the token cannot access stream {default} (for unroutable entries); grant it or {self.prefix}*"
+            text = (
+                f"the token cannot access stream {default}, which receives unroutable entries;"
+                f" grant access to that stream or to {self.prefix}*"
+            )
         elif default:
             text = f"the token cannot access stream {default}; add it to the token or fix stream= in the URL"
         else:
@@ -58,7 +61,7 @@ class Routing:
         raise Forbidden(text, variant=ErrorVariant.LIMITED)
 
     def stream_for(self, value: str) -> str:
-        """Return the stream for an entry's selected value."""
+        """Return the stream selected by an entry's ``stream_from`` value, falling back to the default stream."""
         if self.prefix and len(self.prefix) + len(value) <= MAX_STREAM_CHARS and _IS_VALUE(value):
             stream = self.prefix + value
             if self.allowed.includes(stream):

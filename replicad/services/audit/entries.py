@@ -36,7 +36,10 @@ class KeysInUse(NamedTuple):
 
 
 def changes_between(before: Entries | None, now: Entries) -> Iterator[dict[str, list[Any]]]:
-    """Yield the fields of each record needed to describe the changes, or all entries if ``before`` is None."""
+    """Yield the fields of the audit records that describe the changes from ``before`` to ``now``.
+
+    If ``before`` is None, the records list all current entries instead.
+    """
     if before is None:
         changes = [("present", entry) for entry in now.values()]
     else:
@@ -52,7 +55,10 @@ def changes_between(before: Entries | None, now: Entries) -> Iterator[dict[str, 
 
 
 def entries_of(kind: str, config: Config, keys: KeysInUse) -> Entries:
-    """Return the entries for one ``audit.events`` kind. There are none for "master", "logins" and "reads"."""
+    """Return the config entries tracked for one ``audit.events`` value.
+
+    The result is empty for "master", "logins" and "reads", which do not describe the config.
+    """
     if kind == "nodes":
         return {_fingerprint(entry): entry for entry in _nodes(config)}
     if kind == "keys":
@@ -69,7 +75,10 @@ def entries_of(kind: str, config: Config, keys: KeysInUse) -> Entries:
 
 
 def _fingerprint(entry: Mapping[str, Any], *, secret: str = "") -> str:
-    """Hash an entry. Including ``secret`` detects a replaced token without exposing its hash in any record."""
+    """Return a hash of an entry and ``secret``.
+
+    Passing a token's hash as ``secret`` makes it possible to detect a replaced token without recording that hash.
+    """
     return sha256(to_json([entry, secret]).encode()).hexdigest()
 
 
@@ -95,7 +104,10 @@ def _keys(config: Config, signer: Signer, identity: Identity | None) -> Iterator
 
 
 def _principals(config: Config) -> Iterator[Principal]:
-    """Yield every principal with access to this node, including the anonymous one if there are no tokens or TLS."""
+    """Yield every principal that can access this node.
+
+    This includes the anonymous principal if neither tokens nor TLS are configured.
+    """
     if config.auth_token:
         yield Principal(SHARED_NAME, ALL_ROLES, hash=hash_of(config.auth_token))
     elif not config.tokens_file and config.tls is None:

@@ -67,7 +67,7 @@ class AuditQueue:
             self.add("queue_lost", {})
 
     def add(self, name: str, fields: Mapping[str, object]) -> None:
-        """Queue an event with the current time, or count it as dropped."""
+        """Timestamp an event and queue it. If it is too large or the queue is full, count it as dropped instead."""
         event = _new_event(name, fields)
         if not self.room or len(event.payload) > PAYLOAD_BYTES:
             self.count_as_dropped(name)
@@ -76,7 +76,7 @@ class AuditQueue:
         self._mark_dirty()
 
     def add_read(self, fields: Mapping[str, object]) -> None:
-        """Queue a read record. Check :attr:`has_room_for_read` first, except during shutdown."""
+        """Queue an audit record of reads. Except during shutdown, check :attr:`has_room_for_read` first."""
         event = _new_event(READ_EVENT, fields)
         invariant(len(event.payload) <= PAYLOAD_BYTES, "a read record exceeds the master's size limit")
         self.events.append(event)
@@ -95,7 +95,7 @@ class AuditQueue:
         self._reads_bytes = sum(sizes)
 
     def count_as_dropped(self, name: str) -> None:
-        """Count an event that does not fit."""
+        """Record that an event was dropped because it did not fit in the queue."""
         if not self._unreported:
             text = f"dropping audit events: {len(self.events)} are waiting for a master; run `replicad-cli status`"
             self._log.warning("audit_dropped", text)
@@ -131,7 +131,10 @@ class AuditQueue:
 
     @property
     def is_saved(self) -> bool:
-        """Whether the queue is unchanged since the last write. Failed writes count, so that callers do not spin."""
+        """Whether the queue is unchanged since the last attempt to save it.
+
+        This is true even if the attempt failed, so that callers do not retry in a tight loop.
+        """
         return self._saved_version == self._version
 
     async def save(self) -> None:

@@ -1,4 +1,4 @@
-"""Group and aggregate activities into the entries of a read record (docs/understand/formats.md).
+"""Aggregate read activity into the entries of a "read" audit record (docs/understand/formats.md).
 
 Most of the content is controlled by callers, so the JSON size of each part is limited.
 """
@@ -38,7 +38,7 @@ class EntryKey(NamedTuple):
 
 
 def key_of(activity: Activity, *, with_id: bool = False) -> EntryKey:
-    """Return the key of the entry that counts this activity."""
+    """Return the key under which this activity is aggregated."""
     text = filter_json(activity.filter, activity.count_by, with_id=with_id)
     if len(text) > FILTER_BYTES:
         text = to_json({"cut": _cut(text, CUT_BYTES)})
@@ -67,7 +67,7 @@ class Entry:
 
     @classmethod
     def of(cls, activity: Activity, *, now_ms: int) -> Entry:
-        """Return an entry with one activity."""
+        """Create an entry from a single activity."""
         return cls(
             first_ms=now_ms,
             last_ms=now_ms,
@@ -107,7 +107,7 @@ class Entry:
             self.offsets = joined(self.offsets)
 
     def exceeds(self, recorded: Entry | None, *, client_records_end: int) -> bool:
-        """Return whether this entry queries client records beyond what ``recorded`` already covers."""
+        """Return whether this entry searched any client records that the earlier entry ``recorded`` did not."""
         searched = range(self.searched.start, min(self.searched.stop, client_records_end))
         inspected = range(self.inspected.start, min(self.inspected.stop, client_records_end))
         if recorded is None:
@@ -123,7 +123,7 @@ class Entry:
         return bool(searched) and (self.since_ms < recorded.since_ms or self.until_ms > slid_until_ms)
 
     def fields(self, key: EntryKey | None) -> dict[str, Any]:
-        """Return the entry's fields for a read record. A ``key`` of None produces the "other" entry."""
+        """Return the entry's fields for the audit record. If ``key`` is None, format it as the catch-all entry."""
         fields: dict[str, Any]
         if key is None:
             named = self.origins[:MAX_EXAMPLES]
@@ -160,7 +160,7 @@ class Entry:
 
 
 def joined(ranges: Iterable[range], limit: int = MAX_RANGES) -> list[range]:
-    """Return at most ``limit`` sorted ranges that cover the given ones. The smallest gaps are closed first."""
+    """Merge ranges into at most ``limit`` sorted ranges. If there are too many, join those closest together."""
     starts: list[int] = []
     stops: list[int] = []
     for offsets in sorted(ranges, key=attrgetter("start")):
@@ -186,7 +186,7 @@ def _without_empty(fields: dict[str, Any]) -> dict[str, Any]:
 
 
 def _cut(text: str, max_bytes: int) -> str:
-    """Truncate ``text`` to at most ``max_bytes`` of JSON, in which one character can take up to 12 bytes."""
+    """Truncate ``text`` so that its JSON encoding fits in ``max_bytes``. An escaped character can take 12 bytes."""
     text = text[:max_bytes]
     while (size_bytes := len(to_json(text))) > max_bytes:
         text = text[: len(text) * max_bytes // size_bytes]

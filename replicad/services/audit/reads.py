@@ -1,18 +1,18 @@
-"""Count reads and denied requests in memory and write the counts to read records (docs/operate/audit.md).
+"""Count reads and denied requests in memory and write the counts to audit records (docs/operate/audit.md).
 
-Each token or certificate has an *account*, with one entry per combination of address, method and filter. A record
-contains all entries of one account. An entry is *known* if its key appeared in an earlier record. An account is due to
-be recorded:
+Each token or certificate has an *account*, with one entry per combination of address, method and filter. Accounts are
+checked in periodic rounds, and the entries of an account that is due are written as one *read record*. An entry is
+*known* if the same combination appeared in an earlier record. An account is due:
 
 - in the next round, if it has an entry that is not known;
 - ``audit_known_reads_s`` after its last record, if an RPC has since returned a client record, been denied, or searched
-  client records that the known entry does not cover;
-- otherwise only on reload or shutdown. A tail receives every read record, so an idle cluster would never stop writing
-  if those reads made the account due.
+  client records beyond those already recorded for the entry;
+- otherwise only on reload or shutdown. A client that tails the log receives every read record. If that triggered
+  another record, an idle cluster would never stop writing.
 
 Counts are never dropped, and keep accumulating while the queue is full. Entries that do not fit in a record are
-deferred to the next round, so that a caller cannot hide a filter by padding the record. Only during a flood are they
-merged into the "other" entry, as are entries that exceed the memory limit.
+deferred to the next round, so that a caller cannot hide a query by filling the record with others. If there are too
+many entries to defer or to keep in memory, the excess is merged into a catch-all entry named "other".
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ _FRAME_BYTES = 128  # for "event", "time", "since" and the brackets of "entries"
 
 
 class _Account:
-    """The counters for one token or certificate since its last record."""
+    """The read activity of one token or certificate since its last audit record."""
 
     def __init__(self) -> None:
         self._entries: dict[EntryKey | None, Entry] = {}  # None is the key of "other"
@@ -59,7 +59,7 @@ class _Account:
         return bool(self._notable)
 
     def expedite(self) -> None:
-        """Make all entries due."""
+        """Schedule all entries to be recorded in the next round."""
         self._notable.update(self._entries)
         self.is_urgent = True
 
@@ -72,7 +72,8 @@ class _Account:
             or not activity.only_system
             or entry.exceeds(recorded, client_records_end=client_records_end)
         )
-        # An open tail searches every read record. That must not trigger another one, even if its key has been evicted.
+        # A tail sees each new read record. That must not trigger another record, even if the tail's key has been
+        # evicted from ``_known``.
         if recorded is None and (activity.calls or is_notable):
             self.is_urgent = True
             is_notable = True
@@ -82,7 +83,11 @@ class _Account:
             self._notable.add(slot)
 
     def _key_of(self, activity: Activity) -> EntryKey:
-        """Return the activity's key, which includes the searched ID if neither "ids" nor "offsets" would show it."""
+        """Return the key under which to aggregate an activity.
+
+        A search for an ID gets its own key if it found nothing and the entry's ID list is full. Otherwise, the audit
+        record would not show which ID was searched for.
+        """
         key = key_of(activity)
         ids = self._entries[key].ids if key in self._entries else []
         if activity.searched and not activity.records and len(ids) == MAX_EXAMPLES and activity.filter.id not in ids:
@@ -139,7 +144,7 @@ class _Account:
 
 
 class ReadRecorder:
-    """Creates this node's read records while ``audit.events`` includes "reads"."""
+    """Creates audit records of the reads served by this node, if ``audit.events`` includes "reads"."""
 
     def __init__(
         self,
@@ -177,7 +182,7 @@ class ReadRecorder:
         )
 
     def record_due(self, *, now_s: float) -> None:
-        """Run one round, queuing a record for each due account while there is room. ``now_s`` is monotonic."""
+        """Queue an audit record for each account that is due, until the queue is full. ``now_s`` is monotonic time."""
         # Start with the accounts that have waited longest, so that busy principals cannot starve the others.
         for principal in sorted(self._accounts, key=lambda principal: self._accounts[principal].recorded_at):
             account = self._accounts[principal]

@@ -62,12 +62,12 @@ class AuditRecorder:
 
     @property
     def dropped(self) -> int:
-        """The number of events dropped since startup."""
+        """The number of audit events dropped since startup."""
         return self.queue.dropped
 
     @property
     def waiting(self) -> int:
-        """The number of events that are not known to be in the log."""
+        """The number of queued events that the master has not confirmed yet."""
         return len(self.queue.events)
 
     async def run(self) -> None:
@@ -156,10 +156,10 @@ class AuditRecorder:
     # --- nodes, keys, tokens --------------------------------------------------------------------------------------
 
     def rolled_back(self) -> None:
-        """Record a rollback followed by the full config, as for a node with a new disk.
+        """Record that the disk was rolled back, then record the full config as if the node were new.
 
-        The recorded state was rolled back with the disk, so the log may show a token as removed even though this node
-        accepts it again.
+        The saved copy of the last recorded config was rolled back too, so it may no longer match the log. For example,
+        the log may show a token as removed even though this node accepts it again.
         """
         if not self._live.config.audit.events:
             return
@@ -169,7 +169,7 @@ class AuditRecorder:
         self._record_changes()
 
     def _reloaded(self) -> None:
-        """Record the changes made by a reload, or count them as dropped."""
+        """Record the config changes made by a reload. If the queue is full, count their events as dropped."""
         for name in self._record_changes():
             # The change will be recorded later if it persists. However, a token that is added and then removed while
             # the queue is full would leave no trace, so count the event as dropped.

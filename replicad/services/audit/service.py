@@ -131,7 +131,7 @@ class AuditService(Service):
                 await self._send_while_master(master)
 
     async def _send_while_master(self, master: _KnownMaster) -> None:
-        """Send until the queue is empty or the master changes, since a failed master may never respond."""
+        """Send events until the queue is empty. Abort if the master changes, as the old one may never respond."""
         sending = asyncio.create_task(self._send_all(master.name))
         try:
             while not sending.done() and self._master() == master:
@@ -143,9 +143,10 @@ class AuditService(Service):
             sending.result()  # propagate any exception
 
     async def flush(self, timeout_s: float) -> None:
-        """Wait for all events to reach the log, for at most the lesser of ``timeout_s`` and ``audit_flush_s``.
+        """Wait for all queued events to be committed. Called during shutdown.
 
-        Called during shutdown. Any remaining events are sent after a restart.
+        The wait ends after ``timeout_s`` or ``audit_flush_s``, whichever is shorter. Any remaining events are sent
+        after a restart.
         """
         self.recorder.count_logins()
         self._reads.record_all(now_s=time.monotonic())
@@ -163,7 +164,7 @@ class AuditService(Service):
         return _KnownMaster(name, machine.epoch) if name in machine.settings.workers else None
 
     async def _send_all(self, master: str) -> None:
-        """Send events, oldest first and retrying on failure, until the queue is empty."""
+        """Send the queued events, oldest first, until none remain. Failed requests are retried with backoff."""
         tuning = self._node.tuning
         failures = 0
         rng = random.SystemRandom()

@@ -59,7 +59,10 @@ class RetentionView(Protocol):
 
 
 class Changes:
-    """Applies requests to consumer states. ``size`` is always the commit size from the RPC's linearizable read."""
+    """Computes a consumer's new state for each request.
+
+    In all methods, ``size`` is the commit size that the RPC obtained from a linearizable read.
+    """
 
     def __init__(self, node: NodeContext, positions: Positions, access: Access, retention: RetentionView) -> None:
         self._node = node
@@ -81,7 +84,10 @@ class Changes:
         return state._replace(number=state.number + 1, action=REMOVE)
 
     async def _add(self, request: pb.AddConsumerRequest, newest: Position | None, size: int, call: Call) -> Position:
-        """Create a consumer. A reused name continues its old sequence numbers, because the earlier IDs are taken."""
+        """Create a consumer.
+
+        If the name was used before, sequence numbers continue where they left off, so that record IDs remain unique.
+        """
         position = await self._offset_of(request.place, size, call)
         state = Position(
             name=request.name,
@@ -118,8 +124,9 @@ class Changes:
             has_archiver = state.released is not None
             if request.plain and has_archiver:
                 raise BadRequest(
-                    f"{state.name} belongs to an archiver and cannot be plain; to let retention delete records that "
-                    f"may not be archived, run: replicad-cli consumers reset {state.name} --give-up-below OFFSET"
+                    f"consumer {state.name} belongs to an archiver and cannot be plain; to let retention delete "
+                    f"records that may not be archived, run: replicad-cli consumers reset {state.name} "
+                    "--give-up-below OFFSET"
                 )
             state = state._replace(plain=request.plain)
         if request.HasField("place"):
@@ -176,10 +183,10 @@ class Changes:
         return state.released is not None or (retention is not None and state.name in retention.consumers)
 
     async def _is_progress(self, state: Position, position: int, size: int, call: Call) -> bool:
-        """Return whether committing this position warrants a new record.
+        """Return whether committing this position warrants a new position record.
 
-        No record is written if only position records are pending. Every commit appends one, so idle consumers would
-        otherwise keep triggering each other forever.
+        It does not if the consumer's only unprocessed records are themselves position records. Otherwise, each commit
+        would create a record to consume, and idle consumers would keep committing forever.
         """
         find = partial(self._positions.first_waiting, state, size, now_ms=now_ms())
         waiting = await self._runtime.read(find, call.principal.name)
@@ -223,7 +230,7 @@ class Changes:
 
 
 def _with_report(state: Position, report: pb.ArchiveReport, *, expired_size: int) -> Position:
-    """Return the state after an archiver's commit, which is the only way for ``released`` to increase."""
+    """Apply an archiver's report to the consumer state. Only this function can increase ``released``."""
     state = state._replace(plain=False, fault=_checked_text("fault", report.fault))
     if state.released is None:  # any number, even 0, permanently marks the consumer as an archiver's
         state = state._replace(released=0)
@@ -254,10 +261,10 @@ def now_ms() -> int:
 
 
 def version_of(number: int, origin: str) -> str:
-    """Return the version that a commit must supply to update the state with this sequence number.
+    """Return the version string for a consumer state. A commit must supply it in order to update that state.
 
-    The version includes the log's history, because after a restore, the offsets that a running consumer has read may
-    refer to different records.
+    The version consists of the sequence number and the log's history. The history is included because, after a restore,
+    the offsets that a running consumer has read may refer to different records.
     """
     _, _, history = origin.rpartition("-")
     return f"{number}-{history}"

@@ -27,7 +27,7 @@ class Waiting(NamedTuple):
 
 
 class _Lag(NamedTuple):
-    """The cached lookup result for a consumer at this position."""
+    """A cached result of :meth:`Positions.first_waiting`, valid while the consumer remains at ``position``."""
 
     position: int
     waiting: Waiting
@@ -66,10 +66,10 @@ class Positions:
         return self._state_at(*last) if last else None
 
     def renewed(self, begin: int, size: int) -> list[Position]:
-        """Return a new state for each consumer whose last record is below ``begin``, so that it survives retention.
+        """Return the consumer states that must be rewritten before retention deletes the records below ``begin``.
 
-        Removed consumers are included, because their sequence numbers are still taken on nodes that retain more
-        records.
+        Each returned state has a new sequence number. Removed consumers are included so that their sequence numbers are
+        not reused, since other nodes may still retain the old records.
         """
         renewed = []
         for state in self.all(size, removed=True):
@@ -81,8 +81,9 @@ class Positions:
     def first_waiting(self, state: Position, size: int, *, now_ms: int) -> Waiting:
         """Return the first record at or after the consumer's position, ignoring position records.
 
-        A future timestamp is clamped to the first call's ``now_ms``, so that the lag still grows. If retention has
-        deleted the record, return the consumer's position with the timestamp of the oldest retained record.
+        If the record's timestamp is in the future, the time at which it was first seen is used instead, so that the lag
+        still grows. If retention has deleted the record, return the consumer's position with the timestamp of the
+        oldest retained record.
         """
         known = self._lags.get(state.name)
         if known is None or known.position != state.position:

@@ -173,7 +173,7 @@ class ConsumerService(Service):
         except IdConflict as exc:
             raise conflict(state.name) from exc
         except WriteConcernTimeout as exc:
-            raise Unavailable(f"the change to {state.name} has not reached a majority yet; try again") from exc
+            raise Unavailable(f"the change to consumer {state.name} is not committed yet; try again") from exc
 
     async def _read_all(self, size: int, principal: str = "") -> Sequence[pb.Consumer]:
         """Return all consumers as of this commit size and update the snapshot."""
@@ -203,7 +203,7 @@ class ConsumerService(Service):
             origin=state.origin,
             commit_size=size,
             released=state.released,
-            # An approval that a wrong clock dated in the future must not count as recent.
+            # If a clock error dated the approval in the future, it must not be treated as recent.
             release_age_ms=abs(now_ms() - state.released_ms) if state.released_ms else 0,
             fault=state.fault,
             plain=state.plain,

@@ -1,9 +1,11 @@
 """Delay the responses to a principal that keeps causing ID conflicts.
 
-Each conflict fills the principal's leaky bucket. While it overflows, responses with a conflict or a duplicate are
-delayed, equally for either. The delay is capped, because a shipper that reuses IDs looks like a writer that guesses the
-content of records, and must not time out. It therefore paces only sequential posts; :mod:`replicad.core.guesses` limits
-batched and concurrent guesses.
+Repeated conflicts can mean that a writer is trying to guess the content of records. Each principal's conflicts are
+tracked in a leaky bucket. While the bucket overflows, responses that report a conflict or a duplicate are delayed by
+the same amount.
+
+The delay is capped so that a legitimate shipper that reuses IDs does not time out. As a result, it slows down only
+sequential guesses. :mod:`replicad.core.guesses` limits batched and concurrent ones.
 """
 
 from __future__ import annotations
@@ -16,13 +18,13 @@ MAX_DELAY_S = 1.0  # well below log shipper timeouts
 
 
 class ConflictThrottle:
-    """One leaky bucket per principal. Times are monotonic and in seconds."""
+    """Tracks each principal's ID conflicts in a leaky bucket. Times are monotonic and in seconds."""
 
     def __init__(self) -> None:
         self._empty_at: dict[str, float] = {}
 
     def charge(self, principal: str, result: FrameResult, *, now: float) -> float:
-        """Account for a frame's result and return its delay in seconds."""
+        """Add a frame's conflicts to the principal's bucket. Return the number of seconds to delay the response."""
         if not result.comparisons and not any(run.duplicate for run in result.runs):
             return 0.0
         level_s = max(0.0, self._empty_at.get(principal, now) - now)

@@ -44,7 +44,7 @@ from replicad.wire.posts import PostFrame
 QUEUE_BYTES = 64 << 20  # accepted but uncommitted bytes before posts block; 0.5 s of disk writes at 128 MiB/s
 MAX_TIMEOUT_S = 3600.0  # the longest timeout that a client can request
 
-# A frame counts as one pending post, plus one for each multiple of these amounts.
+# A frame counts as one pending post, plus one per WEIGHT_MESSAGES messages and one per WEIGHT_BYTES bytes.
 WEIGHT_MESSAGES = 8  # each message may produce a separate error
 WEIGHT_BYTES = 16 << 10  # applies to requests that stay in memory until they complete
 
@@ -104,7 +104,7 @@ class _Arrivals:
         self.expected_until = asyncio.get_running_loop().time() + self._live.tuning.gather_s
 
     def frame_arrived(self) -> None:
-        """Record that the current task has received its frame, and stop waiting unless a newer RPC has started."""
+        """Record that the current task has received its post. Unless a newer RPC has started, no more are expected."""
         if self._newest_call is asyncio.current_task():
             self.expected_until = 0.0
 

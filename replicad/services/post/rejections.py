@@ -1,4 +1,4 @@
-"""Filter out the messages in a frame that are outside a stream-limited caller's streams.
+"""Reject the messages in a frame that belong to streams the caller cannot access.
 
 Only those messages fail. Clients combine unrelated posts into one frame, so one bad ID must not affect the others.
 """
@@ -19,7 +19,11 @@ from replicad.security.roles import forbidden_id_error
 
 @dataclass(frozen=True, slots=True)
 class PartialRejection:
-    """The indexes of a frame's messages that go to the master and that fail with ``error``. Neither list is empty."""
+    """A frame in which only some of the messages are allowed.
+
+    ``allowed`` lists the indexes of the messages to submit, and ``rejected`` those that fail with ``error``. Neither
+    list is empty.
+    """
 
     allowed: Sequence[int]
     rejected: Sequence[int]
@@ -36,7 +40,7 @@ class PartialRejection:
 
     def complete(self, result: FrameResult) -> FrameResult:
         """Expand the master's result for the allowed messages into a result for the original frame."""
-        if result.error is not None:  # a frame error never claims that a message was stored, so it holds for all
+        if result.error is not None:  # a frame error never reports a message as stored, so it applies to all
             return result
         errors = [(self.allowed[index], error) for index, error in result.errors]
         errors += [(index, self.error) for index in self.rejected]
@@ -44,7 +48,7 @@ class PartialRejection:
         return replace(result, runs=runs, errors=errors)
 
     def _pieces_of(self, run: Run) -> Iterator[Run]:
-        """Map a run to the original frame's indexes, splitting it at each rejected message."""
+        """Map a run of stored messages back to their indexes in the original frame, splitting it at rejected ones."""
         indexes = range(run.first_index, run.first_index + run.count)
         for rejected_before, group in groupby(indexes, key=lambda index: self.allowed[index] - index):
             piece = list(group)

@@ -64,7 +64,7 @@ class PostResults:
 
     @property
     def is_full(self) -> bool:
-        """Whether further frames must be rejected."""
+        """Whether the RPC has reached its limit of pending frames, so that new frames must be rejected."""
         return len(self._pending) >= STREAM_FRAMES
 
     @property

@@ -110,7 +110,10 @@ class PostService(Service):
         return result
 
     def _post_stream(self, call: Call) -> AsyncGenerator[bytes, None]:
-        """Handle the public PostStream. A worker raises here, outside the generator, so that the RPC is forwarded."""
+        """Handle the public PostStream RPC.
+
+        On a worker, NotMaster must be raised before the generator starts so that the server can forward the RPC.
+        """
         self._node.master_for_posts()
         return self._public_responses(call)
 
@@ -129,13 +132,16 @@ class PostService(Service):
                     yield response
         except ServiceError as error:
             # Some client libraries report the status before the final responses. A "not applied" status would then
-            # appear to cover messages that are in fact in the log.
+            # appear to refer to messages that are in fact in the log.
             if has_sent_results:
                 raise OutcomeUnknown(error.message) from error
             raise
 
     def _decode_public(self, request: bytes, *, payload_bytes: int, frame_bytes: int, admit: Admit) -> PostFrame:
-        """Decode a request. Fail the stream if this node is no longer master, as only new streams are forwarded."""
+        """Decode a PostStream request.
+
+        If this node is no longer the master, fail the stream, because an open stream cannot be forwarded.
+        """
         try:
             self._node.master_for_posts()
         except NotMaster as exc:

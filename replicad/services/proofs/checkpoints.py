@@ -137,7 +137,7 @@ class Checkpoints:
 
     @property
     def _next_round_at(self) -> float:
-        """The earliest start time for the next round, which limits the load that callers can put on the voters."""
+        """The earliest start time for the next round. Rounds are spaced out to limit the load on the voters."""
         if not self._rounds:
             return -math.inf
         return self._rounds[-1].next_at(self._node.tuning.cosign_every_s)
@@ -150,7 +150,7 @@ class Checkpoints:
         task.add_done_callback(self._tasks.discard)
 
     async def _run_round(self, master: Master, round_: _Round) -> None:
-        """Sign a checkpoint locally, then request cosignatures and verify them against it."""
+        """Sign a checkpoint locally, then collect and verify the other voters' cosignatures."""
         used_before_s = time.process_time()
         settings = master.settings
         log_id = master.log.membership.log_id
@@ -174,7 +174,7 @@ class Checkpoints:
     async def _collect_cosignature(
         self, voter: NodeEntry, request: CosignRequest, checkpoint: Checkpoint, round_: _Round
     ) -> None:
-        """Request a voter's cosignature for ``checkpoint`` and add it, or the error, to the round."""
+        """Request a voter's cosignature and add it to the round. If the request fails, record the error instead."""
         try:
             signature = await self._cosignature_of(voter, request, checkpoint)
         except aio.AioRpcError as exc:

@@ -25,7 +25,7 @@ COMMIT_WAIT_S = 1.0  # how long to wait for the size to commit locally; half of 
 
 
 class Cosigner:
-    """Signs this node's own committed log."""
+    """Signs checkpoints of the committed records on this node's own disk."""
 
     def __init__(self, runtime: Runtime, keys: KeyService) -> None:
         self._runtime = runtime
@@ -67,25 +67,35 @@ class Cosigner:
         settings = machine.settings
         log = machine.log
         if request.cluster != settings.cluster or request.log_id != log.membership.log_id:
-            raise BadRequest(f"the node stores log {log.membership.log_id:016x} of cluster {settings.cluster}")
+            raise BadRequest(
+                f"log mismatch: the node stores log {log.membership.log_id:016x} of cluster {settings.cluster}"
+            )
         if settings.node in settings.non_voters or log.membership.partial:
             raise Unavailable("the node is not a voter or is still recovering")
         # The origin is derived from the first record of the last epoch, so the checkpoint must cover that record.
         is_current_epoch = request.epoch == machine.epoch == log.last_epoch
         covers_epoch_record = request.size > log.epoch_offset
         if not (is_current_epoch and covers_epoch_record and log.history):
-            raise Unavailable(f"the node has promised epoch {machine.epoch} and its log ends in epoch {log.last_epoch}")
+            raise Unavailable(
+                "cannot cosign in the requested epoch:"
+                f" the node has promised epoch {machine.epoch} and its log ends in epoch {log.last_epoch}"
+            )
         if request.size < self._greatest_signed_size:
             raise Unavailable(
-                f"the node may have signed {self._greatest_signed_size} records already, more than {request.size}"
+                f"the node may have signed {self._greatest_signed_size} records already,"
+                f" so it cannot sign a smaller checkpoint of size {request.size}"
             )
 
 
 def _root_at(store: Store, size: int) -> bytes:
-    """Return the root at a batch boundary. Raises BadRequest, or CorruptionError if the batch and tiles disagree."""
+    """Return the Merkle root of the first ``size`` records.
+
+    Raises BadRequest unless ``size`` is a batch boundary, and CorruptionError if the stored tree does not match the
+    batch's signed root.
+    """
     batch = store.find_batch(size - 1) if size else None
     if batch is None or batch.end != size:
-        raise BadRequest(f"no batch ends at size {size}")
+        raise BadRequest(f"checkpoint size {size} is not at a batch boundary")
     if store.root_at(size) != batch.root:
         store.check_unedited(range(size - 1, size))  # prefer this error, which identifies a batch to repair
         raise TreeCorruptionError(f"the stored tree does not match the signed root at size {size}")

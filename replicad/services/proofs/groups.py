@@ -37,7 +37,7 @@ class _Queue:
 
 
 class GroupedReads:
-    """Like :meth:`Runtime.read`, for many small reads."""
+    """Like :meth:`Runtime.read`, but combines concurrent small reads into one thread job."""
 
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
@@ -61,7 +61,7 @@ class GroupedReads:
 
 
 def _run_group(reads: deque[_Read]) -> None:
-    """Run queued reads, oldest first. A principal uses one thread at a time, so this is the only consumer."""
+    """Run queued reads, oldest first. No lock is needed, because a principal uses only one thread at a time."""
     until = time.monotonic() + GROUP_S
     while reads and time.monotonic() < until:
         function, result = reads.popleft()

@@ -145,7 +145,7 @@ class ProofService(Service):
             raise master_changed()
         # Check the stream first. Otherwise, the choice of error would reveal who posted to another stream.
         if not call.principal.streams.includes_id(record.id):
-            raise outside_of_streams(call.principal, f"the record at offset {offset} is not included")
+            raise outside_of_streams(call.principal, f"the record at offset {offset} is not in an allowed stream")
         if record.author != caller and not call.has_role(Role.READER):
             raise Forbidden(f"{caller} needs the reader role to fetch a receipt for another author's record")
         response = pb.ReceiptResponse(receipt=proof.encode(bare=request.bare))
@@ -238,9 +238,10 @@ def _prove_growth(store: Store, old_size: int, checkpoint: Checkpoint) -> list[b
 
 
 def _blame_edited_batch(store: Store, offset: int, size: int) -> None:
-    """Raise RootMismatchError if a modified batch explains an invalid proof, so repair need not wait for a scrub.
+    """Check whether a modified batch caused an invalid proof, and raise RootMismatchError if so.
 
-    A proof is computed from the records in two tiles: the one containing ``offset`` and the last one below ``size``.
+    Identifying the batch lets the node repair it without waiting for a scrub. Only the records from which the proof is
+    computed are checked: those in the tile containing ``offset`` and in the last tile below ``size``.
     """
     for start in sorted({edge_start(offset, 0), edge_start(size - 1, 0)}):
         store.check_unedited(range(max(start, store.begin), min(start + TILE_WIDTH, size)))

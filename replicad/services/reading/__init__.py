@@ -1,1 +1,4 @@
-"""Read the log by offset. ``reader`` is shared by all services, and ``service`` serves replicad's own clients."""
+"""Read the log by offset.
+
+``reader`` is shared by all services. ``service`` implements the read RPCs used by replicad's own clients.
+"""

@@ -1,4 +1,4 @@
-"""Read one *part* of a List or Tail, that is, the records for a single response. Reads are blocking.
+"""Read the records for a single List or Tail response, called a *part*. Reads block on disk I/O.
 
 Records are sent as blocks, so the node only has to decompress them.
 """
@@ -22,7 +22,7 @@ PART_RECORDS = 64 * BLOCK_RECORDS
 
 
 class Part(NamedTuple):
-    """Records in offset order."""
+    """The records for one response, in offset order."""
 
     end: int  # the offset at which the next part starts
     record_count: int
@@ -32,7 +32,7 @@ class Part(NamedTuple):
 
 
 def part_bytes(part: Part | None) -> int:
-    """Return the bytes that the part counts against an RPC's memory quota."""
+    """Return the number of bytes charged to the RPC's memory quota for this part."""
     if part is None:
         return 0
     return contents_bytes(part.blocks)

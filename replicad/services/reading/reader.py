@@ -138,7 +138,7 @@ class LogReader:
         return await self.read(share, offset, partial(self._runtime.store.blocks, ranges), contents_bytes)
 
     async def missing(self, share: Share, offset: int) -> Unavailable:
-        """Return the error for a record that is missing before the end of the log.
+        """Return the error for a record that could not be found even though its offset is within the log.
 
         Either the disk is corrupt, or this node has truncated (and possibly replaced) records after a master change.
         The client must never mistake the gap for the end of the log.
@@ -164,10 +164,10 @@ class LogReader:
 
 
 def bodies_bytes(batches: Iterable[Batch]) -> int:
-    """Return the bytes that these batches count against an RPC's memory quota."""
+    """Return the number of bytes charged to the RPC's memory quota for these batches."""
     return sum(len(batch.body) for batch in batches)
 
 
 def contents_bytes(blocks: Iterable[EncodedBlock]) -> int:
-    """Return the bytes that these blocks count against an RPC's memory quota."""
+    """Return the number of bytes charged to the RPC's memory quota for these blocks."""
     return sum(len(block.content) for block in blocks)

@@ -156,7 +156,7 @@ class ReadingService(Service):
 
 
 def _reject_old_client(request: pb.ListRequest | pb.TailRequest) -> None:
-    """Raise BadRequest for a client that cannot decode blocks, because it would report an empty log."""
+    """Raise BadRequest if the client is too old to decode blocks. Such a client would otherwise see an empty log."""
     if not request.blocks:
         raise BadRequest("clients older than replicad 0.5 are no longer supported; upgrade the client")
 

@@ -28,7 +28,7 @@ class ReadInThread(Protocol):
 
 
 class Ages(NamedTuple):
-    """A snapshot of which records have expired. The defaults mean that it has not been computed yet."""
+    """A snapshot of which records have expired. The fields have their default values until it is first computed."""
 
     settings: Retention | None  # the settings used to compute the sizes
     computed_at: Mark = Mark(0, 0)
@@ -69,9 +69,9 @@ class MarkKeeper:
         """
         if not self._is_loaded:
             await self._load(now)
-        # Defer the first mark until the node has caught up. If a new node marked size 100 while copying a million
-        # year-old records, the rest would appear to have been written today. Batch timestamps apply below the first
-        # mark.
+        # Defer the first mark until the node has caught up. Suppose that a new node stored a mark at size 100 while
+        # copying year-old records: all later records would appear to have been written today. Records below the first
+        # mark are dated by their batch timestamps instead.
         if is_in_sync or self.has_marks:
             await self._add(now)
         ages = Ages(settings, now)
@@ -94,7 +94,10 @@ class MarkKeeper:
             self._marks = expiry.with_mark(self._marks, mark, begin=self._store.begin)
 
     async def _mark_of_last_write(self, now: Mark) -> Mark:
-        """Return a mark for the last write, using the last batch's timestamp if that is later."""
+        """Return a mark for the last write before startup.
+
+        Its time is that of the write or the last batch's timestamp, whichever is later.
+        """
         time_ms, size = self._last_write
         if batch := await self._read(partial(self._store.find_batch, size - 1)):
             batch_ms = min(batch.time_ms, now.time_ms)  # the master's clock may have been ahead

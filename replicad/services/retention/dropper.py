@@ -1,7 +1,7 @@
-"""Determine how much this node allows to be deleted, and apply retention records only up to that limit.
+"""Determine which records this node may delete, and apply retention records only within that limit.
 
-The limit is the lower of two offsets: ``Ages`` bounds the records that have expired by this node's clock, and
-``Consent`` bounds the records that the consumers in ``retention.wait_for`` no longer need.
+A record may be deleted only if it has expired according to this node's clock (``Ages``) and the consumers in
+``retention.wait_for`` no longer need it (``Consent``).
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from replicad.storage.store import Readable
 
 
 class Dropper:
-    """Deletes records when a committed retention record, the local config and clock, and the consumers all agree."""
+    """Applies committed retention records, provided that this node's config, clock and consumers allow it."""
 
     def __init__(
         self,
@@ -40,7 +40,7 @@ class Dropper:
         self.consent = Consent(0)  # from the consumers in ``retention.wait_for``
 
     def set_ages(self, ages: Ages) -> None:
-        """Update the ages. A settings change resets the consent, because the consumer list may have changed."""
+        """Update the record ages. If the settings changed, reset ``consent``, since the consumers may differ."""
         if ages.settings != self.ages.settings:
             self.consent = Consent(0)
         self.ages = ages
@@ -54,7 +54,10 @@ class Dropper:
         return min(self.ages.expired_size, self.consent.size)
 
     async def drop_allowed(self, settings: Retention, *, commit_size: int) -> None:
-        """Apply the latest retention record that this node allows. ``consent`` must have been read for ``settings``."""
+        """Apply the latest retention record that this node allows.
+
+        ``self.consent`` must have been computed from the same ``settings``.
+        """
         base = await self._read(partial(expiry.base_to_drop, self._store, self.allowed_size, size=commit_size))
         # Recheck, because a reload during the read may have increased ``keep`` or added a consumer to wait for.
         if base and settings == self._settings() and base.begin <= self.allowed_size:

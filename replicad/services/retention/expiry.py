@@ -118,11 +118,11 @@ class Consent(NamedTuple):
 def consent_of(
     positions: Positions, names: Iterable[str], *, origin: str | None, size: int, now_ms: int | None = None
 ) -> Consent:
-    """Return the combined consent of these consumers, as of the first ``size`` records.
+    """Return the offset below which all the named consumers allow deletion, based on the first ``size`` records.
 
-    A position counts only if it was written under ``origin``; pass None to accept any origin. If ``now_ms`` is
-    specified, a deletion approval counts only if it is recent. The master requires this for a new retention record,
-    whereas nodes may apply an existing one at any time.
+    Positions written under a different ``origin`` are ignored; pass None to accept any origin. If ``now_ms`` is
+    specified, expired deletion approvals are ignored too. The master needs a recent approval to append a retention
+    record, but nodes may apply an existing record at any time.
     """
     least = Consent(MAX_INT64)  # without consumers, there is no limit
     for name in sorted(names):  # ties are broken by name
@@ -139,7 +139,7 @@ def consent_of(
 
 
 def _allowed_by(state: Position, origin: str | None, now_ms: int | None) -> Consent:
-    """Return one consumer's consent. See :func:`consent_of` for the arguments."""
+    """Return the offset below which one consumer allows deletion. See :func:`consent_of` for the arguments."""
     if origin is not None and origin != state.origin:
         return _consent(0, state.name, "which has not advanced since the log was restored or lost data")
     if state.limited:
@@ -158,7 +158,10 @@ def _consent(size: int, name: str, why: str, kind: WaitKind = WaitKind.CONSUMER)
 
 
 def last_retain(store: Readable, *, size: int, at_most: int = MAX_INT64 - 1) -> RetentionRecord | None:
-    """Return the retention record below offset ``size`` with the highest start offset not exceeding ``at_most``."""
+    """Return the retention record with the highest start offset that does not exceed ``at_most``, if any.
+
+    Only the first ``size`` records of the log are searched.
+    """
     if (entry := store.last_id(RETENTION_PREFIX, retention_record_id(at_most + 1), size=size)) is None:
         return None
     record_id, offset = entry
@@ -182,7 +185,10 @@ def majority_size(sizes: Mapping[str, int], voters: Sequence[str]) -> int:
 
 
 def base_to_drop(store: Readable, allowed: int, *, size: int) -> Base | None:
-    """Return the log base for the latest committed retention record within ``allowed``, or None if already applied."""
+    """Return the log base for the latest committed retention record whose start offset is at most ``allowed``.
+
+    Return None if there is no such record or it has already been applied.
+    """
     if allowed <= store.begin:
         return None
     retain = last_retain(store, size=size, at_most=allowed)
@@ -192,9 +198,9 @@ def base_to_drop(store: Readable, allowed: int, *, size: int) -> Base | None:
 
 
 def next_retain(store: Readable, allowed: int, *, size: int) -> RetentionRecord | None:
-    """Return a retention record that deletes at most ``allowed`` records, or None if it would delete nothing new.
+    """Build a retention record that advances the start offset to at most ``allowed``.
 
-    ``size`` is the commit size.
+    Return None if the start offset cannot advance. ``size`` is the commit size.
     """
     last = last_retain(store, size=MAX_INT64)  # including uncommitted records
     proposed_begin = max(store.begin, last.begin if last else 0)
@@ -232,7 +238,7 @@ def base_for(store: Readable, retain: RetentionRecord) -> Base:
 
 
 def _payload(store: Readable, record_id: str, offset: int) -> bytes:
-    """Return the payload of the record that the ID index maps to this offset."""
+    """Return the payload at ``offset``. Raises CorruptionError if the record's ID is not ``record_id``."""
     [record] = store.records([offset])
     if record.id != record_id:
         raise CorruptionError(f"the ID index maps {record_id!r} to offset {offset}, which has a different ID")

@@ -26,7 +26,7 @@ from replicad.storage.store import Readable
 
 
 class Proposer:
-    """Proposes deletions that a majority of voters allows. Polling backs off while nothing changes."""
+    """Polls the voters and proposes the deletions that a majority allows. Polls less often while nothing changes."""
 
     def __init__(
         self,

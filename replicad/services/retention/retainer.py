@@ -45,7 +45,7 @@ from replicad.services.retention.proposer import Proposer
 
 
 class Retainer:
-    """Runs the three retention steps in order on a live node."""
+    """Runs retention on a node: finds expired records, proposes their deletion if master, and deletes them."""
 
     def __init__(
         self,
@@ -96,7 +96,7 @@ class Retainer:
 
     @property
     def wait(self) -> Wait | None:
-        """The current blocker, or None if retention is disabled or not blocked."""
+        """The condition that is blocking deletion, or None if retention is disabled or not blocked."""
         if self._live.config.retention is None:
             return None
         begin = self._runtime.store.begin
@@ -124,7 +124,7 @@ class Retainer:
             await asyncio.sleep(self._live.tuning.retention_check_s)
 
     async def step(self) -> None:
-        """Run whichever of the mark, propose and delete steps are due."""
+        """Run one retention cycle: update the record ages, propose a deletion and delete records, as needed."""
         runtime = self._runtime
         settings = self._live.config.retention
         if self._are_ages_due():
@@ -141,7 +141,10 @@ class Retainer:
         await self._dropper.drop_allowed(settings, commit_size=commit_size)
 
     async def _commit_size_on_disk(self) -> int:
-        """Return the durable commit size. New batches normally persist it, so do so here if the log is idle."""
+        """Return the commit size stored on disk.
+
+        The commit size is normally written along with new batches, so this method writes it first if the log is idle.
+        """
         commit_size = self._runtime.machine.log.commit_size
         if commit_size == self._last_commit_size:
             await self._runtime.commit_to_disk()
@@ -176,7 +179,10 @@ class Retainer:
         self._runtime.set_expired(ages.expired_size)
 
     async def _propose(self, master: Master, settings: Retention, commit_size: int) -> None:
-        """Poll the voters if due. Unlike applying a retention record, proposing one requires a recent approval."""
+        """Poll the voters if a poll is due, and append a retention record if they allow it.
+
+        Only recent deletion approvals are considered here, unlike when an existing retention record is applied.
+        """
         now_ms = time.time_ns() // 1_000_000
         read_consent = partial(
             expiry.consent_of,

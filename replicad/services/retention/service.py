@@ -75,7 +75,7 @@ class RetentionService(Service):
 
     @property
     def wait(self) -> Wait | None:
-        """The current blocker, or None if retention is disabled or not blocked."""
+        """The condition that is blocking deletion, or None if retention is disabled or not blocked."""
         return self._retainer.wait
 
     @property

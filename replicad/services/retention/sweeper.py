@@ -29,7 +29,7 @@ IDLE_REST = 1.0  # seconds of pause per second of work while the log is idle
 
 
 class Sweeper:
-    """Removes deleted records at startup and after each deletion, and their IDs once per day."""
+    """Removes deleted records from disk at startup and after each deletion. Their IDs are removed once per day."""
 
     def __init__(self, runtime: Runtime, tuning: Tuning, *, log: Logger) -> None:
         self._runtime = runtime

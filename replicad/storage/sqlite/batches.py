@@ -81,7 +81,7 @@ def has_valid_ranges(batch: Batch) -> bool:
 def stored_heads(
     connection: sqlite3.Connection, start: int, *, until: int = MAX_INT64
 ) -> Generator[tuple[Batch, bool], None, None]:
-    """Yield (head, is intact) pairs, from the batch containing ``start`` up to offset ``until``.
+    """Yield (batch metadata, is_intact) pairs, from the batch containing ``start`` up to offset ``until``.
 
     Raises CorruptionError if a row cannot be decoded at all.
     """
@@ -108,7 +108,7 @@ def stored_heads(
 
 
 def heads_from(connection: sqlite3.Connection, start: int, *, until: int = MAX_INT64) -> Generator[Batch, None, None]:
-    """Like :func:`stored_heads`, but raise CorruptionError if a head is corrupt or missing."""
+    """Like :func:`stored_heads`, but raise CorruptionError if a batch's metadata is corrupt or missing."""
     expected = start
     with closing(stored_heads(connection, start, until=until)) as batches:
         for batch, intact in batches:
@@ -133,7 +133,7 @@ def batches_from(connection: sqlite3.Connection, start: int, *, until: int = MAX
 
 
 def with_body(head: Batch, records: Records) -> Batch:
-    """Combine a head and its records into a complete batch."""
+    """Combine a batch's metadata and records into a complete batch."""
     body = encode_records(records)
     return Batch(head.epoch, head.first_offset, head.count, head.time_ms, head.root, head.signer, head.signature, body)
 
@@ -141,7 +141,7 @@ def with_body(head: Batch, records: Records) -> Batch:
 def records_by_batch(
     connection: sqlite3.Connection, start: int, *, until: int = MAX_INT64
 ) -> Generator[tuple[Batch, Block], None, None]:
-    """Yield each head from :func:`heads_from` with its records, decoding shared blocks only once."""
+    """Yield each batch's metadata and records. Blocks that span several batches are decoded only once."""
     with closing(heads_from(connection, start, until=until)) as heads:
         first = next(heads, None)
         if first is None:
@@ -182,9 +182,10 @@ def intact_after(connection: sqlite3.Connection, offset: int) -> Iterator[Batch]
 
 
 def _intact_batches(connection: sqlite3.Connection, offset: int, *, ascending: bool) -> Iterator[Batch]:
-    """Iterate with one query per row, so that an unreadable row does not abort the iteration.
+    """Yield the intact batches before or after ``offset``, nearest first.
 
-    Raises CorruptionError if the keys are out of order, which could otherwise cause an infinite loop.
+    Each row is fetched with a separate query, so that an unreadable row does not abort the iteration. Raises
+    CorruptionError if the keys are out of order, which could otherwise cause an infinite loop.
     """
     while True:
         (neighbor,) = connection.execute(_NEXT_BATCH if ascending else _PREVIOUS_BATCH, (offset,)).fetchone()
@@ -214,7 +215,7 @@ class LogEnd(NamedTuple):
 
 
 def log_end(connection: sqlite3.Connection, size: int = MAX_INT64) -> LogEnd:
-    """Return the end of the log, or of its first ``size`` records."""
+    """Return the size, epoch and root after the last batch that starts below offset ``size``."""
     row = connection.execute(_END, (size,)).fetchone()
     if row is None:
         return LogEnd(size=0, last_epoch=0, root=EMPTY_ROOT)

@@ -155,7 +155,7 @@ def check_no_overlap(connection: sqlite3.Connection, start: int, stop: int) -> N
 
 
 class Loose(NamedTuple):
-    """The writer's in-memory copy of the loose records, which saves appends from reading them back."""
+    """An in-memory copy of the records after the last full block, so that appends do not have to reread them."""
 
     blocks: tuple[Block, ...] = ()  # one per row
     size_bytes: int = 0  # combined size of the headers and payloads
@@ -196,7 +196,10 @@ def _split(records: Block) -> Iterator[Block]:
 
 
 def _cut_at_size(block: Block) -> Block:
-    """Cut the block once it reaches BLOCK_BYTES. A single record of that size goes in a separate block."""
+    """Trim the block after the record that brings its size to BLOCK_BYTES.
+
+    A record that reaches BLOCK_BYTES on its own is placed in a separate block.
+    """
     count = 0
     size_bytes = 0
     while size_bytes < BLOCK_BYTES:
@@ -209,7 +212,7 @@ def _cut_at_size(block: Block) -> Block:
 
 
 def stored_loose(connection: sqlite3.Connection, *, begin: int, size: int) -> Loose:
-    """Load the loose records of a log that spans offsets ``[begin, size)``.
+    """Load the uncompressed records after the last full block of a log that spans offsets ``[begin, size)``.
 
     A corrupt row and all rows before it are excluded, so that appends leave them in place for repair.
     """

@@ -82,7 +82,10 @@ def existing_database(data_dir: Path) -> Path:
 
 
 def _check_format(path: Path) -> None:
-    """Reject a 0.4 database before a write connection can checkpoint its WAL. Raises DataDirectoryError."""
+    """Raise DataDirectoryError if the database was written by release 0.4.
+
+    Call this before opening a write connection, which could modify the file by checkpointing its WAL.
+    """
     with contextlib.suppress(sqlite3.Error, OSError):  # reported with a remedy when the caller opens the file
         mode = "ro" if wal_bytes(path) else IMMUTABLE
         with closing(connect(path, mode=mode)) as connection:
@@ -183,7 +186,8 @@ def _set_up_writer(connection: sqlite3.Connection, path: Path) -> None:
     # The store runs WAL checkpoints itself because automatic ones ignore fsync errors.
     connection.execute("PRAGMA wal_autocheckpoint = 0")
     connection.execute(f"PRAGMA journal_size_limit = {WAL_KEEP_BYTES}")
-    # Overwrite deleted data, or the loose rows that a full block replaces would outlive the retention period.
+    # Overwrite deleted data. Otherwise, the uncompressed rows that a full block replaces could remain readable on disk
+    # after the retention period.
     connection.execute("PRAGMA secure_delete = ON")
 
 
@@ -340,7 +344,10 @@ def _create_file(path: Path, *, cluster: str, node: str) -> None:
 
 
 def sync_file(path: Path) -> None:
-    """Sync a file. SQLite must not hold locks on it, because closing any descriptor releases its POSIX locks."""
+    """Sync a file to disk.
+
+    SQLite must not hold locks on the file, because closing any descriptor for it releases the process's POSIX locks.
+    """
     handle = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         os.fsync(handle)

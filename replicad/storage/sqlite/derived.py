@@ -22,7 +22,7 @@ _OFFSET_OF_ID = 'SELECT "offset" FROM {table} WHERE id = ?'
 def find_entry_corruption(
     connection: sqlite3.Connection, append: Append, *, begin: int, ids_from: int
 ) -> Corruption | None:
-    """Check a batch's reserved ID, tile and time index rows, and report the first that is missing or incorrect.
+    """Check a batch's rows in the reserved ID index, tile table and time index, and return the first fault.
 
     ``ids_from`` is the result of :func:`replicad.storage.sqlite.ids.reserved.complete_from`.
     """
@@ -50,7 +50,10 @@ def _find_id_corruption(connection: sqlite3.Connection, append: Append, ids_from
 
 
 def expected_tiles(connection: sqlite3.Connection, append: Append) -> list[Tile]:
-    """Return the batch's required tiles, plus any optional ones that are stored, since proofs would use them."""
+    """Return the Merkle tree tiles to check for a batch.
+
+    These are the tiles that must be stored, plus any optional tiles present in the database, because proofs use both.
+    """
     query = 'SELECT 1 FROM tiles WHERE level = ? AND "index" = ?'
     required = tiles_to_store(append)
     return [

@@ -130,7 +130,9 @@ class Inspection:
             self._older_reserved.update(reserved.reserved_in([append]).items())
         # The master skips the duplicate lookup for any ID above greatest_id.
         if self.state.intact and reserved.greatest_posted([append]) > self.state.greatest_id:
-            raise InvalidLogError(append.batch.first_offset, "the batch contains an ID above the stored greatest_id")
+            raise InvalidLogError(
+                append.batch.first_offset, "the batch contains an ID that sorts after the stored greatest_id"
+            )
         self._unchecked.append(append)
         self._unchecked_bytes += len(append.batch.body)
         if self._unchecked_bytes >= _LOOKUP_BYTES:
@@ -138,7 +140,7 @@ class Inspection:
 
     @cached_property
     def _waiting(self) -> WaitingEntries | CorruptionError:
-        """The in-memory ID index entries that a node would restore at startup, or the error that prevents it."""
+        """The in-memory ID index entries that a node would load at startup, or the error raised while loading them."""
         try:
             return WaitingEntries(self._connection, begin=self.begin, size=intact_state(self._connection).size)
         except CorruptionError as exc:

@@ -59,7 +59,7 @@ def _stop_at_corruption(results: Sized) -> Iterator[None]:
 
 
 def _find_batch(connection: sqlite3.Connection, start: int, until: int, times: range) -> Batch | None:
-    """Return the head of the first batch that overlaps ``[start, until)`` and has a timestamp in ``times``."""
+    """Return the metadata of the first batch that overlaps ``[start, until)`` and has a timestamp in ``times``."""
     head = _head_at(connection, start, until)
     if head is None or head.time_ms in times:
         return head
@@ -224,7 +224,7 @@ class LogReader:
             return  # reported by any read that needs these records
 
     def _verified(self, offsets: range) -> Generator[tuple[Batch, Records], None, None]:
-        """Yield the head and records of each batch in ``offsets`` after checking it against its signed root."""
+        """Check each batch in ``offsets`` against its signed root, and yield its metadata and records."""
         cache = self._leaf_hashes  # must precede the snapshot; see with_tree()
         with self.snapshot() as connection:
             base_unless_expired(connection, needed_offset=offsets.start)  # only to raise OffsetExpired
@@ -313,7 +313,9 @@ class LogReader:
         return self.with_tree(size, lambda hashes: root_at(hashes, size))
 
     def with_tree(self, size: int, use: Callable[[Hashes], T]) -> T:
-        cache = self._leaf_hashes  # must precede the snapshot, or stale hashes could enter a post-repair cache
+        # Get the cache before opening the snapshot. Otherwise, hashes read from a pre-repair snapshot could end up in
+        # the new cache that the repair creates.
+        cache = self._leaf_hashes
         with self.snapshot() as connection:
             state = intact_state(connection)
             invariant(0 <= size <= state.size, f"no root at size {size}: the log has {state.size} records")

@@ -49,7 +49,10 @@ def fetch_rows(connection: sqlite3.Connection, table: str, numbers: Iterable[int
 
 
 def check_deleted_from(connection: sqlite3.Connection, table: str, number: int) -> None:
-    """Raise CorruptionError if rows at or above ``number`` remain. DELETE can skip rows with out-of-order keys."""
+    """Raise CorruptionError if any rows at or above ``number`` remain after a DELETE.
+
+    This can happen if corruption has left the table's keys out of order.
+    """
     if connection.execute(_ANY_FROM.format(table=table), {"number": number}).fetchall():
         raise CorruptionError(f"rows {number} and above in table {table} cannot be deleted: the file is corrupt")
 

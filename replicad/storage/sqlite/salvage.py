@@ -35,10 +35,11 @@ class Salvaged:
     size: int  # size of the old log, all of which may have been acknowledged
 
     def is_superseded(self, *, size: int, last_epoch: int) -> bool:
-        """Return whether a log of committed records can replace the old log even if it is shorter.
+        """Return whether a new log of committed records can safely replace the old log, even if the old log is longer.
 
-        The node has not acknowledged anything in an epoch above its promise. Once a record from such an epoch is
-        committed, it is preceded by every earlier-epoch record that can ever be committed (Raft paper, section 5.4).
+        The node has not acknowledged any record from an epoch later than its promised epoch. If the new log contains a
+        committed record from such an epoch, it also contains every record from earlier epochs that can ever be
+        committed (Raft paper, section 5.4).
         """
         return last_epoch > self.promised_epoch and size >= self.commit_size
 

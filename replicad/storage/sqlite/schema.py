@@ -105,7 +105,8 @@ def read_meta(connection: sqlite3.Connection, path: Path, *, cluster: str | None
         )
     if cluster is not None and meta.get("cluster") != cluster:
         raise DataDirectoryError(
-            f"{path} belongs to cluster {meta.get('cluster')!r}, not {cluster!r}; use another file or correct the name"
+            f"{path} belongs to cluster {meta.get('cluster')!r}, not {cluster!r}; "
+            "use another file or correct the cluster name"
         )
     return meta
 
@@ -128,7 +129,7 @@ def check_meta(connection: sqlite3.Connection, path: Path, *, cluster: str, node
         if meta.get(key) != configured:
             raise DataDirectoryError(
                 f"{path} belongs to {key} {meta.get(key)!r}, but the config specifies {configured!r}; "
-                f"use a separate data_dir for this node, or correct {key} in the config"
+                f"use a separate data_dir for this node, or correct `{key}` in the config"
             )
 
 

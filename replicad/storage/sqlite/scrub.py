@@ -37,9 +37,10 @@ from replicad.storage.store import Corruption, Gap, ScrubStep
 def check_batches(
     connection: sqlite3.Connection, tree: Tree, *, until: int, max_bytes: int
 ) -> tuple[ScrubStep, list[Append]]:
-    """Check the batches after ``tree``, stopping at offset ``until``, after ``max_bytes``, or on corruption.
+    """Check the batches starting at offset ``tree.size``.
 
-    Also returns the batches that passed, which the caller must still check against the ID index buckets.
+    Stops at offset ``until``, after ``max_bytes`` bytes, or at the first corrupt batch. Returns the result and the
+    batches that passed, which the caller must still check against the ID index buckets.
     """
     begin = start_offset_of(base_unless_expired(connection, needed_offset=tree.size))
     checked_bytes = 0
@@ -89,7 +90,10 @@ def _checked(tree: Tree, head: Batch, block: Block) -> tuple[Append, Tree]:
 def check_ids(
     connection: sqlite3.Connection, check: IndexCheck, appends: Sequence[Append], *, tree: Tree, step: ScrubStep
 ) -> ScrubStep:
-    """Add the ID index check to the result of a :func:`check_batches` call that started at ``tree``."""
+    """Check the batches returned by :func:`check_batches` against the ID index and return an updated ``step``.
+
+    ``tree`` must be the tree that was passed to that call.
+    """
     fault = min(check.missing(), key=lambda fault: fault.offset, default=None)
     if fault is None:
         duplicates = check.duplicates(connection, unique_from=reserved.complete_from(connection))
@@ -141,7 +145,7 @@ def _batch_before_gap(connection: sqlite3.Connection, offset: int, *, begin: int
 
 
 def _signed_root(connection: sqlite3.Connection, size: int) -> bytes | None:
-    """Return the root of the batch that ends at ``size``, if its head is intact."""
+    """Return the signed root of the batch that ends at ``size``, or None if its metadata is missing or corrupt."""
     with suppress(CorruptionError), closing(heads_from(connection, size - 1, until=size)) as heads:
         return next((head.root for head in heads if head.end == size), None)
     return None

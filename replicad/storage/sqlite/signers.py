@@ -45,7 +45,7 @@ def signed_by(path: Path, node: str) -> Iterator[SignedBatches]:
 
 
 def _newest_first(connection: sqlite3.Connection, begin: int) -> Iterator[Batch]:
-    """Yield the heads of all retained batches. Raises CorruptionError if one is corrupt or missing."""
+    """Yield the metadata of all retained batches, newest first. Raises CorruptionError if any is corrupt or missing."""
     end = intact_state(connection).size
     for *values, checksum in connection.execute(_NEWEST_FIRST, (begin,)):
         head = _batch_of(tuple(values))
@@ -67,7 +67,10 @@ def _batch_of(row: tuple[Any, ...]) -> Batch:
 
 
 def ends_of_epochs(path: Path, *, cluster: str) -> Iterator[tuple[Batch, int]]:
-    """Yield the heads of each epoch's first and last retained batch, if intact, with the epoch's end offset."""
+    """Yield (batch metadata, epoch end offset) for the first and last retained batch of each epoch.
+
+    Corrupt batches are skipped.
+    """
     with database.open_read_only(path) as connection, translated(f"read {path}"):
         connection.execute("BEGIN")  # read from a consistent snapshot
         schema.read_meta(connection, path, cluster=cluster)  # checks the cluster

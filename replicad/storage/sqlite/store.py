@@ -135,7 +135,7 @@ class SqliteStore(LogReader):
         self.prepare(READ_THREADS)
 
     def _writable_entries(self, connection: sqlite3.Connection) -> WaitingEntries:
-        """Return the ID index's waiting entries, reloading them if necessary. Raises CorruptionError."""
+        """Return the unflushed ID index entries, reloading them if necessary. Raises CorruptionError."""
         if self._waiting is None or self._waiting.has_uncommitted:  # not loaded yet, or the last append failed
             self._waiting = WaitingEntries(connection, begin=self._begin, size=self._size)
         return self._waiting
@@ -164,7 +164,7 @@ class SqliteStore(LogReader):
         self._reserve.size_bytes = reserve_bytes
 
     def _count_free_pages(self) -> None:
-        """Update the reserve with the free space inside the file, which grows as retention deletes records."""
+        """Report the database file's free space to the disk reserve. Free space grows as retention deletes records."""
         with translated(f"read {self._path}"):
             self._reserve.reusable_bytes = database.reusable_bytes(self._writer.connection)
 
@@ -274,7 +274,7 @@ class SqliteStore(LogReader):
             self._begin = base.begin
 
     def install(self, base: Base, first: Append) -> None:
-        """Replace the log of a node that has fallen too far behind with the master's log base and first batch."""
+        """Replace the log with the master's log base and first batch. Used when the node has fallen too far behind."""
         end = check_install(base, first, size=self._size)
         state = self._state_after([first], commit_size=end)
         appends = [replace(first, tiles=[*base.tiles(), *first.tiles])]
@@ -358,10 +358,10 @@ class SqliteStore(LogReader):
     def _index_reusable_ids(
         self, connection: sqlite3.Connection, waiting: WaitingEntries, ids: list[str], *, replacing: range = range(0)
     ) -> None:
-        """Reindex reserved IDs that may have been reused, pointing each at its newest record in the hash buckets.
+        """Reindex reserved IDs that may have been reused, so that each points to the newest record with that ID.
 
-        Rows with offsets in ``replacing`` are deleted first. If corruption prevents the lookup, nothing changes, and a
-        later scrub detects the missing IDs.
+        The records are looked up in the hash buckets, and rows with offsets in ``replacing`` are deleted before the new
+        ones are stored. If corruption prevents the lookup, nothing changes, and a later scrub detects the missing IDs.
         """
         try:
             lookup = lookup_of(waiting, ids)
@@ -430,7 +430,7 @@ class SqliteStore(LogReader):
         if end > self._state.commit_size and not all(self._matches_stored_row(append.batch) for append in appends):
             raise CorruptionError(
                 f"the corrupt records starting at offset {first} may not have been committed, so other nodes may have "
-                "different ones",
+                "different records at those offsets",
                 offset=first,
             )
         self._replace(gap, appends)
@@ -446,7 +446,7 @@ class SqliteStore(LogReader):
         return bool(root == batch.root or signature == batch.signature)
 
     def _replace(self, gap: Gap, appends: Sequence[Append]) -> None:
-        """Replace the gap's rows with the given batches, IDs and tiles in a single transaction."""
+        """Replace the rows in a corrupt range with the given batches, their IDs and their tiles, in one transaction."""
         with self._writer.transaction("repair") as connection:
             connection.execute("DELETE FROM batches WHERE first_offset >= ? AND first_offset < ?", (gap.start, gap.end))
             splice(connection, gap.start, gap.end, [block_of(append) for append in appends])
@@ -470,9 +470,10 @@ class SqliteStore(LogReader):
         self._writer.checkpoint_if_due()
 
     def _repair_entries(self, connection: sqlite3.Connection, appends: Sequence[Append]) -> WaitingEntries | None:
-        """Ensure that no ID in the repaired batches can be mistaken for new. Return the updated waiting entries.
+        """Restore any ID index entries that are missing for the repaired batches, or mark their buckets for rebuilding.
 
-        Entries can be missing only if someone modified a record or the index and also updated its checksum.
+        This ensures that the IDs are never mistaken for unused ones. Entries can be missing only if someone modified a
+        record or the index and also updated its checksum. Returns the updated in-memory entries.
         """
         waiting = self._waiting
         # If other records or buckets are also corrupt, lookups fail, and the scrub rechecks the IDs after repair.

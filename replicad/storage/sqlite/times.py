@@ -135,9 +135,10 @@ class TimesChange(NamedTuple):
 
 
 def stored_open_spans(connection: sqlite3.Connection, *, begin: int, size: int) -> OpenSpans:
-    """Load the open spans for offsets ``[begin, size)``. Each includes only complete spans from the level below.
+    """Load the last, incomplete span at each level of the time index, for a log with offsets ``[begin, size)``.
 
-    A span with a corrupt batch head is treated as empty. It can then never be complete, so no valid row is written.
+    Each span includes only complete spans from the level below. A span with corrupt batch metadata is treated as empty,
+    which prevents a valid row from being written for it.
     """
     spans = []
     stop = size
@@ -177,7 +178,7 @@ def plan_times(open_spans: OpenSpans, batches: Iterable[Batch]) -> TimesChange:
 
 
 def _computed_rows(connection: sqlite3.Connection, batch: Batch, begin: int) -> Iterator[tuple[int, bytes]]:
-    """Yield (row number, data) for each span that the batch completes, computed from the level below."""
+    """Yield (row number, data) for each time index span that ends in this batch, computed from the level below."""
     for level, width in enumerate(WIDTHS):
         for stop in _stops_in(level, batch.first_offset, batch.end):
             if stop - width < begin:  # readers never use a partly deleted span
@@ -190,7 +191,7 @@ def _computed_rows(connection: sqlite3.Connection, batch: Batch, begin: int) -> 
 
 
 def find_time_corruption(connection: sqlite3.Connection, batch: Batch, *, begin: int) -> Corruption | None:
-    """Check the rows for the spans that the batch completes. Earlier batches must already have been checked."""
+    """Check the time index rows for spans that end in this batch. Earlier batches must already have been checked."""
     for number, data in _computed_rows(connection, batch, begin):
         if fetch_rows(connection, TABLE, [number]) != {number: data}:
             return Corruption(batch.first_offset, f"row {number} of the time index does not match the log")
@@ -198,6 +199,6 @@ def find_time_corruption(connection: sqlite3.Connection, batch: Batch, *, begin:
 
 
 def repair_times(connection: sqlite3.Connection, batch: Batch, *, begin: int) -> None:
-    """Rewrite the rows for the spans that the batch completes."""
+    """Rewrite the time index rows for spans that end in this batch."""
     for number, data in _computed_rows(connection, batch, begin):
         store_rows(connection, TABLE, {number: data})

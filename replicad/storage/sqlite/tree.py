@@ -51,7 +51,11 @@ class TilesChange(NamedTuple):
 
 
 def plan_tiles(open_bytes: int, appends: Sequence[Append]) -> TilesChange:
-    """Select the tiles from :func:`tiles_to_store`, plus any tile of large records that small records complete."""
+    """Select the Merkle tree tiles to store for these batches.
+
+    In addition to the result of :func:`tiles_to_store`, a level 0 tile is stored if earlier batches added large records
+    to it, even if the batch that completes it contains only small ones.
+    """
     tiles = []
     for append in appends:
         batch = append.batch
@@ -144,7 +148,7 @@ def read_tree(connection: sqlite3.Connection, size: int) -> Tree:
     tree = _restore_tree(connection, size)
     if _contradicts_signed_root(connection, tree):
         _check_last_batches(connection, size)  # prefer an error with an offset, which allows a repair
-        raise RootMismatchError(f"the tiles or the last records do not match the signed root for {size} records")
+        raise RootMismatchError(f"the stored tiles or the last records do not match the signed root at size {size}")
     return tree
 
 
@@ -186,7 +190,10 @@ def _contradicts_signed_root(connection: sqlite3.Connection, tree: Tree) -> bool
 
 
 def _check_last_batches(connection: sqlite3.Connection, size: int) -> None:
-    """Raise CorruptionError, with the offset, if a batch in the last tile before ``size`` is corrupt or modified."""
+    """Check the batches in the last tile before offset ``size``.
+
+    If a batch is corrupt or has been modified, raises CorruptionError with that batch's offset.
+    """
     start = max(edge_start(size - 1, 0), stored_start_offset(connection))
     heads = list(heads_from(connection, start, until=size))
     if not heads:

@@ -81,12 +81,11 @@ def truncate_wal(wal: Path, frames: int, *, page_bytes: int) -> None:
 
 
 def ignored_commits(wal: Path, frames: int, *, page_bytes: int) -> int:
-    """Count the commits that follow the first ``frames`` frames, which are the ones that SQLite considers valid.
+    """Count the commits that SQLite ignores because they lie beyond the first ``frames`` valid frames of the WAL.
 
     There are none after a clean shutdown or a kill, and at most one torn commit after a power loss. Commits are synced
     individually, so two or more mean that synced data was corrupted and SQLite is silently ignoring everything after
-    it. A corrupt header counts as an additional commit, because a header that was merely torn would have nothing after
-    it.
+    it. If commits follow an invalid header, the header is counted as one more, because a torn write cannot explain it.
     """
     try:
         file = wal.open("rb")

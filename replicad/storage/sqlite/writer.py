@@ -121,7 +121,10 @@ class Writer:
         return max(0, self._wal.pages() * database.PAGE_BYTES - self._path.stat().st_size)
 
     def shrink_wal(self, *, is_disk_full: bool) -> str:
-        """Shrink an oversized WAL. Return a warning with a remedy if another process prevents it, otherwise ""."""
+        """Shrink an oversized WAL.
+
+        If another process prevents this, return a warning that explains how to stop it. Otherwise, return "".
+        """
         wal = database.wal_path(self._path)
         with translated(f"read the size of {wal}"):
             size = wal.stat().st_size

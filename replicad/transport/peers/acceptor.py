@@ -31,7 +31,7 @@ class Acceptor:
     """Passes incoming frames to the runtime and sends back its responses."""
 
     def __init__(self, runtime: Runtime, *, has_tls: bool, on_peer: Callable[[str], None], logger: Logger) -> None:
-        """``on_peer`` is called with the name of each node that connects."""
+        """Create the acceptor. ``on_peer`` is called with the name of each node that connects."""
         self._runtime = runtime
         self._has_tls = has_tls
         self._on_peer = on_peer
@@ -39,7 +39,7 @@ class Acceptor:
         self._stream_numbers = itertools.count(1)
 
     async def replicate(self, call: Call) -> AsyncGenerator[bytes, None]:
-        """Handle Replicate."""
+        """Serve the Replicate RPC, relaying frames between the peer and the runtime."""
         # The state machine treats each stream as a separate peer. This name cannot collide with a node name.
         peer = f"stream #{next(self._stream_numbers)}"
         outbox = Outbox(encode_worker_frame)

@@ -47,7 +47,7 @@ RECONNECT_MIN_S = 0.1  # initial backoff, and the minimum delay even when the ba
 ELECTION_RECONNECT_S = 1.0  # maximum backoff while there is no master
 DENIED_S = 60.0  # backoff for a worker whose credentials were rejected because the peer's config does not list it
 REDIAL_EVERY_S = 2.0  # delay between redialing successive peers; a local worker reconnects in a tenth of this
-HURRIED_S = 1.0  # time left to an attempt that predates a network recovery; TCP would take longer to retry
+HURRIED_S = 1.0  # timeout for a pending attempt once the network recovers; TCP would take longer to retry
 HANG_UP_S = 1.0  # timeout for flushing the last frames; a hung peer would otherwise keep the stream open
 
 _DENIED = (grpc.StatusCode.UNAUTHENTICATED, grpc.StatusCode.PERMISSION_DENIED)
@@ -216,7 +216,7 @@ class Dialer:
         With TLS, the peer rejects the certificate before reading any frames. The state machine needs the same signal in
         both cases to detect that this node has been removed from the cluster.
         """
-        text = f"{self._live.config.node} is not listed under nodes in the config of {self.name}"
+        text = f"{self._live.config.node} is not listed under `nodes` in the config of {self.name}"
         outbox.hang_up(f"{error.code().name}: {text}")
         self._runtime.frame_arrived(self.name, outbox, Refused("unknown", text, promised_epoch=0))
 

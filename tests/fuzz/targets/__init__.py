@@ -1,4 +1,4 @@
-"""Fuzz targets for all parsers of external input, and the parsers that need none, with the reason."""
+"""Fuzz targets for every parser of external input, and a list of exemptions with their reasons."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ TARGETS: dict[str, Target] = {
     target.name: target for module in (wire, core, text, disk, x509, proofs, sources) for target in module.TARGETS
 }
 
-#: Named like parsers, and none: what they read was made or checked elsewhere.
+#: Functions that are named like parsers but need no target, because their input is produced or validated elsewhere.
 EXEMPT = {
     "admin.proof_files.read_file": "returns bytes, which its callers parse",
     "admin.proof_files.read_policy": "reads a file by log.policy.parse_policy",

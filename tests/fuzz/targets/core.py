@@ -1,4 +1,4 @@
-"""Parsers of the core: leaves, headers, voter lists, and the check of a batch."""
+"""Fuzz targets for leaves, headers, voter lists and batch verification."""
 
 from __future__ import annotations
 

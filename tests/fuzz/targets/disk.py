@@ -1,4 +1,4 @@
-"""Input from disk: a damaged database, and a modified manifest or batches in quarantine."""
+"""Fuzz targets for on-disk data: corrupt databases, and modified quarantine manifests and batch files."""
 
 from __future__ import annotations
 
@@ -29,12 +29,12 @@ from tests.fuzz.scratch import scratch
 from tests.support.storage_log import CLUSTER, NODE, KeyPair, LogMaker
 from tests.support.stored_blocks import with_checksum
 
-COUNTS = (1, 3, 250, 10, 300)  # two full tiles, an edge, and headers: every table has rows on several pages
+COUNTS = (1, 3, 250, 10, 300)  # batch sizes: two full tiles and a partial one, so every table spans several pages
 
 
 @cache
 def _quarantine() -> tuple[Path, bytes, Manifest]:
-    """A data directory with two batches in quarantine: the directory, the batches' file, its manifest."""
+    """Quarantine two batches, and return the data directory, the batch file's contents and its manifest."""
     directory = scratch() / "quarantined"
     directory.mkdir()
     batches = [append.batch for append in LogMaker().appends(2, 1)]
@@ -53,7 +53,7 @@ def _quarantine() -> tuple[Path, bytes, Manifest]:
 
 
 def manifests(data: bytes) -> None:
-    """A manifest that is accepted names a file in that very directory, and its numbers are such."""
+    """Check that an accepted manifest names a file in its own directory and has valid offsets and field types."""
     directory, _, good = _quarantine()
     path = directory / DIRECTORY_NAME / "9-9-9-0.json"
     path.write_bytes(data)
@@ -67,7 +67,7 @@ def manifests(data: bytes) -> None:
 
 
 def quarantined(data: bytes) -> None:
-    """Fuzz the file of batches, with a forged manifest that matches it."""
+    """Fuzz a quarantined batch file, forging the manifest so that the hash matches."""
     directory, _, good = _quarantine()
     path = directory / DIRECTORY_NAME / "changed.batches"
     path.write_bytes(data)
@@ -78,7 +78,7 @@ def quarantined(data: bytes) -> None:
 
 @cache
 def _database() -> tuple[bytes, list[Batch]]:
-    """A good database file, and the batches in it."""
+    """Return the contents of an intact database file and the batches that it stores."""
     directory, log = scratch() / "good", LogMaker()
     store = SqliteStore(directory, cluster=CLUSTER, node=NODE)
     store.set_promise(1, NODE)
@@ -89,7 +89,10 @@ def _database() -> tuple[bytes, list[Batch]]:
 
 
 def _damaged(data: bytes) -> Path:
-    """Open a data directory with a damaged database: each 4 bytes of ``data`` are a position (3) and a value to XOR."""
+    """Create a data directory with a corrupt database.
+
+    ``data`` is a sequence of 4-byte edits, each a 3-byte file position followed by a byte to XOR in.
+    """
     good, _ = _database()
     directory = scratch() / "damaged"
     shutil.rmtree(directory, ignore_errors=True)
@@ -102,7 +105,7 @@ def _damaged(data: bytes) -> Path:
 
 
 def fsck(data: bytes) -> None:
-    """A log that passes the audit equals the log that was written."""
+    """Check that a log that passes verification is identical to the original."""
     directory = _damaged(data)
     _, batches = _database()
     report = verify_directory(directory, cluster=CLUSTER, keyring=KeyPair().keyring)
@@ -114,7 +117,7 @@ def fsck(data: bytes) -> None:
 
 
 def database(data: bytes) -> None:
-    """A start and every read either return the signed data or report the damage."""
+    """Check that startup and reads either return the signed data or report corruption."""
     directory = _damaged(data)
     _, batches = _database()
     store = SqliteStore(directory, cluster=CLUSTER, node=NODE)
@@ -142,13 +145,13 @@ def database(data: bytes) -> None:
 def _damages() -> Iterable[bytes]:
     yield b""
     pages = len(_database()[0]) // 4096
-    for page in range(pages):  # the type of each page, its number of cells, and something in its midst
+    for page in range(pages):  # corrupt each page's type, cell count and contents
         for within in (0, 3, 8, 2048, 4000):
             yield (page * 4096 + within).to_bytes(3, "big") + b"\x01"
 
 
 def block_row(data: bytes) -> None:
-    """Fuzz what follows a valid checksum. An accepted block gives its leaves, and is the same when stored again."""
+    """Fuzz a block row that has a valid checksum. An accepted block must decode to records and round-trip."""
     encoded = decode_row(0, with_checksum(0, data))
     block = encoded.decode()
     assert block.ids == encoded.ids()
@@ -164,7 +167,7 @@ def _block_seeds() -> Iterable[bytes]:
 
 
 def stored_base(data: bytes) -> None:
-    """Fuzz what follows a valid checksum. An accepted base has the tree of all dropped records."""
+    """Fuzz a log base that has a valid checksum. If it is accepted, its tree must cover all deleted records."""
     base = parse_base(b"%08x %b" % (zlib.crc32(data), data))
     assert base.tree().size == base.begin
 

@@ -1,4 +1,4 @@
-"""Parsers of checkpoints, receipts, policies, position records and the archive's footers."""
+"""Fuzz targets for checkpoints, receipts, policies, position records and archive footers."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def checkpoint(data: bytes) -> None:
 
 
 def receipt(data: bytes) -> None:
-    """Check that a receipt has one encoding, and that only the genuine record is proved."""
+    """Check that a receipt has a unique encoding and verifies only for the genuine record."""
     assert parse_receipt(data).encode().encode() == data
     verified = verify_receipt(data, _vector("policy"), payload=_vector("payload"))
     assert (verified.id, verified.offset, verified.size) == ("order-69999", 69_999, 70_000)

@@ -1,4 +1,4 @@
-"""Parsers of what log shippers send to the gateway."""
+"""Fuzz targets for the formats that log shippers send to the gateway."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ from tests.fuzz.registry import Target
 from tests.support.bodies import COMPRESSIONS, ENCODINGS, FRAMINGS, decompressed
 from tests.support.sources import BATCH, OTLP_JSON, OTLP_PROTOBUF, VECTORS, entries_of, in_parts
 
-PAYLOAD_BYTES = 200  # so that most entries have parts
-MAX_PIECES = 20  # that are read of a compressed body
+PAYLOAD_BYTES = 200  # small enough that most entries are split into parts
+MAX_PIECES = 20  # maximum number of chunks to read from a compressed body
 
 
 def check_accepted(entries: Iterable[Entry]) -> None:
-    """Check that a node accepts the messages of each entry, and that they have its whole payload."""
+    """Check that a node would accept each entry's messages, and that together they contain the full payload."""
     for entry in entries:
         messages = [
             pb.Message(id=each.id, payload=each.payload, headers=each.headers)
@@ -39,20 +39,20 @@ def check_accepted(entries: Iterable[Entry]) -> None:
 
 
 def check_nothing_lost(body: bytes) -> None:
-    """Check that the entries of a batch in UTF-8 have all its bytes, except for those that can separate events."""
+    """Check that splitting a UTF-8 batch into entries preserves every byte except event separators."""
 
     def without_separators(content: bytes) -> bytes:
         return content.translate(None, b" \t\r\n\f\v\0\x1a\x1e[]," + BOM_UTF8)
 
     entries = entries_of(BATCH, body)
     assert without_separators(b"".join(entry.payload for entry in entries)) == without_separators(body)
-    with patch.object(Framer, "_simple_lines", lambda _: ()):  # which is only a shortcut
+    with patch.object(Framer, "_simple_lines", lambda _: ()):  # disabling the fast path must not change the result
         assert entries_of(BATCH, body) == entries
     check_accepted(entries)
 
 
 def _decompress(data: bytes) -> None:
-    """A body that is none of the other codings is read as deflate."""
+    """Fuzz decompression. A body that is not recognized as another encoding is treated as deflate."""
     pieces = list(islice(decompressed([data], "deflate"), MAX_PIECES))
     assert all(len(piece) < 2 * STEP_BYTES for piece in pieces)
     if len(pieces) < MAX_PIECES:

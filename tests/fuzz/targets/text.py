@@ -1,4 +1,4 @@
-"""Text input: config, keys, environment, the command line and its input."""
+"""Fuzz targets for text input: config files, keys, environment variables, CLI arguments and standard input."""
 
 from __future__ import annotations
 
@@ -36,11 +36,11 @@ from tests.support.builders import signer
 from tests.support.queries import checked_parse, event_with
 from tests.support.texts import checked_accepts
 
-_LINE_CHARS = 5000  # of a fault: a config's longest value, and what is said of it
+_LINE_CHARS = 5000  # maximum error length: the longest config value plus the message about it
 
 
 def _text(data: bytes) -> str:
-    """Decode as Python decodes the environment and the command line, keeping invalid UTF-8."""
+    """Decode ``data`` the way Python decodes environment variables and arguments, preserving invalid UTF-8."""
     return data.decode("utf-8", "surrogateescape")
 
 
@@ -75,7 +75,7 @@ def _queries() -> list[bytes]:
 
 
 def query(data: bytes) -> None:
-    """The first line is a query. Its conditions take the rest as a payload, as a value and as a time."""
+    """Parse the first line as a query, and match it against the rest as a payload, header value and event time."""
     line, _, rest = data.partition(b"\n")
     value = rest.decode(errors="replace")
     event = event_with(rest, headers={"value": value, "event_time": value})
@@ -89,13 +89,13 @@ def _bundles() -> list[bytes]:
 
 
 def bundle_body(data: bytes) -> None:
-    """A bundle with a correct checksum has only files that the installer knows."""
+    """Fuzz a bundle that has a valid checksum. If it is accepted, it must contain only known files."""
     found = bundle.parse_bundle(b"%s %s\n%s" % (bundle.MAGIC, hashlib.sha256(data).hexdigest().encode(), data))
     assert found.files.keys() <= bundle.FILES.keys()
 
 
 def text_search(data: bytes) -> None:
-    """The first line is a text to search for. The index and the prefilter pass the rest if it has that text."""
+    """Search for the first line in the remaining bytes. Neither the index nor the prefilter may exclude a match."""
     line, _, payload = data.partition(b"\n")
     text = _text(line[:4096])
     assert parse_address(text) is None or parse_network(text) is None
@@ -113,7 +113,7 @@ def _text_searches() -> list[bytes]:
 
 
 def config_file(data: bytes) -> None:
-    """A config is accepted as a whole, or each error is a readable line."""
+    """Check that a config file either loads completely or produces readable one-line errors."""
     path = scratch() / "config.model.yaml"
     path.write_bytes(data)
     try:
@@ -134,7 +134,7 @@ def _check_faults(faults: list[str]) -> None:
 
 
 def tokens_files(data: bytes) -> None:
-    """Like config_file. Each entry of an accepted file can be removed."""
+    """Check a tokens file like :func:`config_file`, and check that every accepted entry can be removed."""
     path = scratch() / "tokens.yaml"
     path.write_bytes(data)
     path.chmod(0o600)
@@ -149,7 +149,7 @@ def tokens_files(data: bytes) -> None:
 
 
 def environment(data: bytes) -> None:
-    """Three variables, parted by line ends."""
+    """Fuzz three environment variables, one per input line."""
     parts = _text(data).split("\n")
     env = dict(zip(("PORT", "MACHINE_ID", "AUTH_TOKEN"), parts, strict=False))
     taken = model.parse(_mapping(), env=env)
@@ -173,7 +173,7 @@ _KINDS = (
 
 
 def config_values(data: bytes) -> None:
-    """The first byte picks the type and whether YAML parses the rest. An accepted value round-trips."""
+    """Check that config values round-trip. The first byte selects the type and whether the input is an integer."""
     kind, text = _KINDS[data[0] % len(_KINDS)], _text(data[1:])
     value: object = text
     if data[0] & 0x80:
@@ -216,7 +216,7 @@ def id_key_file(data: bytes) -> None:
 
 
 def fernet_key_texts(data: bytes) -> None:
-    """Keys that are accepted from the environment are also accepted from a file, one per line."""
+    """Check that keys accepted from the environment are also accepted from a file, one per line."""
     found = fernet_keys.from_text(_text(data), "FERNET_KEY")
     path = scratch() / "fernet.keys"
     path.write_text("\n".join(found))
@@ -234,7 +234,7 @@ _OPTIONS: tuple[Callable[[str], object], ...] = (
 
 
 def cli_options(data: bytes) -> None:
-    """The first byte picks the kind of option."""
+    """Fuzz the option parsers. The first byte selects the option type."""
     if not data:
         return
     kind, text = _OPTIONS[data[0] % len(_OPTIONS)], _text(data[1:])
@@ -250,7 +250,7 @@ def cli_first_id(data: bytes) -> None:
 
 
 def cli_lines(data: bytes) -> None:
-    """The first byte is the chunk size. The lines do not depend on it."""
+    """Check that line splitting does not depend on the chunk size, which the first byte selects."""
     step, text = (data[0] % 64 + 1, data[1:]) if data else (1, b"")
     ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     with ours, theirs:
@@ -272,7 +272,7 @@ def cli_lines(data: bytes) -> None:
     assert found == text.removesuffix(b"\n").split(b"\n") if text else not found
 
 
-# --- good inputs --------------------------------------------------------------------------------------------------
+# --- seed inputs --------------------------------------------------------------------------------------------------
 
 
 def _configs() -> Iterable[bytes]:
@@ -295,7 +295,7 @@ def _values() -> Iterable[bytes]:
     for kind, value in values.items():
         yield bytes((kind,)) + value.encode()
     yield b"\x082.5s"
-    yield bytes((0x80 + 2,)) + b"12"  # a Duration: 130 % 10 == 0 is Name; what kind it is does not matter
+    yield bytes((0x80 + 2,)) + b"12"  # an integer value; which type the first byte selects does not matter
     yield b"\x02localhost:1"
     yield b"\x02127.0.0.1:65535"
 

@@ -1,4 +1,4 @@
-"""Input to the wire codec from a client, a peer or a disk."""
+"""Fuzz targets for the wire codec, which decodes data from clients, peers and disk."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ from replicad.wire.v1 import control_pb2, log_pb2, replication_pb2
 from tests.fuzz.registry import Target
 from tests.support.builders import LogBuilder, messages
 
-PAYLOAD_BYTES, FRAME_BYTES = 512, 1024  # small, so that inputs of a few KiB pass them
+PAYLOAD_BYTES, FRAME_BYTES = 512, 1024  # small enough for inputs of a few KiB to exceed
 
 
 def _log() -> LogBuilder:
@@ -156,7 +156,7 @@ def _told(result: FrameResult) -> object:
 
 
 def _error_facts(error: ServiceError) -> object:
-    wait_s = round(error.retry_after_s or 0.0, 2)  # it is rounded up to a whole ms each time
+    wait_s = round(error.retry_after_s or 0.0, 2)  # each encoding rounds up to a whole millisecond
     return type(error), error.message, error.applied, error.offset, error.nodes, error.master, wait_s
 
 
@@ -185,7 +185,7 @@ def batch(data: bytes) -> None:
 
 
 def records(data: bytes) -> None:
-    """An accepted body has only one valid length; otherwise it could be padded without changing the tree."""
+    """Check that re-encoding preserves a body's length; otherwise it could be padded without changing the tree."""
     decoded = decode_records(data)
     again = encode_records(decoded)
     assert len(again) == len(data)
@@ -218,12 +218,12 @@ def error_trailer(data: bytes) -> None:
 
 def error_detail(data: bytes) -> None:
     detail = parse(public_pb2.ErrorDetail, data)
-    error = error_from_detail(error_to_detail(error_from_detail(detail)))  # encoding cuts a long message
+    error = error_from_detail(error_to_detail(error_from_detail(detail)))  # encoding truncates long messages
     assert _error_facts(error_from_detail(error_to_detail(error))) == _error_facts(error)
 
 
 def splice(data: bytes) -> None:
-    """The protobuf runtime parses the hand-encoded frame, for any body and any commit size."""
+    """Check that the protobuf runtime can parse a hand-encoded frame with any body and commit size."""
     number = int.from_bytes(data[:8], "big")
     tail = data[8:]
     content = b"".join(bytes_field(log_pb2.Block.CONTENT_FIELD_NUMBER, [tail[:3], tail[3:]]))
@@ -246,7 +246,7 @@ _REQUESTS: tuple[type[Message], ...] = (
 
 
 def requests(data: bytes) -> None:
-    """The first byte picks the kind of request."""
+    """Check that requests round-trip. The first byte selects the request type."""
     kind = _REQUESTS[data[0] % len(_REQUESTS)] if data else _REQUESTS[0]
     request = parse_request(kind, data[1:])
     assert parse_request(kind, request.SerializeToString()) == request
@@ -260,7 +260,7 @@ def health(data: bytes) -> None:
 
 
 def _finish(coroutine: Any) -> Any:
-    """The result of a coroutine that waits for nothing."""
+    """Run a coroutine that never suspends, and return its result."""
     try:
         coroutine.send(None)
     except StopIteration as end:
@@ -276,7 +276,7 @@ def reflection(data: bytes) -> None:
     assert response.WhichOneof("message_response")
 
 
-# --- good inputs --------------------------------------------------------------------------------------------------
+# --- seed inputs --------------------------------------------------------------------------------------------------
 
 
 def _post_frames() -> Iterable[bytes]:

@@ -1,4 +1,4 @@
-"""Certificates, keys and CA bundles, from an operator's files or a caller's handshake."""
+"""Fuzz targets for certificates, keys and CA bundles, whether read from files or received in a TLS handshake."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _FILES = ("certificate", "key", "ca")
 
 @cache
 def _good() -> dict[str, bytes]:
-    """PEM by file; Ed25519 signatures are the same in every run."""
+    """Return valid PEM contents for each file. Ed25519 is used because its signatures are deterministic."""
     ca_key, key = (Ed25519PrivateKey.from_private_bytes(bytes((byte,)) * 32) for byte in (1, 2))
     ca = _certificate("ca", ca_key, "ca", ca_key, ca=True)
     own = _certificate("n1", key, "ca", ca_key, ca=False)
@@ -54,7 +54,7 @@ def _certificate(
 
 
 def identity(data: bytes) -> None:
-    """The first byte picks the file that the rest replaces; the other two are valid. Accepted files match."""
+    """Fuzz one of the three TLS files, selected by the first byte. If the files load, they must be consistent."""
     paths = {}
     for index, name in enumerate(_FILES):
         paths[name] = scratch() / f"tls.{name}"
@@ -68,9 +68,9 @@ def identity(data: bytes) -> None:
 
 
 def shown(data: bytes) -> None:
-    """Parse a client certificate (DER). It must be issued by our CA, or be refused.
+    """Fuzz a DER client certificate, which must be rejected unless our CA issued it.
 
-    Warnings of the library are ignored: gRPC checks the CA's signature before this code sees a certificate.
+    Library warnings are ignored, because gRPC verifies the CA's signature before this code sees a certificate.
     """
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", CryptographyDeprecationWarning)
@@ -84,7 +84,7 @@ def _shown(data: bytes) -> None:
     names = certificates.names_in(pem) | certificates.names_in(pem, of_server=True)
     assert all(name.isascii() for name in names)
     [certificate] = certificates.parse_certificates(pem)
-    if believed:  # no mutation of what is signed keeps its signature
+    if believed:  # any change to the signed data must invalidate the signature
         good = [x509.load_pem_x509_certificate(_good()[name]) for name in ("certificate", "ca")]
         assert certificate.tbs_certificate_bytes in [each.tbs_certificate_bytes for each in good]
 

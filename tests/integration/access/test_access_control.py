@@ -1,4 +1,4 @@
-"""Access control on real servers: every method of every service for every kind of caller, lockouts and quotas."""
+"""Tests for access control on real nodes: every RPC with every type of caller, lockouts and quotas."""
 
 from __future__ import annotations
 
@@ -324,7 +324,7 @@ async def test_an_invalid_tokens_file_fails_check_config_and_the_start(tmp_path:
         for arguments in (["--check-config"], []):
             code, _, told = await asyncio.to_thread(run, "--config", str(config), *arguments)
             assert code == ExitCode.CONFIG
-            assert f": tokens_file: {config.parent}/tokens.yaml: no such tokens file; create it: " in told
+            assert f": tokens_file: {config.parent}/tokens.yaml: no such tokens file; create it with " in told
         tokens_file.add(config.parent / "tokens.yaml", entries()[0])
         assert (await asyncio.to_thread(run, "--config", str(config), "--check-config"))[0] == 0
 

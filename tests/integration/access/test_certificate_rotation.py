@@ -1,4 +1,4 @@
-"""Certificates and then the CA are replaced under load: no post fails, and finally only the new ones are valid."""
+"""Tests for certificate and CA rotation under load. No post may fail, and only the new certificates remain valid."""
 
 from __future__ import annotations
 
@@ -182,7 +182,7 @@ async def test_the_old_certificate_stays_in_use_while_the_new_files_are_incomple
             steps: list[tuple[Path, bytes, str]] = [
                 (files.key, new.key.read_bytes(), "tls.key: .* does not match the certificate"),
                 (files.certificate, new.certificate.read_bytes()[:300], "tls.certificate: .* corrupt or incomplete"),
-                (files.certificate, b"", "tls.certificate: .*: contains no PEM certificate"),
+                (files.certificate, b"", "tls.certificate: .*: file contains no PEM certificate"),
             ]
             for path, content, fault in steps:
                 path.write_bytes(content)

@@ -1,4 +1,4 @@
-"""Identify a caller over TLS by certificate, token, both or neither, with real handshakes."""
+"""Tests for authentication by client certificate, token, both or neither, using real TLS handshakes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""End-to-end encryption against real nodes: data on disk and on the wire, decryption, and retries."""
+"""Tests for end-to-end encryption with real nodes: data at rest and in transit, decryption and retries."""
 
 from __future__ import annotations
 
@@ -254,7 +254,7 @@ async def test_a_payload_that_is_too_large_once_encrypted_is_refused_with_both_s
 ) -> None:
     async with client_of(cluster, NEW) as client, client_of(cluster, None) as clear:
         await clear.post(bytes(900_000))
-        with pytest.raises(TooLarge, match="encryption expands its 900000 bytes to 1200100") as caught:
+        with pytest.raises(TooLarge, match="encryption expands the payload from 900000 to 1200100 bytes") as caught:
             await client.post(bytes(900_000))
         assert caught.value.applied is Applied.NO
         large = await client.post(bytes(700_000))

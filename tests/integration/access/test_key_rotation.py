@@ -1,4 +1,4 @@
-"""A node's key is replaced under load with the CLI: step by step, each step twice, and with kill -9 in between."""
+"""Tests for signing key rotation through the CLI under load, including repeated steps and kill -9 between steps."""
 
 from __future__ import annotations
 
@@ -132,14 +132,14 @@ async def test_the_masters_and_a_workers_key_are_replaced_step_by_step_and_no_po
         for each in (name, others[0]):
             introduce(cluster, node, prepared, to=each)
         await reload(cluster, name, others[0])
-        await refused(cluster, node, "activate", because=f"is not in the config of {others[1]};")
+        await refused(cluster, node, "activate", because=f"the config of {others[1]} is missing the new key")
         assert (await step_output(cluster, node, "status"))["unaware"] == [others[1]]
         introduce(cluster, node, {**prepared, "former_keys": []}, to=others[1])  # what is in the log would be refused
         await reload(cluster, others[1])
-        await refused(cluster, node, "activate", because=f"is not in the config of {others[1]};")
+        await refused(cluster, node, "activate", because=f"the config of {others[1]} is missing the new key")
         introduce(cluster, node, prepared, to=others[1])
         await reload(cluster, others[1])
-        await refused(cluster, node, "retire", because="the next key is not in use yet")
+        await refused(cluster, node, "retire", because="the new key has not been activated yet")
 
         activated = await step_output(cluster, node, "activate")
         assert (activated["state"], activated["signs_with"]) == ("activated", old.key_id)

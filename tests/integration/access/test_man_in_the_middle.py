@@ -1,6 +1,6 @@
-"""A man in the middle between the master and a worker can delay replication, but cannot change a log.
+"""Test that a man in the middle between master and worker can delay replication but cannot alter a log.
 
-TLS would keep the attacker out. These tests let the attacker in, so that only the signatures protect the log.
+TLS would normally block the attacker. These tests bypass it so that only the signatures protect the log.
 """
 
 from __future__ import annotations

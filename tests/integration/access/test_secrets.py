@@ -1,6 +1,6 @@
-"""With all features on, no secret appears in logs, errors, status, command lines or config errors.
+"""Test that secrets never leak into logs, errors, status output or command lines, with all features enabled.
 
-This module lists the secrets on a cluster's machine, and the places that people and other programs can read.
+This module enumerates the secrets on a cluster host and the outputs that users and other programs can read.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""What an attacker can and cannot do with a node's signing key, its certificate, both, or the CA's key.
+"""Tests of what an attacker can do with a stolen signing key, node certificate, both, or the CA key.
 
-Over TLS, against real nodes. The threat model names these tests.
+The tests run against real nodes over TLS and are cited in the threat model.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Three nodes that require TLS: which callers are admitted, and which errors the others get."""
+"""Tests for a three-node cluster that requires TLS: accepted callers, and the errors for rejected ones."""
 
 from __future__ import annotations
 
@@ -230,7 +230,7 @@ def test_invalid_tls_files_fail_check_config_and_the_start(tmp_path: Path) -> No
             place, _, fault = line.partition(": ")
             assert place == str(config), line
             assert re.match(
-                r"tls\.key: .*/node-1\.key: is accessible by group or others \(mode 0644\); chmod 600 ", fault
+                r"tls\.key: .*/node-1\.key: file is accessible by group or others \(mode 0644\); run `chmod 600 ", fault
             )
 
 

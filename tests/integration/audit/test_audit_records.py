@@ -1,4 +1,4 @@
-"""The log has exactly one audit record for each event, also if nodes fail."""
+"""Test that each audited event produces exactly one audit record, even when nodes fail."""
 
 from __future__ import annotations
 

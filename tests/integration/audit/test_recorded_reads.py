@@ -1,4 +1,4 @@
-"""The read records of real nodes have each read once, and cause no further ones."""
+"""Test that read auditing records each read once and does not itself trigger further audit records."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""AuditHandler with a real cluster. tests/integration/clients/test_forking.py has it in gunicorn and Celery."""
+"""Tests for AuditHandler with a real cluster. See test_forking.py for its use under gunicorn and Celery."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Every command of replicad-cli against real nodes, with text and JSON output, and every reachable exit code."""
+"""Tests for every replicad-cli command against real nodes, with both output formats and all reachable exit codes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`replicad-cli post --lines` against real nodes: throughput, latency, and exact reports of its progress."""
+"""Tests for `replicad-cli post --lines` against real nodes: throughput, latency and progress reporting."""
 
 from __future__ import annotations
 

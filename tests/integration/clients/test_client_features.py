@@ -1,6 +1,6 @@
-"""Filters, conditional posts and errors give the same results in the library, the command line and the gateway.
+"""Test that filters, conditional posts and errors behave the same in the library, the CLI and the gateway.
 
-The tests also run against nodes of the previous release, as during a rolling upgrade.
+The tests also run against nodes on the previous release, as during a rolling upgrade.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Named consumers, with real nodes, through the library, the command line and HTTP."""
+"""Tests for named consumers on real nodes, through the library, the CLI and HTTP."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The client library in programs that fork: os.fork, multiprocessing, gunicorn and Celery, all with TLS."""
+"""Tests for the client library in forking programs: os.fork, multiprocessing, gunicorn and Celery, all over TLS."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Run the examples of docs/use/other-languages.md while the master is killed, and lint the public .proto file."""
+"""Run the examples in docs/use/other-languages.md across a master failure, and lint the public .proto file."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The service replicad.v1.Log over TLS, at the master and at a worker."""
+"""Tests for the public replicad.v1.Log service over TLS, on both the master and a worker."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reads on each node: levels, min_offset and tails. A record that was read as committed is never lost."""
+"""Tests for read levels, min_offset and tailing on each node. A record read as committed must never be lost."""
 
 from __future__ import annotations
 
@@ -288,7 +288,7 @@ async def test_only_a_confirmed_master_says_that_an_id_does_not_exist(cluster: D
     for worker in ("node-2", "node-3"):
         cluster.send_signal(worker, signal.SIGSTOP)
     assert (await logs["node-1"].outcome(here)).offset == posted.offset
-    with pytest.raises(Unavailable, match="confirmed"):
+    with pytest.raises(Unavailable, match="majority to confirm"):
         await logs["node-1"].outcome(nowhere)
 
     await asyncio.to_thread(cluster.kill, "node-1")

@@ -1,4 +1,4 @@
-"""Stock gRPC tools against a node: the health service and server reflection, with third-party stubs."""
+"""Tests for the gRPC health service and server reflection, using standard third-party stubs."""
 
 from __future__ import annotations
 

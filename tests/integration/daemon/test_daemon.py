@@ -1,4 +1,4 @@
-"""The daemon as an operator sees it: configs, exit codes, environment, logs and shutdown."""
+"""Tests for the daemon's operator interface: configuration, exit codes, environment, logging and shutdown."""
 
 from __future__ import annotations
 
@@ -161,7 +161,7 @@ def test_all_config_errors_are_reported_at_once_with_lines_and_remedies(tmp_path
         told = [line for line in lines if line.startswith(f"{path}:{number}: {key}: ")]
         assert len(told) == 1, (key, lines)
         assert ";" in told[0], "what is wrong; the remedy"
-    assert any(" node: is missing;" in line for line in lines)
+    assert any(" node: required key is missing;" in line for line in lines)
     assert any("PORT" in line for line in lines)
     assert "in-the-file" not in err
 
@@ -226,7 +226,7 @@ def test_the_key_defaults_to_the_systemd_credential(worker: DevNode, tmp_path: P
 
     assert run("--config", str(config), "--check-config", env=env)[0] == EXIT_OK
     status, _, err = run("--config", str(config), "--check-config")
-    assert (status, "key: is missing" in err) == (EXIT_CONFIG, True)
+    assert (status, "key: required key is missing" in err) == (EXIT_CONFIG, True)
     with Daemon(config, env=env) as daemon:
         daemon.wait_ready()
         daemon.terminate()

@@ -1,4 +1,4 @@
-"""Nodes with IPv6 addresses, on both ports, for clients and for replication."""
+"""Tests for IPv6 on both the client port and the replication port."""
 
 from __future__ import annotations
 

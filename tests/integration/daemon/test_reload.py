@@ -1,4 +1,4 @@
-"""SIGHUP: which settings apply at once and which need a restart. An invalid config changes nothing."""
+"""Tests for config reload on SIGHUP: live settings, settings that need a restart, and invalid configs."""
 
 from __future__ import annotations
 
@@ -119,7 +119,7 @@ async def test_keys_that_need_a_restart_are_reported_and_the_others_are_applied(
         with pytest.raises(Unavailable, match="min_nodes"):
             await log.post(b"the rest is taken")
         statuses = [value for name, value in daemon.notifications if name == "STATUS"]
-        assert statuses[-1].endswith("; reload: listen, limits.payload, reflection needs a restart")
+        assert statuses[-1].endswith("; reload: changing listen, limits.payload, reflection requires a restart")
         message = await log.status()
         assert "needs_restart" in [problem.reason for problem in message.problems]
 
@@ -141,7 +141,7 @@ async def test_an_invalid_config_changes_nothing_and_each_error_is_logged(idle: 
             ["limits.window"],
         ]
         statuses = [value for name, value in daemon.notifications if name == "STATUS"]
-        assert "; reload rejected, nothing changed: 2 errors, first: " in statuses[-1]
+        assert "; reload rejected, nothing changed: 2 errors, starting with: " in statuses[-1]
         assert "colour: no such key" in statuses[-1]
         problems = {each.reason: each.text for each in (await log.status()).problems}
         assert "tokens still apply, including revoked tokens" in problems["reload_refused"]
@@ -166,7 +166,7 @@ async def test_a_master_that_waits_for_its_workers_reloads_but_does_not_report_r
         await asyncio.to_thread(master.wait_status, "waiting")
         edit_config(idle.master, listen="127.0.0.1:1")
         master.process.send_signal(signal.SIGHUP)
-        await asyncio.to_thread(master.wait_status, "reload: listen needs a restart")
+        await asyncio.to_thread(master.wait_status, "reload: changing listen requires a restart")
         assert not {"READY", "RELOADING"} & set(master.names())
 
 

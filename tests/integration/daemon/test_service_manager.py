@@ -1,4 +1,4 @@
-"""The daemon's notifications to its service manager: readiness, status and watchdog."""
+"""Tests for the daemon's readiness, status and watchdog notifications to the service manager."""
 
 from __future__ import annotations
 
@@ -61,8 +61,8 @@ async def test_a_master_is_ready_as_soon_as_it_is_open(idle: DevCluster) -> None
     with started(idle, "node-1") as master:
         status = await asyncio.to_thread(master.wait_status, "no response")
         assert status == (
-            "worker waiting, epoch 0, size 0, committed 0; no master has connected yet; a new cluster requires all "
-            "configured voters; no response from node-2, node-3"
+            "worker waiting, epoch 0, size 0, committed 0; no master has connected yet; creating a new cluster "
+            "requires all configured voters; no response from node-2, node-3"
         )
         async with RawLog(idle.master.address, token=TOKEN) as log:
             with pytest.raises(Unavailable) as caught:
@@ -168,7 +168,7 @@ def test_the_status_has_the_number_of_config_errors_and_the_first_one(idle: DevC
         status, last = daemon.wait_for_exit()
         assert daemon.names() == ["STATUS"]
     assert status == ExitCode.CONFIG
-    assert last.startswith(f"config: 2 errors, first: {config}:1: colour: no such key; ")
+    assert last.startswith(f"config: 2 errors, starting with: {config}:1: colour: no such key; ")
     assert len(daemon.log.splitlines()) == 2
 
 
@@ -201,7 +201,7 @@ def data_that_is_damaged(node: DevNode) -> None:
         (
             no_key,
             ExitCode.CONFIG,
-            r"config: .*replicad\.yaml: key: .*: no such key file; create one: replicad-cli",
+            r"config: .*replicad\.yaml: key: .*: no such key file; create one with `replicad-cli",
         ),
         (data_of_another_node, ExitCode.CONFIG, "not started: .*belongs to node 'node-3'"),
         (data_that_is_damaged, ExitCode.STORAGE, "not started: .*log.db"),
@@ -243,7 +243,7 @@ def test_a_node_waits_for_a_port_that_a_connection_holds(idle: DevCluster) -> No
     with ExitStack() as stack:
         with held_by_a_connection(address):
             daemon = stack.enter_context(started(idle, "node-2"))
-            daemon.wait_status(f"waiting to start: the port of {address} is in use by a connection")
+            daemon.wait_status(f"waiting to start: the port of {address} is in use by an outgoing connection")
         daemon.wait_ready()
         assert daemon.log.count("ip_local_reserved_ports") == 1
 

@@ -1,4 +1,4 @@
-"""The programs run without uvloop, which is missing between the unpack and configure steps of an upgrade."""
+"""Test that the programs run without uvloop, which is missing between an upgrade's unpack and configure steps."""
 
 from __future__ import annotations
 

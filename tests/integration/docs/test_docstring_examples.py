@@ -1,4 +1,4 @@
-"""The examples in the docstrings of the public API run against a cluster, and print what they show."""
+"""Run the public API's docstring examples against a cluster and check their output."""
 
 from __future__ import annotations
 

@@ -1,9 +1,11 @@
-"""The commands and examples in docs/ work as they are written there. test_tour.py runs those of README.md.
+"""Run the commands and examples in docs/ exactly as written. test_tour.py covers README.md.
 
-The blocks of ``sh`` and ``python`` on a page are run in their order, on one cluster for all pages. An HTML comment
-above a block, which readers do not see, changes that: a block under "not run: REASON" is left out, and the commands
-under "until Ctrl-C" are interrupted when they work. In place of a block under "reload tokens.yaml", which needs root
-and systemd, the test gives that file to the nodes.
+Each page's ``sh`` and ``python`` blocks run in order, against a cluster that all pages share. An HTML comment above a
+block changes how it is handled:
+
+- "not run: REASON" skips the block.
+- "until Ctrl-C" interrupts the commands once they are working.
+- "reload tokens.yaml" makes the test install that file on the nodes instead, because the block needs root and systemd.
 """
 
 from __future__ import annotations

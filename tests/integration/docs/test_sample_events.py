@@ -1,4 +1,4 @@
-"""The sample events tell the README's story, on whichever day of the week `make run` is started."""
+"""Test that the sample events match the README's walkthrough, regardless of the weekday on which `make run` starts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`make run` with and without a terminal, and the steps of the README after it."""
+"""Tests for `make run` with and without a terminal, and for the README steps that follow it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The endpoints of replicad-gateway, in front of a cluster with TLS."""
+"""Tests for the replicad-gateway endpoints, backed by a TLS cluster."""
 
 from __future__ import annotations
 

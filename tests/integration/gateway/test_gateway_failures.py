@@ -1,4 +1,4 @@
-"""replicad-gateway while nodes fail, and while an attacker guesses tokens."""
+"""Tests for replicad-gateway during node failures and token-guessing attacks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The limits of replicad-gateway, with small values, and its orderly stop."""
+"""Tests for replicad-gateway's resource limits, using small values, and its graceful shutdown."""
 
 from __future__ import annotations
 

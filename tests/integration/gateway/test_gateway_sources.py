@@ -1,4 +1,4 @@
-"""The gateway's routes for log shippers and webhooks. tests/third_party/sources has the real senders."""
+"""Tests for the gateway's log shipper and webhook routes. See tests/third_party/sources for real senders."""
 
 from __future__ import annotations
 
@@ -300,7 +300,7 @@ async def test_the_recipe_imports_each_entry_of_each_file_once(stage: Stage, gat
     plain.write_bytes(b"PK\x03\x04")
     refused = run_recipe()
     assert refused.returncode != 0
-    assert "unpack it first" in refused.stdout
+    assert "unpack the file" in refused.stdout
 
 
 async def test_a_large_entry_is_stored_once_in_parts(stage: Stage, http: HttpClient) -> None:

@@ -1,4 +1,4 @@
-"""Clients behind nginx, with the configurations in docs/operate/monitoring.md and gateway.md."""
+"""Tests for access through nginx, using the configurations in docs/operate/monitoring.md and gateway.md."""
 
 from __future__ import annotations
 

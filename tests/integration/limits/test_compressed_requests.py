@@ -1,4 +1,4 @@
-"""A node rejects compressed and oversized requests without buffering them."""
+"""Test that a node rejects compressed and oversized requests without buffering them."""
 
 from __future__ import annotations
 

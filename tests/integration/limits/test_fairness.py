@@ -1,6 +1,6 @@
-"""Whatever one caller does, others still post, admins still get in, and the master stays.
+"""Test that no single caller can block other writers, lock out admins or cause a failover.
 
-The cluster has small limits or, in the slow tests, the default ones.
+The fast tests use reduced limits, and the slow tests use the defaults.
 """
 
 from __future__ import annotations

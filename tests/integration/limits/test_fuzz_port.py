@@ -1,5 +1,7 @@
-"""Three nodes whose ports are attacked while an honest client posts: see tests/fuzz/port.py. `make fuzz TARGET=port`
-does it for longer, with a new seed each time."""
+"""Fuzz the ports of a three-node cluster while a well-behaved client posts (see tests/fuzz/port.py).
+
+For a longer run with a random seed, use `make fuzz TARGET=port`.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A thousand idle connections, and some that send a byte at a time, do not block posts."""
+"""Test that posts are not blocked by a thousand idle connections or by peers that send one byte at a time."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Clients with their own or a stolen token try to exceed its rights, over TLS against real nodes.
+"""Test that clients cannot exceed the permissions of their own or a stolen token, using real nodes over TLS.
 
-The threat model names these tests. test_wire_abuse.py covers malformed requests, and test_access_control.py roles.
+The threat model cites these tests. See test_wire_abuse.py for malformed requests and test_access_control.py for roles.
 """
 
 from __future__ import annotations

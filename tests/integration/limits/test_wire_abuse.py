@@ -1,4 +1,4 @@
-"""Malformed requests: each gets its documented code, and changes no node's log."""
+"""Test that malformed requests return the documented error code and leave every log unchanged."""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
-"""A real fault fires its alert and no other, and the alert ends with the fault. The dashboard's queries return data.
+"""Tests for the Prometheus alerts and dashboard queries, using real faults.
 
-Prometheus scrapes two clusters, of three nodes and of one. Their disks are small file systems of their own, so that
-the free space of this machine does not matter. tests/unit/alerts has the alerts that take days.
+Each fault must fire only its own alert, which must resolve when the fault is cleared. Prometheus scrapes a three-node
+and a single-node cluster. They use small, dedicated file systems so that this machine's free space does not matter.
+Alerts that take days to fire are covered in tests/unit/alerts.
 """
 
 from __future__ import annotations
@@ -174,7 +175,7 @@ def test_one_node_still_accepts_a_revoked_token(prometheus: Prometheus, three: D
     (alert,) = prometheus.wait_for_alerts("ReplicadNodeProblem")
     assert (alert["labels"]["instance"], alert["labels"]["reason"]) == (node.metrics_address, "settings_differ")
 
-    text = "its settings do not match node-1, node-3: principals"
+    text = "its settings differ from those on node-1, node-3: principals"
     assert cli.objects("status")[0]["verdict"]["summary"] == f"node-2 needs attention: {text}"
     doctor = cli.run("doctor", "--config", str(three.master.config_file), "--timeout", "30s", "--output", "json")
     assert any(each["result"] == "warning" and text in each["message"] for each in doctor.objects)

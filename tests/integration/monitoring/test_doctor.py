@@ -1,4 +1,4 @@
-"""`replicad-cli doctor` with running nodes. The faults of files: tests/unit/admin/test_doctor_checks.py."""
+"""Tests for `replicad-cli doctor` with running nodes. See tests/unit/admin/test_doctor_checks.py for file checks."""
 
 from __future__ import annotations
 
@@ -201,4 +201,4 @@ async def test_the_check_of_the_service_reports_what_check_config_finds(
     good, bad = cluster.master.config_file, copy_of(cluster.master, tmp_path, key="missing")
     found = [await host.check_service(Site(each, unit="replicad"), timeout_s=PATIENCE_S) for each in (good, bad)]
     assert [[each.result for each in findings] for findings in found] == [[Result.OK], [Result.FAILED]]
-    assert found[1][0].remedy.startswith("create one: replicad-cli keys generate node-1")
+    assert found[1][0].remedy.startswith("create one with `replicad-cli keys generate node-1")

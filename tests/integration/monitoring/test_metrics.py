@@ -1,4 +1,4 @@
-"""The metrics port of real nodes: values, probes, and who may read it."""
+"""Tests for the metrics port on real nodes: metric values, health probes and access control."""
 
 from __future__ import annotations
 

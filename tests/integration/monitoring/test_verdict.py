@@ -1,4 +1,4 @@
-"""All tools give the same verdict on a cluster, and the master chooses its successor; also in mixed releases."""
+"""Test that all tools report the same verdict and that the master picks its successor, even with mixed releases."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The auditor's check after drops, and proofs for policies that are stricter or older than the cluster's."""
+"""Tests for the auditor's check after retention, and for proofs under policies stricter or older than the cluster's."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`replicad-cli verify` on valid and tampered data directories, and on other paths."""
+"""Tests for `replicad-cli verify` on valid data directories, tampered ones and unrelated paths."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Receipts, checkpoints and policies of a running cluster, through the library, the command line and the gateway."""
+"""Tests for receipts, checkpoints and policies on a running cluster, through the library, the CLI and the gateway."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""No rewrite of a backup or of the whole cluster's log goes unnoticed."""
+"""Test that rewriting a backup or the entire cluster's log is always detected."""
 
 from __future__ import annotations
 

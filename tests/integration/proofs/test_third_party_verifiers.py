@@ -1,4 +1,4 @@
-"""Other people's libraries accept receipts and checkpoints: of old records, after an upgrade, and after a failover."""
+"""Test that third-party libraries verify receipts and checkpoints, for old records and across upgrade and failover."""
 
 from __future__ import annotations
 

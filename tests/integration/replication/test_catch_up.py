@@ -1,4 +1,4 @@
-"""A worker catches up after a long outage, without delaying posts."""
+"""Test that a worker catches up after a long outage without delaying posts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The same id twice: a retry gets the original offset and other content a conflict, also after failures."""
+"""Tests for deduplication, including after failures: a retry returns the original offset, and new content conflicts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Another node becomes the master, by switchover and by promotion: real nodes and clients, nothing is lost."""
+"""Test that switchover and promotion lose no records, using real nodes and clients."""
 
 from __future__ import annotations
 

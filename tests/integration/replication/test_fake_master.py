@@ -1,4 +1,4 @@
-"""A worker with a malicious master: a frame that fails a check is refused with a reason, and changes nothing."""
+"""Test that a worker rejects invalid frames from a malicious master, states the reason and remains unchanged."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A master with a malicious worker: only records that the worker can have on disk count."""
+"""Test that a master ignores a malicious worker's acknowledgments for records that it cannot have stored."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Nodes are added and removed while a client posts, also dead ones. A change that is too large blocks the master."""
+"""Tests for adding and removing nodes under load, including dead nodes and changes large enough to block the master."""
 
 from __future__ import annotations
 

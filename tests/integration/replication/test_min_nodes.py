@@ -1,4 +1,4 @@
-"""min_nodes: with too few reachable nodes the master refuses posts before it appends them, and serves reads."""
+"""Tests for min_nodes: with too few reachable nodes, the master rejects posts up front but still serves reads."""
 
 from __future__ import annotations
 

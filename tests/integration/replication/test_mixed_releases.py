@@ -1,4 +1,4 @@
-"""Nodes and clients of this release and the previous one work together, as in a rolling upgrade."""
+"""Test that nodes and clients interoperate with the previous release, as required for a rolling upgrade."""
 
 from __future__ import annotations
 

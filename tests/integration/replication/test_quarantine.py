@@ -1,4 +1,4 @@
-"""A replaced master quarantines its unreplicated records, and `replicad-cli quarantine` resubmits them."""
+"""Tests for quarantining a former master's unreplicated records and resubmitting them through the CLI."""
 
 from __future__ import annotations
 

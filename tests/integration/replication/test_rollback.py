@@ -1,4 +1,4 @@
-"""A node that starts from a snapshot of its disk notices that, and no acknowledged message is lost."""
+"""Test that a node restored from a disk snapshot detects the rollback and that no acknowledged message is lost."""
 
 from __future__ import annotations
 

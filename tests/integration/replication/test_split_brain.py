@@ -1,4 +1,4 @@
-"""Clones, emptied disks, restored backups and removed nodes: acknowledged messages stay in one history."""
+"""Tests for split-brain protection against clones, wiped disks, restored backups and removed nodes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Concurrent posts of many clients have the same order on every node."""
+"""Test that concurrent posts from many clients appear in the same order on every node."""
 
 from __future__ import annotations
 

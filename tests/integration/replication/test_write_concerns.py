@@ -1,4 +1,4 @@
-"""Write concerns: how many nodes have an acknowledged post on disk, and which posts wait for which nodes."""
+"""Tests for write concerns on real nodes: durability of acknowledged posts, and waiting for unavailable nodes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The archiver with a real node and a directory. tests/third_party/archive has buckets, kills and the query engines."""
+"""Tests for archiving from a real node to a directory.
+
+See tests/third_party/archive for S3 buckets, crashes and query engines.
+"""
 
 from __future__ import annotations
 
@@ -210,7 +213,7 @@ def test_after_restores_no_record_is_archived_twice(site: Site, tmp_path: Path) 
     restore_all_nodes(cluster, tmp_path / "older.backup")
     with pytest.raises(CommandRejected) as refusal:
         site.archive("e")
-    assert refusal.value.remedy.endswith(f"consumers reset archive --to {backup['size']}")
+    assert refusal.value.remedy.endswith(f"consumers reset archive --to {backup['size']}`")
     client.reset_consumer("archive", backup["size"])
     site.archive()
     assert [each["proved"] for each in site.verified(f"--policy={former}")] == [True] * 3

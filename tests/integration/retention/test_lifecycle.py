@@ -1,4 +1,4 @@
-"""The archiver, `verify`, retention, restores and the auditor together: see tests/integration/retention/lifecycle."""
+"""Randomized tests that combine archiving, verification, retention, restore and auditing. See lifecycle/life.py."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Retention on real nodes, whose clocks the tests move by days."""
+"""Tests for retention on real nodes, with their clocks shifted by days."""
 
 from __future__ import annotations
 
@@ -162,7 +162,7 @@ def test_a_consumer_outlasts_its_records_and_skips_none_silently(story: Story) -
     late = cli.fails(5, "consumers", "add", "late", "--from", "30d")
     assert (late["offset"], late["remedy"]) == (
         story.begin,
-        "to skip the deleted records: specify `start` as the position",
+        "to skip the deleted records, specify `start` as the position",
     )
     assert client.reset_consumer("slow", "start").position == story.begin
     assert client.add_consumer("gone", "end").version.startswith("4-")

@@ -1,4 +1,4 @@
-"""Retention waits for the archiver, and a cluster is restored from an archive with retain records."""
+"""Test that retention waits for the archiver, and that an archive containing retention records can be restored."""
 
 from __future__ import annotations
 
@@ -156,7 +156,7 @@ def test_a_release_ends_with_a_new_owner_or_an_empty_target_and_a_gap_is_reporte
         client.reset_consumer("brake", plain=True)
         clocks.wait_for_start_offset(end)
         client.post("new")
-        assert "has run with another TARGET" in ArchiverRound(client, WatchedDirectory(tmp_path / "copy")).warnings
+        assert "wrote to another TARGET" in ArchiverRound(client, WatchedDirectory(tmp_path / "copy")).warnings
 
 
 @pytest.mark.slow
@@ -176,7 +176,7 @@ def test_an_archiver_that_retention_has_overtaken_reports_the_gap(tmp_path: Path
         assert archiver.fails(5, "run", "--once", "archive")["remedy"].endswith("consumers reset archive --to start")
         assert "the consumer archive has missed records" in CommandLine.of(clocks.cluster).succeeds("status").out
         client.reset_consumer("archive", "start")
-        assert f"to {begin - 1} are not archived" in archiver.run("run", "--once", "archive").err
+        assert f"to offset {begin - 1} have already been deleted" in archiver.run("run", "--once", "archive").err
         verify = ("verify", "archive", "--config", str(node.config_file))
         assert (archiver.run(*verify).code, archiver.run(*verify, f"--from={begin}").code) == (10, 0)
 

@@ -1,4 +1,4 @@
-"""The cookbook of docs/use/search.md gives the right answers, for events that have come through the gateway."""
+"""Test that the cookbook queries in docs/use/search.md return the right results for events sent through the gateway."""
 
 from __future__ import annotations
 

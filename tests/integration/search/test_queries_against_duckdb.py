@@ -1,4 +1,4 @@
-"""DuckDB reads the same JSON events, and judges the matches and the top ten values of generated queries on fields."""
+"""Compare the matches and top ten values of generated field queries with DuckDB's results for the same events."""
 
 # ruff: noqa: S608 - the test writes all of its SQL itself
 

@@ -1,4 +1,4 @@
-"""Searches on real nodes: through every interface, while the index is built, and after faults."""
+"""Tests for search on real nodes: through every interface, during indexing and after faults."""
 
 from __future__ import annotations
 

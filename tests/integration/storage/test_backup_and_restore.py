@@ -1,4 +1,4 @@
-"""Back up a running cluster and restore it, with real nodes and the real command line."""
+"""Tests for backing up and restoring a running cluster, using real nodes and the CLI."""
 
 from __future__ import annotations
 

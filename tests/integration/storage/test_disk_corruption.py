@@ -1,4 +1,4 @@
-"""Data is corrupted on disk: no reader gets it, the node reports it, and another node's copy repairs it."""
+"""Test that corrupt data on disk is reported, repaired from another node and never returned to readers."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""A full disk: nothing is lost, reads continue, and the node recovers automatically when there is space.
+"""Test that a node with a full disk loses nothing, keeps serving reads and recovers once space is freed.
 
-The data directory is a small tmpfs, so these tests need root.
+These tests require root because they mount a small tmpfs as the data directory.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Unary posts share a batch if their calls arrive together."""
+"""Test that unary posts that arrive together are committed in one batch."""
 
 from __future__ import annotations
 

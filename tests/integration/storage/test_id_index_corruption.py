@@ -1,4 +1,4 @@
-"""A real master stores no id twice, whatever happens to its index of ids."""
+"""Test that a real master never stores a duplicate ID, even if its ID index is corrupt."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Kill random nodes with kill -9 under load, for many rounds. Then check the logs against all answers.
+"""Repeatedly kill -9 random nodes under load, then check the logs against every client response.
 
-REPLICAD_KILL_ROUNDS sets the number of rounds (default 12), and REPLICAD_KILL_SEED chooses another run than CI's.
-The test prints both. The seed determines which nodes fail and for how long, but not which posts are in flight.
+Set REPLICAD_KILL_ROUNDS to change the number of rounds (default 12), and REPLICAD_KILL_SEED to override the seed that
+CI uses. The test prints both. The seed determines which nodes fail and for how long, but not which posts are in flight.
 """
 
 from __future__ import annotations

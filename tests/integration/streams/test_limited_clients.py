@@ -1,4 +1,4 @@
-"""The library, the logging handler and the command line with streams, and with a token that is limited to them."""
+"""Tests for streams and stream-limited tokens in the client library, the logging handler and the CLI."""
 
 from __future__ import annotations
 
@@ -138,7 +138,7 @@ def test_the_stream_of_the_environment_causes_no_silent_loss(
                 look_up(new_id(), stream=False)
         with pytest.raises(NotFound, match="not in stream"):
             client.receipt(offset=other.offset)
-        with pytest.raises(BadRequest, match="is plain"):
+        with pytest.raises(BadRequest, match="is marked `plain`"):
             list(client.consume(stream, follow=False))
         assert not list(client.consume(stream, follow=False, stream=stream))
 

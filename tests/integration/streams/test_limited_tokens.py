@@ -1,4 +1,4 @@
-"""What nodes do for a token with streams: frames with foreign ids, a changed limit, consumers and retention."""
+"""Tests for how nodes enforce stream-limited tokens: IDs in other streams, limit changes, consumers and retention."""
 
 from __future__ import annotations
 

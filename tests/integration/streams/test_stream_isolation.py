@@ -1,6 +1,6 @@
-"""A limited token gets all records of its streams, and learns nothing about the content of the others.
+"""Test that a stream-limited token can read all of its own streams but learns nothing about the content of others.
 
-tests/integration/streams/isolation/twins.py explains the method, and tests/integration/streams/isolation/cases.py has the questions.
+See isolation/twins.py for the method and isolation/cases.py for the requests.
 """
 
 from __future__ import annotations

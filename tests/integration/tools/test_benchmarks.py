@@ -1,4 +1,4 @@
-"""A small run of `python -m benchmarks`: every workload prints its result, and nothing is left behind."""
+"""Smoke tests for `python -m benchmarks`: every workload must print its result and clean up afterward."""
 
 from __future__ import annotations
 

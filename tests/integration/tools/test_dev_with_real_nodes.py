@@ -1,4 +1,4 @@
-"""`replicad dev` with the real daemon: it is usable when it reports ready, and its data survives every kind of stop."""
+"""Tests for `replicad dev` with the real daemon: readiness, and data persistence across every kind of shutdown."""
 
 import socket
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""A shared cluster shows no trace of the faults that an earlier test caused."""
+"""Test that faults injected into a shared test cluster do not affect later tests."""
 
 from __future__ import annotations
 

@@ -355,7 +355,7 @@ def test_a_range_that_hides_matches_leads_to_them(page: Browser, site: Site) -> 
     wait_for_total(page, 0)
     assert state_of(page)["since"] == ["7d"]
     visit(page, since="yesterday")
-    page.wait_for("#failure", "is not a time")
+    page.wait_for("#failure", "is not a valid time")
 
 
 @pytest.mark.parametrize("device", ["mouse", "finger", "keyboard"])

@@ -199,7 +199,7 @@ def test_a_limited_token_sees_its_streams_and_is_told_so(page: Browser, site: Si
         visit(page, record=acme + 1)
         page.wait_for("#record-state", "cannot read its stream")
         visit(page, stream="billing, staff")
-        page.wait_for("#failure", "staff is not included")
+        page.wait_for("#failure", "access to staff is denied")
     finally:
         page.value(use_token, TOKEN)
 

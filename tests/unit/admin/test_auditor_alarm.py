@@ -1,4 +1,4 @@
-"""A cluster cannot make the auditor forget an alarm."""
+"""Test that a cluster cannot clear an alarm that the auditor has raised."""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
-"""`replicad-cli doctor`: the files and ports of a stopped node, and the evaluation of node statuses.
+"""Tests for `replicad-cli doctor`: file and port checks on a stopped node, and evaluation of node statuses.
 
-Running nodes: tests/integration/monitoring/test_doctor.py. Firewalls, names and a full disk: tests/faults/test_doctor_faults.py.
+See tests/integration/monitoring/test_doctor.py for running nodes, and tests/faults/test_doctor_faults.py for firewalls,
+name resolution and full disks.
 """
 
 from __future__ import annotations
@@ -101,15 +102,15 @@ FAULTS: dict[str, Callable[[DevNode], object]] = {
     "failed config: *no such file -> specify the path with --config*": lambda node: node.config_file.unlink(),
     "failed config: *listen: * -> *": lambda node: edit_config(node, listen="nowhere"),
     "failed key: *but the config lists * -> *restore the correct key file": wrong_key,
-    "failed key: *(mode 0644) -> chmod 600 *": lambda node: (node.directory / "key").chmod(0o644),
-    "failed certificate: *expired on * -> renew it: *": lambda node: issue(node, days=1, ago=3),
-    "warning certificate: *and expires soon -> renew it: *": lambda node: issue(node, days=5, ago=0),
-    "failed tokens: *no such tokens file -> create it: *": lambda node: edit_config(node, tokens_file="none"),
-    "warning tokens: *expired: shop -> *": expired_token,
-    "failed data: *other users can write to it -> run: chmod go-w *": lambda node: node.data_dir.chmod(0o777),
+    "failed key: *(mode 0644) -> run `chmod 600 *": lambda node: (node.directory / "key").chmod(0o644),
+    "failed certificate: *expired on * -> renew it with *": lambda node: issue(node, days=1, ago=3),
+    "warning certificate: *and expires soon -> renew it with *": lambda node: issue(node, days=5, ago=0),
+    "failed tokens: *no such tokens file -> create it with *": lambda node: edit_config(node, tokens_file="none"),
+    "warning tokens: *expired for shop -> *": expired_token,
+    "failed data: *other users can write to it -> run `chmod go-w *`": lambda node: node.data_dir.chmod(0o777),
     "failed data: *another instance* -> *reset --follow*": lambda n: (n.data_dir / ANOTHER_INSTANCE_NAME).touch(),
     "failed log: *belongs to node 'node-2'* -> use a separate data_dir for this node*": log_of_another_node,
-    "failed log: * -> *replicad-cli rebuild": lambda node: (node.data_dir / "log.db").write_bytes(b"garbage" * 999),
+    "failed log: * -> *`replicad-cli rebuild`": lambda node: (node.data_dir / "log.db").write_bytes(b"garbage" * 999),
 }
 
 
@@ -183,7 +184,7 @@ async def test_a_busy_port_and_a_foreign_address_of_a_stopped_node_are_reported(
         findings = await diagnose(node.config_file, timeout_s=PATIENCE_S)
     pytest.LineMatcher(lines(findings)).fnmatch_lines(
         [
-            f"failed listen: another program is using 127.0.0.1:{port} (listen) -> find it: ss -atnp *",
+            f"failed listen: another program is using 127.0.0.1:{port} (listen) -> identify * with `ss -atnp *",
             "failed listen: this host does not have the address 203.0.113.77:50152 * -> set `tls.mutual_listen` to *",
             "failed node: node-1 is not running* -> start it: replicad dev start node-1 --dir *",
             "failed outbound: this host cannot reach node-2 at *: connection refused -> start node-2; *",

@@ -1,4 +1,4 @@
-"""Which methods doctor calls."""
+"""Tests for the RPCs that `replicad-cli doctor` uses to probe a node."""
 
 from types import SimpleNamespace
 from typing import Any

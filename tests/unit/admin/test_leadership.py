@@ -1,4 +1,4 @@
-"""The plans that promote and switchover derive from node statuses."""
+"""Tests for planning a promotion or switchover from node statuses."""
 
 from __future__ import annotations
 
@@ -122,7 +122,7 @@ def test_the_master_needs_no_promotion() -> None:
 def test_a_promotion_past_an_open_master_is_a_switchover() -> None:
     assert refusal(lambda: plan_promotion(cluster_of(), "n2")) == (
         ExitCode.TRY_AGAIN,
-        "n1 is still the master; promote is for a failed master",
+        "n1 is still the master; use `promote` only if the master has failed",
         "replicad-cli switchover --to n2",
     )
 

@@ -1,4 +1,4 @@
-"""Which drops the auditor's own clock explains."""
+"""Tests for detecting early deletion from the auditor's observations."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The survey of a cluster, and which nodes may be restarted or removed."""
+"""Tests for the cluster status survey, and for deciding whether a node can safely be restarted or removed."""
 
 from __future__ import annotations
 

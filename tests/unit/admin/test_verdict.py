@@ -1,4 +1,4 @@
-"""The verdict on clusters whose nodes all answer, and that are not well."""
+"""Tests for the verdict on unhealthy clusters in which every node still responds."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def test_a_master_that_lists_only_itself_is_shown_beside_the_other_master() -> N
 def test_a_replaced_master_that_still_accepts_posts_is_critical() -> None:
     answers = whole(n1=master(obstacle="no_majority"), n2=node_status("n2", role="master", epoch=2))
     assert "critical two_masters" in judged(answers)
-    assert "stop n1, or repair its network" in judged(answers)
+    assert "stop n1, or restore its connectivity" in judged(answers)
 
 
 def test_a_survey_that_spans_a_switchover_finds_one_master() -> None:

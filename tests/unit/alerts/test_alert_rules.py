@@ -1,4 +1,4 @@
-"""The alerting rules are tested and documented, and their descriptions use valid commands."""
+"""Check that every alerting rule is tested and documented, and that its description uses valid commands."""
 
 import re
 import shutil

@@ -1,4 +1,4 @@
-"""From which addresses a host calls the other nodes, as the firewalls of Ansible's role need to know."""
+"""Tests for finding the source addresses of a host's peer connections, which the Ansible firewall rules need."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""From which node `backup.yml` takes the log, and which files are too many."""
+"""Tests for how `backup.yml` chooses the node to back up and the old backups to delete."""
 
 from __future__ import annotations
 

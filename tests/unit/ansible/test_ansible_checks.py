@@ -1,4 +1,4 @@
-"""What the playbooks refuse before they change a host, and the records in the fleet directory."""
+"""Tests for the checks that playbooks run before changing a host, and for the records in the fleet directory."""
 
 from __future__ import annotations
 

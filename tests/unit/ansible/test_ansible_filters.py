@@ -1,4 +1,4 @@
-"""The filters of the Ansible role `replicad`: what every config has of the nodes."""
+"""Tests for the Ansible filters that the `replicad` role uses to build the node list in each config."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The principals of the hosts that send their journals, and the gateways that they can use."""
+"""Tests for assigning principals and gateways to hosts that ship their journals."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The decisions of the collection's modules, on a host whose commands are played. Molecule runs them on real hosts."""
+"""Tests for the collection's Ansible modules, using scripted command output. Molecule runs them on real hosts."""
 
 from __future__ import annotations
 

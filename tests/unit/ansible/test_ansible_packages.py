@@ -1,4 +1,4 @@
-"""Which packages the roles install on a host, and which systems they accept."""
+"""Tests for package selection and supported-platform checks in the Ansible roles."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The preflight check, on real files. The Molecule scenario `fleet` runs it on real hosts."""
+"""Tests for the Ansible preflight check, using real files. The `fleet` Molecule scenario runs it on real hosts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The table and the problems that the playbook status shows."""
+"""Tests for the table and the problems that the `status` playbook reports."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Key rotations and membership changes are not reported as tampering, and retired keys never prove anything."""
+"""Test that key rotations and membership changes are not reported as tampering, and retired keys prove nothing."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which CAs the archiver trusts for S3. SSL_CERT_FILE stands in for the system store."""
+"""Tests for the CAs that the archiver trusts for S3. SSL_CERT_FILE stands in for the system trust store."""
 
 from __future__ import annotations
 

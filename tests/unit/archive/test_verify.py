@@ -1,4 +1,4 @@
-"""What ``verify`` and ``restore`` make of changed archives."""
+"""Tests for ``verify`` and ``restore`` on modified archives."""
 
 from __future__ import annotations
 
@@ -239,7 +239,7 @@ def test_missing_files_are_reported(archive: Archive) -> None:
     archive.path(0).unlink()
     assert archive.problems() == [("gap", 1)]
     assert archive.problems(from_offset=first) == []
-    with pytest.raises(VerificationError, match="no retention record deletes them"):
+    with pytest.raises(VerificationError, match="no retention record allows their deletion"):
         archive.restored_size()
     archive.path(2).unlink()
     assert archive.problems(from_offset=first) == []
@@ -319,7 +319,7 @@ def test_a_restored_log_continues_in_the_middle_of_a_former_file(archive: Archiv
     both = trusting(RESTORED) + trusting()
     assert archive.problems(policies=both, kept={"new": checkpoint_of(log, RESTORED)}) == []
     [given_up] = archive.report(policies=both, kept={"old": checkpoint_of(archive.log)}).problems
-    assert f"abandoned offsets {first} to {first} of old" in given_up.text
+    assert f"abandoned offsets {first} to {first} of checkpoint old" in given_up.text
     with pytest.raises(CommandRejected, match="1 unique to this history"):
         archive.restored_size(policies=both)
     assert archive.restored_size(policies=trusting(RESTORED), log=directory_of(RESTORED)) == first + 3
@@ -428,13 +428,13 @@ def test_files_with_only_dropped_records_are_not_needed_and_cold_ones_are_named(
         ("cold", path) for path in target.cold
     }
     target.cold.add(archive.notes[2].name.path)
-    with pytest.raises(TargetError, match=f"{archive.notes[2].name.path}: it is in cold storage"):
+    with pytest.raises(TargetError, match=f"{archive.notes[2].name.path}: file is in cold storage"):
         restored_size()
 
 
 def test_a_lock_of_minutes_is_refused(capsys: pytest.CaptureFixture[str]) -> None:
     assert command.main(["run", "--lock", "18m", "s3://audit/archive"]) == 2
-    assert "at least 1d (m means minutes" in capsys.readouterr().err
+    assert "at least 1d, not 18m (m means minutes" in capsys.readouterr().err
 
 
 def test_a_file_of_format_1_stays_readable(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -1,4 +1,4 @@
-"""The calculations of benchmarks/compare.py, on output lines of bench."""
+"""Tests for how benchmarks/compare.py computes its results from benchmark output."""
 
 import json
 import subprocess

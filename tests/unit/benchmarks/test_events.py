@@ -1,4 +1,4 @@
-"""The events of W9."""
+"""Tests for the events generated for benchmark workload W9."""
 
 import json
 import uuid

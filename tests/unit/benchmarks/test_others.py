@@ -1,4 +1,4 @@
-"""The calculations of benchmarks/others, and a half-second run of each other system that is installed."""
+"""Tests for the calculations in benchmarks/others, plus a half-second run against each installed system."""
 
 from __future__ import annotations
 

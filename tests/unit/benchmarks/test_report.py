@@ -1,4 +1,4 @@
-"""How bench reports its measurements."""
+"""Tests for benchmark result reporting."""
 
 import json
 from io import StringIO

@@ -1,4 +1,4 @@
-"""The table and the chart with which benchmarks/README.md begins."""
+"""Tests for the summary table and chart at the top of benchmarks/README.md."""
 
 from xml.etree import ElementTree as ET
 

@@ -1,4 +1,4 @@
-"""``replicad-cli bundle``, with a directory as the host's root. tests/packaging installs bundles on real hosts."""
+"""Tests for ``replicad-cli bundle``, using a directory as the host's root. See tests/packaging for real hosts."""
 
 from __future__ import annotations
 
@@ -126,9 +126,9 @@ def test_create_warns_about_the_keys_and_never_writes_a_directory_twice(tmp_path
         ("a, b, c", "separate hosts with spaces"),
         ("fd00::1 fd00:0::1", "'fd00::1' is specified twice"),
         *((host, "not a valid host name or IP address") for host in ("10.0.0.256", "10.1", "::", "fe80::1%eth0")),
-        ("node-7", "node-1 could impersonate that node"),
-        ("node-2 b", "node-1 could impersonate that node"),
-        ("--gateway node-1", "its gateway could impersonate that node"),
+        ("node-7", "node-1 could be used to impersonate that node"),
+        ("node-2 b", "node-1 could be used to impersonate that node"),
+        ("--gateway node-1", "its gateway could be used to impersonate that node"),
         ("--cluster ../up a", "is not a valid name"),
     ],
 )

@@ -1,4 +1,4 @@
-"""Standard input and output that other programs may share are polled, but their flags are not changed."""
+"""Test that the CLI polls standard input and output without changing their flags, which other programs may share."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""backup, restore and quarantine on a data directory without a running node."""
+"""Tests for the backup, restore and quarantine commands on an offline data directory."""
 
 from __future__ import annotations
 

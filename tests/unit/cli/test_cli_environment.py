@@ -1,4 +1,4 @@
-"""An environment variable affects only the commands that use it."""
+"""Test that an environment variable affects only the commands that use it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Every error maps to a message, a JSON object and an exit code."""
+"""Test that every error maps to a message, a JSON object and an exit code."""
 
 import errno
 import json
@@ -98,7 +98,7 @@ def test_a_timed_out_post_reports_its_offset_and_how_to_wait_for_it() -> None:
 def test_an_unknown_outcome_says_how_to_look_it_up() -> None:
     failure = post_failure(OutcomeUnknown("no answer"), message_id="x")
     assert "applied: unknown" in failure.as_text()
-    assert "replicad-cli outcome x, or post the same message again with --id x" in failure.as_text()
+    assert "`replicad-cli outcome x`, or post the same message again with --id x" in failure.as_text()
 
 
 def test_an_error_after_a_possibly_lost_answer_says_how_to_look_up_the_outcome() -> None:

@@ -1,4 +1,4 @@
-"""The key commands of the CLI."""
+"""Tests for the ``replicad-cli keys`` commands."""
 
 import json
 import stat

@@ -1,4 +1,4 @@
-"""What ``post --lines`` reports."""
+"""Tests for the progress and error messages of ``post --lines``."""
 
 import asyncio
 import os
@@ -95,7 +95,7 @@ def test_a_line_above_the_hard_limit_suggests_shortening_it(
         monkeypatch.setattr("sys.stdin", file)
         assert main(["--address", "127.0.0.1:1", "post", "--lines", "--id", first_id]) == 2
     assert capsys.readouterr().err == (
-        "error: line 1: the line is longer than 64 MiB, the maximum for a message; no line is confirmed"
+        "error: line 1: the line is longer than 64 MiB, the maximum message size; no line is confirmed"
         " (413 TOO_LARGE)\n"
         "applied: no\n"
         "try: split long lines with --line-max SIZE, or raise limits.payload in every node's config (maximum: 64MiB); "

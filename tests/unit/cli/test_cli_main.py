@@ -1,4 +1,4 @@
-"""The command group: help, shell completion and lazy imports."""
+"""Tests for the CLI entry point: help, shell completion and lazy imports."""
 
 import asyncio
 import contextlib
@@ -184,7 +184,7 @@ def test_an_output_failure_reports_that_the_action_was_done(tmp_path: Path) -> N
     assert run_by_shell(f"keys generate n1 --out {key} >/dev/full") == (
         11,
         "",
-        f"{said}the key was created; to print its public key: replicad-cli keys show {key}\n",
+        f"{said}the key was created; run `replicad-cli keys show {key}` to print its public key\n",
     )
 
 
@@ -210,7 +210,7 @@ async def test_a_list_that_times_out_waiting_for_an_offset_reports_it() -> None:
         command = f"--address {server.address} list --min-offset 999 --timeout 1s"
         code, out, err = await asyncio.to_thread(run_by_shell, command)
     assert (code, out) == (7, "")
-    assert err.endswith("\ntry: offset 999 may not exist yet: use a longer --timeout, or check replicad-cli status\n")
+    assert err.endswith("\ntry: offset 999 may not exist yet: increase --timeout, or check `replicad-cli status`\n")
     assert "that --address or" in run_by_shell("--address 127.0.0.1:1 list --min-offset 9 --timeout 100ms")[2]
 
 

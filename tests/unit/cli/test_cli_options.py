@@ -1,4 +1,4 @@
-"""Parsing of option values, and the errors for invalid ones."""
+"""Tests for parsing and validating CLI option values."""
 
 import json
 from datetime import UTC, datetime, timedelta
@@ -177,7 +177,7 @@ def test_a_usage_error_is_one_json_object_however_json_is_requested(
         (["verify", ""], "the path is empty"),
         (["restore", ""], "the path is empty"),
         (["--address", "host:65536", "status"], "--address: address 'host:65536' is not HOST:PORT with a port from 1"),
-        (["post", "-w", "most", "x"], "'most' is not a write concern; use a number (1 or more), majority or all"),
+        (["post", "-w", "most", "x"], "'most' is not a valid write concern; use a number (1 or more), majority or all"),
         (["post", "--header", "k=1", "--header", "k=2", "x"], "duplicate key 'k'"),
         (["post", "--lines", "text"], "--lines reads standard input"),
         (["verify"], "missing data directory"),

@@ -1,4 +1,4 @@
-"""The two output formats, byte for byte."""
+"""Tests for the exact text and JSON output of the CLI."""
 
 import base64
 import json

@@ -1,4 +1,4 @@
-"""The query on the command line, and how counts and fields are printed."""
+"""Tests for query arguments in the CLI, and for printing counts and fields."""
 
 from __future__ import annotations
 

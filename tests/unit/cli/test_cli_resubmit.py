@@ -1,4 +1,4 @@
-"""The output for resubmitted quarantine records."""
+"""Tests for the CLI output when quarantined records are resubmitted."""
 
 from contextlib import AbstractAsyncContextManager
 from types import SimpleNamespace, TracebackType

@@ -1,4 +1,4 @@
-"""How the status table is built from node statuses, and which node is the source of each value."""
+"""Tests for building the status table, including which node supplies each value."""
 
 import json
 from io import StringIO
@@ -260,7 +260,7 @@ FAILOVER: dict[str, dict[str, StatusResult]] = {
     "manual, 2 voters: posts stop if one fails, and no node can take over; add a third voter": {
         "n1": seeing(N1, "n3", voter=False)
     },
-    "manual: if the master fails, run replicad-cli promote NODE": {
+    "manual: if the master fails, run `replicad-cli promote NODE`": {
         each.node: each._replace(failover="manual") for each in (N1, N2, N3)
     },
 }

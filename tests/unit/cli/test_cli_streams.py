@@ -1,4 +1,4 @@
-"""--stream and REPLICAD_STREAM, as far as they need no cluster."""
+"""Tests for --stream and REPLICAD_STREAM that do not require a cluster."""
 
 import click
 import pytest

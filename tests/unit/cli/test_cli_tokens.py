@@ -1,4 +1,4 @@
-"""The token commands of the CLI."""
+"""Tests for the ``replicad-cli tokens`` commands."""
 
 import json
 import re
@@ -57,7 +57,10 @@ def test_no_further_token_of_a_name_loses_its_limit_silently(
     assert create(file) == 0
     assert create(file, "--role", "admin") == 2
     assert create(file, "--all-streams") == 0
-    assert "covers all streams, but another token for anna covers the streams hr, tenant.*" in capsys.readouterr().err
+    assert (
+        "can access all streams, but another token for anna can access the streams hr, tenant.*"
+        in capsys.readouterr().err
+    )
     assert create(file) == 2
     assert limits_in(file) == ["hr, tenant.*", "hr, tenant.*", "all"]
 
@@ -65,7 +68,7 @@ def test_no_further_token_of_a_name_loses_its_limit_silently(
     column = [line.split()[2] for line in capsys.readouterr().out.splitlines()]
     assert column == ["STREAMS", "hr,tenant.*", "hr,tenant.*", "(all)"]
     assert main(["tokens", "revoke", "anna", "--file", str(file)]) == 0
-    assert "the remaining token for anna covers all streams" in capsys.readouterr().err
+    assert "the remaining token for anna can access all streams" in capsys.readouterr().err
 
 
 def test_a_rewritten_file_keeps_streams_that_yaml_could_misread(tmp_path: Path) -> None:

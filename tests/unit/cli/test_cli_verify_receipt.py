@@ -1,4 +1,4 @@
-"""``verify-receipt`` checks all of its input, and says what it was not given."""
+"""Test that ``verify-receipt`` checks all of its input and reports what it could not check."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Both clients refuse invalid arguments by name, before they send anything."""
+"""Test that both clients reject an invalid argument before sending anything, and name it in the error."""
 
 from __future__ import annotations
 

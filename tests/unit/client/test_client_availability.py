@@ -1,4 +1,4 @@
-"""The client logs once that the cluster is unavailable, and once that it is available again."""
+"""Test that the client logs once when the cluster becomes unavailable and once when it recovers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Batching of posts: which share a frame, in which order frames are sent, and that lanes are independent."""
+"""Tests for client-side batching: grouping posts into frames, frame order and lane independence."""
 
 from __future__ import annotations
 

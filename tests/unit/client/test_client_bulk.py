@@ -1,4 +1,4 @@
-"""AsyncClient.post_many against a real gRPC server with scripted answers."""
+"""Tests for AsyncClient.post_many against a real gRPC server with scripted responses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Posts with ``expected_size``, against a real gRPC server with scripted answers."""
+"""Tests for conditional posts (``expected_size``) against a real gRPC server with scripted responses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which node a client connects to and when it reconnects: real servers, silent ports and changing DNS names."""
+"""Tests for node selection and reconnection, using real servers, unresponsive ports and changing DNS records."""
 
 from __future__ import annotations
 

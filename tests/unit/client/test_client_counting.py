@@ -1,4 +1,4 @@
-"""A count over many calls is exact, or it fails."""
+"""Test that a count spanning multiple requests is either exact or fails."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Posting and reading with encryption, against a server with scripted answers."""
+"""Tests for encrypted posts and reads against a server with scripted responses."""
 
 from __future__ import annotations
 
@@ -115,12 +115,14 @@ async def test_other_tasks_run_while_a_frame_is_encrypted(server: ScriptedServer
 async def test_an_oversized_ciphertext_error_gives_both_sizes(server: ScriptedServer, client: AsyncClient) -> None:
     server.on_frame = lambda call, frame: call.reject(frame, TooLarge("at most 1000 are taken"))
     error = await error_of(asyncio.create_task(client.post(b"x" * 900)))
-    assert str(error) == "at most 1000 are taken; encryption expands its 900 bytes to 1292"
+    assert str(error) == "at most 1000 are taken; encryption expands the payload from 900 to 1292 bytes"
     assert [str(each) for each in await anext(client.post_many([b"x" * 900]))] == [str(error)]
 
 
 async def test_a_ciphertext_above_the_hard_limit_is_refused_before_encryption(client: AsyncClient) -> None:
-    with pytest.raises(TooLarge, match=r"50331648 bytes grows to 67108964 when encrypted, .* hard limit of 67108864"):
+    with pytest.raises(
+        TooLarge, match=r"50331648 bytes grows to 67108964 bytes when encrypted, .* hard limit of 67108864"
+    ):
         await client.post(bytes(48 << 20))
     [refused] = await anext(client.post_many([NewMessage(bytes(48 << 20), "large")]))
     assert (type(refused), refused.id) == (TooLarge, "large")
@@ -179,7 +181,7 @@ async def test_an_undecidable_conflict_says_so_and_may_have_been_applied(
     error = await error_of(post)
     assert (type(error), error.applied, error.offset) == (IdConflict, Applied.UNKNOWN, 0)
     assert str(error).endswith(
-        f"(it may be an earlier encryption of this message, but they can't be compared: {reason})"
+        f"(the stored record may be an encrypted copy of this message, but they can't be compared: {reason})"
     )
 
 

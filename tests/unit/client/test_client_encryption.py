@@ -1,4 +1,4 @@
-"""Encryption and decryption: a Fernet token, with a content tag that is equal only for equal messages."""
+"""Tests for message encryption: Fernet tokens, and content tags that match only for identical messages."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Frames: how results and errors are distributed to the waiting callers."""
+"""Tests for delivering a frame's results and errors to the waiting callers."""
 
 from __future__ import annotations
 

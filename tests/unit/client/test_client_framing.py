@@ -1,4 +1,4 @@
-"""Validating messages and splitting them into frames."""
+"""Tests for validating messages and splitting them into frames."""
 
 from __future__ import annotations
 

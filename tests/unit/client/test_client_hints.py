@@ -1,4 +1,4 @@
-"""Search hint codes, and their compatibility with release 0.5."""
+"""Tests for search hint codes and their compatibility with release 0.5."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""UUIDv7 ids: the layout of RFC 9562, and monotonicity."""
+"""Tests for UUIDv7 ID generation: the RFC 9562 layout and monotonicity."""
 
 from __future__ import annotations
 

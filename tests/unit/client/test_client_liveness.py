@@ -1,4 +1,4 @@
-"""When the client keeps a silent stream, and when it moves to another node. Uses real gRPC."""
+"""Tests for whether the client keeps a silent gRPC stream open or switches to another node. Uses real gRPC."""
 
 from __future__ import annotations
 

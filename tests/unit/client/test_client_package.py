@@ -1,4 +1,4 @@
-"""``replicad.client`` exports every name that its docstrings mention."""
+"""Test that ``replicad.client`` exports every name that its docstrings mention."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""AsyncClient.post against a real gRPC server with scripted answers: valid, invalid or missing."""
+"""Tests for AsyncClient.post against a real gRPC server whose scripted responses are valid, invalid or missing."""
 
 from __future__ import annotations
 

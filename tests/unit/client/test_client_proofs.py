@@ -1,4 +1,4 @@
-"""The client does not believe a node that repeats an old checkpoint, or sends another policy than was asked for."""
+"""Test that the client rejects replayed checkpoints and policies that differ from the one requested."""
 
 from __future__ import annotations
 

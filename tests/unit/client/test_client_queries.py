@@ -1,4 +1,4 @@
-"""Queries and counts on nodes that are old, stale or failing, and the notes on their answers."""
+"""Tests for queries and counts against old, stale or failing nodes, and for the resulting hints."""
 
 from __future__ import annotations
 

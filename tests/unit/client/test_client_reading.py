@@ -1,4 +1,4 @@
-"""AsyncClient.list and tail against a real gRPC server scripted to disconnect, lag, skip and repeat."""
+"""Tests for AsyncClient.list and tail against a real gRPC server scripted to disconnect, lag, skip and repeat."""
 
 from __future__ import annotations
 

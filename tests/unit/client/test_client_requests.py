@@ -1,4 +1,4 @@
-"""AsyncClient.status and outcome against a real gRPC server."""
+"""Tests for AsyncClient.status and outcome against a real gRPC server."""
 
 from __future__ import annotations
 

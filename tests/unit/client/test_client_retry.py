@@ -1,4 +1,4 @@
-"""Retry delays and the choice of the next address."""
+"""Tests for retry delays and address selection."""
 
 from __future__ import annotations
 

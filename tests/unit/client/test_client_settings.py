@@ -1,4 +1,4 @@
-"""Client settings from arguments and the environment."""
+"""Tests for reading client settings from arguments and the environment."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def test_the_token_is_not_shown() -> None:
 
 def test_a_token_is_sent_to_a_remote_host_only_with_tls() -> None:
     for address in ("a:1", "127.0.0.1:1,10.0.0.1:2", "[2001:db8::1]:3"):
-        with pytest.raises(ValueError, match=r"unencrypted.*--ca, REPLICAD_CA") as caught:
+        with pytest.raises(ValueError, match=r"unencrypted.*--ca or REPLICAD_CA") as caught:
             settings(address, AUTH_TOKEN="secret")
         assert "secret" not in str(caught.value)
     assert settings("a:1", AUTH_TOKEN="t", REPLICAD_CA="ca.crt") == (("a:1",), "t")

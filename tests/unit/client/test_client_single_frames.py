@@ -1,4 +1,4 @@
-"""A frame on a stream of its own, as the gateway posts it: which encoding a node gets, and what its errors mean."""
+"""Tests for posting a single frame on a dedicated gRPC stream, as the gateway does: encodings and error handling."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Streams with old nodes and changing tokens. tests/integration/streams/test_limited_clients.py has real ones."""
+"""Tests for the client's stream support with old nodes and changing tokens.
+
+See tests/integration/streams/test_limited_clients.py for tests with real nodes.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The blocking client, called from threads, against a real gRPC server in the test's loop."""
+"""Tests for the blocking client, called from threads against a real gRPC server in the test's event loop."""
 
 from __future__ import annotations
 

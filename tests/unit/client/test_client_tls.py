@@ -1,4 +1,4 @@
-"""The client reloads changed TLS files, but only as a consistent set."""
+"""Test that the client reloads changed TLS files only when they form a consistent set."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reading lines from any kind of standard input, and assigning their ids."""
+"""Tests for reading lines from every kind of standard input and assigning IDs to them."""
 
 import asyncio
 import fcntl

@@ -1,4 +1,4 @@
-"""Readers leave a node that is not in sync, unless no other node is."""
+"""Test that readers switch away from an out-of-sync node unless all nodes are out of sync."""
 
 from __future__ import annotations
 

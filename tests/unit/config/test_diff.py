@@ -1,4 +1,4 @@
-"""Which config changes a reload applies and which need a restart. The result is always a valid config."""
+"""Tests for separating reloadable config changes from changes that need a restart. The result must stay valid."""
 
 from __future__ import annotations
 
@@ -228,7 +228,7 @@ def test_a_reload_that_conflicts_with_the_retained_values_is_refused() -> None:
         plan(config(), wanted)
     (fault,) = caught.value.faults
     assert fault.startswith("write_concern.default: 5 exceeds the number of voters (3); ")
-    assert fault.endswith("; or restart the node to apply the whole file")
+    assert fault.endswith("; alternatively, restart the node to apply the whole file")
 
 
 def test_a_reloaded_config_can_be_compared_again() -> None:

@@ -1,4 +1,4 @@
-"""Which differences between two configs the nodes report."""
+"""Tests for the digests that nodes use to detect config differences."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The config file: error locations, YAML features that are refused, and the packaged example."""
+"""Tests for config file loading: error locations, unsupported YAML features and the packaged example."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ def test_a_credential_overrides_the_key_file_and_may_be_the_only_key(tmp_path: P
     (tmp_path / "credentials").mkdir()
     without = GOOD.replace("key: /etc/replicad/node.key\n", "")
     (fault,) = faults_in(write(tmp_path, without), env)
-    assert fault.startswith("replicad.yaml:1: key: is missing; add it: ")
+    assert fault.startswith("replicad.yaml:1: key: required key is missing; add it: ")
     assert "The systemd credential node.key" in fault
 
     (tmp_path / "credentials" / "node.key").touch()
@@ -98,7 +98,7 @@ def test_an_inline_key_is_reported_even_if_a_credential_overrides_it(tmp_path: P
     (tmp_path / "node.key").touch()
     text = GOOD.replace("key: /etc/replicad/node.key", "key: |\n  -----BEGIN PRIVATE " + "KEY-----")
     (fault,) = faults_in(write(tmp_path, text), {"CREDENTIALS_DIRECTORY": str(tmp_path)})
-    assert "key: contains a private key (not shown)" in fault
+    assert "key: value contains a private key (not shown)" in fault
 
 
 #: what is changed in GOOD: (pattern, replacement, the one fault's beginning, words of its remedy)
@@ -106,7 +106,7 @@ FAULTS: dict[str, tuple[str, str, str, str]] = {
     "bad value": (
         "50053",
         "x",
-        "replicad.yaml:13: nodes[1].address: '127.0.0.1:x' is not HOST:PORT",
+        "replicad.yaml:13: nodes[1].address: '127.0.0.1:x' is not in HOST:PORT format",
         "use an address such as",
     ),
     "value on a line of its own": (
@@ -119,10 +119,10 @@ FAULTS: dict[str, tuple[str, str, str, str]] = {
     "missing key of a node": (
         "    address: 127.0.0.1:50053\n",
         "",
-        "replicad.yaml:12: nodes[1].address: is missing",
+        "replicad.yaml:12: nodes[1].address: required key is missing",
         "HOST:PORT",
     ),
-    "missing key": ("cluster: example\n", "", "replicad.yaml:1: cluster: is missing", "add it"),
+    "missing key": ("cluster: example\n", "", "replicad.yaml:1: cluster: required key is missing", "add it"),
     "section that is none": (
         "role: master",
         "role: master\nlimits: 5",
@@ -151,44 +151,44 @@ FAULTS: dict[str, tuple[str, str, str, str]] = {
     "date that there is not": (
         "example",
         "2024-13-02",
-        "replicad.yaml:2: cluster: is not a valid YAML 'timestamp'",
+        "replicad.yaml:2: cluster: value is not a valid YAML 'timestamp'",
         "quote it if it is a string",
     ),
     "number without end": (
         "example",
         "9" * 5000,
-        "replicad.yaml:2: cluster: is not a valid YAML 'int'",
+        "replicad.yaml:2: cluster: value is not a valid YAML 'int'",
         "plain value",
     ),
     "key twice": (
         "role: master",
         "role: master\ncluster: other",
-        "replicad.yaml:5: cluster: is already set on line 2",
+        "replicad.yaml:5: cluster: key is already set on line 2",
         "remove one of the two",
     ),
     "key of a node twice": (
         "    address: 127.0.0.1:50053",
         "    address: 127.0.0.1:50053\n    address: 127.0.0.1:50053",
-        "replicad.yaml:14: nodes[1].address: is already set on line 13",
+        "replicad.yaml:14: nodes[1].address: key is already set on line 13",
         "remove one",
     ),
     "alias": (
         "data_dir: data",
         "data_dir: *x",
-        "replicad.yaml:6: data_dir: is not a valid YAML 'alias *x'",
+        "replicad.yaml:6: data_dir: value is not a valid YAML 'alias *x'",
         "use a plain value",
     ),
-    "vault": ("example", "!vault x", "replicad.yaml:2: cluster: is not a valid YAML '!vault'", "plain value"),
+    "vault": ("example", "!vault x", "replicad.yaml:2: cluster: value is not a valid YAML '!vault'", "plain value"),
     "Python object": (
         "role: master",
         "role: master\nlog: !!python/dict {level: info}",
-        "replicad.yaml:5: log: uses the YAML tag",
+        "replicad.yaml:5: log: unsupported YAML tag",
         "remove the tag",
     ),
     "private key": (
         "key: /etc/replicad/node.key",
         "key: |\n  -----BEGIN PRIVATE " + "KEY-----\n  MC4C",
-        "replicad.yaml:7: key: contains a private key (not shown)",
+        "replicad.yaml:7: key: value contains a private key (not shown)",
         "mode 0600",
     ),
     "token": ("role:", "auth_token: hunter2hunter2\nrole:", "replicad.yaml:4: auth_token: a token", "set AUTH_TOKEN"),
@@ -208,7 +208,12 @@ FAULTS: dict[str, tuple[str, str, str, str]] = {
         "quotes,",
     ),
     "second document": ("role: master", "role: master\n---\na: 1", "replicad.yaml:5:1: not valid YAML:", "check the"),
-    "control character": ("example", "exa\x07mple", "replicad.yaml:2: contains a character that YAML", "remove it"),
+    "control character": (
+        "example",
+        "exa\x07mple",
+        "replicad.yaml:2: line contains a character that YAML",
+        "remove it",
+    ),
 }
 
 
@@ -246,12 +251,12 @@ def test_a_missing_file_or_a_directory_is_reported_with_a_remedy(tmp_path: Path)
 @pytest.mark.parametrize(
     ("content", "beginning"),
     [
-        (b"", "replicad.yaml: is empty; start with the example"),
-        (b"# nothing\n", "replicad.yaml: is empty"),
+        (b"", "replicad.yaml: file is empty; start with the example"),
+        (b"# nothing\n", "replicad.yaml: file is empty"),
         (b"- a\n- b\n", "replicad.yaml:1: the config is not a mapping"),
-        (b"cluster: x\nnode: \xff\n", "replicad.yaml:2: is not UTF-8 text; save the file as UTF-8"),
-        (b"x" * (FILE_BYTES + 1), f"replicad.yaml: is larger than {FILE_BYTES} bytes"),
-        (b"[" * 100_000, "replicad.yaml: is nested too deeply"),
+        (b"cluster: x\nnode: \xff\n", "replicad.yaml:2: file is not UTF-8 text; save the file as UTF-8"),
+        (b"x" * (FILE_BYTES + 1), f"replicad.yaml: file exceeds the maximum size of {FILE_BYTES} bytes"),
+        (b"[" * 100_000, "replicad.yaml: the YAML is nested too deeply"),
         (b"? [a, b]\n: c\n", "replicad.yaml:1: ?: no such key"),
     ],
     ids=["empty", "comments", "list", "latin-1", "large", "deep", "complex key"],
@@ -314,7 +319,7 @@ def test_the_example_loads_when_its_keys_are_filled_in(tmp_path: Path) -> None:
 
 def test_the_unedited_example_gives_one_error_with_a_remedy(tmp_path: Path) -> None:
     (fault,) = faults_in(EXAMPLE)
-    assert fault.startswith("replicad.yaml: is still the example config; create ")
+    assert fault.startswith("replicad.yaml: file is still the example config; create ")
     assert "`replicad-cli keys generate NODE`" in fault
     (fault,) = faults_in(write(tmp_path, EXAMPLE.read_text(encoding="utf-8").replace("role: master", "role: boss")))
     assert "is still the example" in fault
@@ -331,7 +336,7 @@ def test_a_half_filled_example_asks_only_for_the_remaining_keys(tmp_path: Path) 
 def test_the_role_example_matches_the_cluster_and_repeats_no_default(role: str, tmp_path: Path) -> None:
     path = EXAMPLE.with_name(f"{role}.yaml")
     (fault,) = faults_in(path)
-    assert fault.startswith(f"{role}.yaml: is still the example config; create ")
+    assert fault.startswith(f"{role}.yaml: file is still the example config; create ")
     config = load_config(write(tmp_path, example_with_keys(tmp_path, path)), {})
     assert config.role == role
     assert config.this_node.address == config.listen

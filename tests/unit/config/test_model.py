@@ -1,4 +1,4 @@
-"""The parser: valid values, every error, and that it raises nothing but InvalidError."""
+"""Tests for the config parser: valid values and every error. It must raise only InvalidError."""
 
 from __future__ import annotations
 
@@ -149,8 +149,8 @@ def test_quorums_follow_from_the_number_of_nodes(nodes: int, commit_quorum: int)
 #: what is wrong: (mapping, the fault's beginning, words of the remedy)
 FAULTS: dict[str, tuple[object, str, str]] = {
     "not a mapping": ([1], "the config is not a mapping", "start with the keys cluster, node"),
-    "missing key": (sample(cluster=...), "cluster: is missing", "add it: The cluster's name"),
-    "missing key of a node": (sample(nodes=[{}]), "nodes[0].name: is missing", "add it"),
+    "missing key": (sample(cluster=...), "cluster: required key is missing", "add it: The cluster's name"),
+    "missing key of a node": (sample(nodes=[{}]), "nodes[0].name: required key is missing", "add it"),
     "typo": (sample(limits={"paylod": 1}), "limits.paylod: no such key", "did you mean payload?"),
     "key of another section": (sample(heartbeat="1s"), "heartbeat: no such key", "timeouts.heartbeat"),
     "key with the field's unit": (
@@ -162,9 +162,9 @@ FAULTS: dict[str, tuple[object, str, str]] = {
     "key that is no text": (sample(**{"log": {True: 1}}), "log.true: no such key", "level, format"),
     "YAML on": (sample(cluster=True), "cluster: must be a string, not true (YAML reads on", "put the value in quotes"),
     "number for a text": (sample(node=12), "node: must be a string, not 12", "put the value in quotes"),
-    "no value": (sample(node=None), "node: has no value", "set a value"),
-    "empty text": (sample(data_dir=" "), "data_dir: is empty", "set a value"),
-    "endless text": (sample(data_dir="x" * 5000), "data_dir: is 5000 characters long", "at most 4096"),
+    "no value": (sample(node=None), "node: key has no value", "set a value"),
+    "empty text": (sample(data_dir=" "), "data_dir: value is empty", "set a value"),
+    "endless text": (sample(data_dir="x" * 5000), "data_dir: value is 5000 characters long", "at most 4096"),
     "bad name": (sample(cluster="My Log"), "cluster: 'My Log' is not a valid name", "1 to 64 characters from a-z"),
     "name with a plus": (with_node(0, name="a+b"), "nodes[0].name: 'a+b' is not a valid name", "a-z"),
     "long name": (sample(cluster="x" * 65), "cluster: 'xxx", "1 to 64"),
@@ -176,9 +176,13 @@ FAULTS: dict[str, tuple[object, str, str]] = {
     "path with ~": (sample(key="~/node.key"), "key: '~/node.key': ~ is not expanded", "full path"),
     "path with a newline": (sample(key="a\nb"), "key: 'a\\nb' contains control", "one line"),
     "bad role": (sample(role="mastre"), "role: invalid value: 'mastre'", "did you mean master?"),
-    "no port": (sample(listen="127.0.0.1"), "listen: '127.0.0.1' is not HOST:PORT", "127.0.0.1:50052"),
-    "port 0": (sample(listen="127.0.0.1:0"), "listen: '127.0.0.1:0' is not HOST:PORT", "port from 1 to 65535"),
-    "bare IPv6": (sample(listen="::1:50052"), "listen: '::1:50052' is not HOST:PORT", "[::1]:50052"),
+    "no port": (sample(listen="127.0.0.1"), "listen: '127.0.0.1' is not in HOST:PORT format", "127.0.0.1:50052"),
+    "port 0": (
+        sample(listen="127.0.0.1:0"),
+        "listen: '127.0.0.1:0' is not in HOST:PORT format",
+        "port from 1 to 65535",
+    ),
+    "bare IPv6": (sample(listen="::1:50052"), "listen: '::1:50052' is not in HOST:PORT format", "[::1]:50052"),
     "listen beyond loopback": (
         sample(listen="0.0.0.0:50052"),
         "listen: '0.0.0.0' is not a loopback address, so TLS is required",
@@ -191,7 +195,7 @@ FAULTS: dict[str, tuple[object, str, str]] = {
     ),
     "tls without mutual addresses": (
         with_tls(node_3=None),
-        "nodes[2].mutual_address: is missing, but nodes need it to connect to each other over TLS",
+        "nodes[2].mutual_address: key is missing, but nodes need it to connect to each other over TLS",
         "tls.mutual_listen",
     ),
     "mutual address without tls": (
@@ -201,24 +205,28 @@ FAULTS: dict[str, tuple[object, str, str]] = {
     ),
     "same mutual address": (
         with_tls(node_3="log-2.example.org:6002"),
-        "nodes[2].mutual_address: is the same as nodes[1].mutual_address",
+        "nodes[2].mutual_address: value is the same as nodes[1].mutual_address",
         "a unique mutual address",
     ),
     "mutual address that is an address": (
         with_tls(node_3="127.0.0.1:50053"),
-        "nodes[2].mutual_address: is the same as nodes[1].address, which accepts requests without a certificate",
+        "nodes[2].mutual_address: value is the same as nodes[1].address, which accepts requests without a certificate",
         "use another port",
     ),
     "mutual_listen that is listen": (
         with_tls(mutual_listen="0.0.0.0:50052"),
-        "tls.mutual_listen: is the same as listen",
+        "tls.mutual_listen: value is the same as `listen`",
         "use another port",
     ),
-    "tls empty of a path": (with_tls(ca=...), "tls.ca: is missing", "CA bundle"),
+    "tls empty of a path": (with_tls(ca=...), "tls.ca: required key is missing", "CA bundle"),
     "warnings before notices": (with_tls(warn_days=31), "tls.warn_days: tls.warn_days (31) exceeds", "lower"),
-    "private key as tls.key": (with_tls(key=f"{PEM_HEAD}x"), "tls.key: contains a private key (not shown)", "file"),
+    "private key as tls.key": (
+        with_tls(key=f"{PEM_HEAD}x"),
+        "tls.key: value contains a private key (not shown)",
+        "file",
+    ),
     "nodes not a list": (sample(nodes={"a": 1}), "nodes: must be a list, not a mapping", "name, address, public_key"),
-    "no nodes": (sample(nodes=[]), "nodes: has 0 entries", "a list of 1 to 31"),
+    "no nodes": (sample(nodes=[]), "nodes: list has 0 entries", "a list of 1 to 31"),
     "node not a mapping": (sample(nodes=["node-1"]), "nodes[0]: must be a mapping, not 'node-1'", "name, address"),
     "node unknown": (
         sample(node="node-9"),
@@ -227,18 +235,22 @@ FAULTS: dict[str, tuple[object, str, str]] = {
     ),
     "same address": (
         with_node(2, address="localhost:50052"),
-        "nodes[2].address: is the same as nodes[0].address",
+        "nodes[2].address: value is the same as nodes[0].address",
         "a unique address",
     ),
-    "no vkey": (with_node(1, public_key="ssh-ed25519 AAAA"), "nodes[1].public_key: is not a public key", "keys show"),
+    "no vkey": (
+        with_node(1, public_key="ssh-ed25519 AAAA"),
+        "nodes[1].public_key: value is not a public key",
+        "keys show",
+    ),
     "changed vkey": (
         with_node(1, public_key=vkey("node-2").replace("node-2+", "node-2+0")),
-        "nodes[1].public_key: is not a public key",
+        "nodes[1].public_key: value is not a public key",
         "`replicad-cli keys show` prints",
     ),
     "key of another node": (
         with_node(1, public_key=vkey("node-1x")),
-        "nodes[1].public_key: belongs to 'node-1x', not node-2",
+        "nodes[1].public_key: this key belongs to 'node-1x', not node-2",
         "keys show` prints on node-2",
     ),
     "concern above V": (
@@ -249,7 +261,7 @@ FAULTS: dict[str, tuple[object, str, str]] = {
     "concern 0": (sample(write_concern={"default": 0}), "write_concern.default: invalid value: 0", "majority or all"),
     "concern in quotes": (
         sample(write_concern={"default": "2"}),
-        "write_concern.default: is a quoted number",
+        "write_concern.default: value is a quoted number",
         "remove",
     ),
     "concern misspelt": (
@@ -261,7 +273,7 @@ FAULTS: dict[str, tuple[object, str, str]] = {
     "flag in quotes": (sample(reflection="on"), "reflection: invalid value: 'on'", "true or false, without quotes"),
     "count in quotes": (
         sample(limits={"connections": "9"}),
-        "limits.connections: is a quoted number",
+        "limits.connections: value is a quoted number",
         "remove the quotes",
     ),
     "count as a float": (
@@ -335,7 +347,7 @@ FAULTS: dict[str, tuple[object, str, str]] = {
     ),
     "metrics on the port of gRPC": (
         sample(metrics={"listen": sample()["listen"]}),
-        "metrics.listen: is the same as listen",
+        "metrics.listen: value is the same as listen",
         "use another port",
     ),
     "log level": (sample(log={"level": "warn"}), "log.level: invalid value: 'warn'", "did you mean warning?"),
@@ -343,10 +355,10 @@ FAULTS: dict[str, tuple[object, str, str]] = {
     "token in a section": (sample(log={"token": "hunter2hunter2"}), "log.token: a token (not shown)", "set AUTH_TOKEN"),
     "private key for its path": (
         sample(key=f"{PEM_HEAD}\nMC4C"),
-        "key: contains a private key (not shown)",
+        "key: value contains a private key (not shown)",
         "mode 0600",
     ),
-    "private key as a key": (sample(private=f"{PEM_HEAD}\nMC4C"), "private: contains a private key", "mode 0600"),
+    "private key as a key": (sample(private=f"{PEM_HEAD}\nMC4C"), "private: value contains a private key", "mode 0600"),
     "private key for a number": (
         sample(limits={"payload": f"{PEM_HEAD}MC4C"}),
         "limits.payload: must be a size, not a private key (not shown)",
@@ -354,7 +366,7 @@ FAULTS: dict[str, tuple[object, str, str]] = {
     ),
     "signer line for a public key": (
         with_node(0, public_key="PRIVATE+KEY+x+00+AA"),
-        "nodes[0].public_key: contains a private key (not shown)",
+        "nodes[0].public_key: value contains a private key (not shown)",
         "mode 0600",
     ),
 }
@@ -377,9 +389,9 @@ def test_one_mistake_gives_one_error_with_path_and_remedy(case: str) -> None:
 def test_duplicate_node_names_and_keys_are_reported() -> None:
     mapping = with_node(1, name="node-1", public_key=vkey("node-1"))
     assert faults_of(mapping) == [
-        "nodes[1].name: is the same as nodes[0].name; give every node a unique name, including former_nodes",
-        "nodes[1].public_key: is the same as nodes[0].public_key;"
-        " create a key on every node: replicad-cli keys generate NODE",
+        "nodes[1].name: value is the same as nodes[0].name; give every node a unique name, including former_nodes",
+        "nodes[1].public_key: value is the same as nodes[0].public_key;"
+        " create a separate key on every node with `replicad-cli keys generate NODE`",
     ]
 
 
@@ -409,10 +421,10 @@ def test_a_former_key_belongs_to_one_node_and_appears_once() -> None:
     ]
     assert [fault.partition("; ")[0] for fault in faults_of(with_node(0, former_keys=former))] == [
         "nodes[0].former_keys[2].until: -1 is out of range",
-        "nodes[0].former_keys[3].public_key: is missing",
-        "nodes[0].former_keys[0].public_key: belongs to 'node-2', not node-1",
-        "nodes[0].former_keys[1].public_key: is the same as nodes[0].public_key",
-        "nodes[1].public_key: is the same as nodes[0].former_keys[0].public_key",
+        "nodes[0].former_keys[3].public_key: required key is missing",
+        "nodes[0].former_keys[0].public_key: this key belongs to 'node-2', not node-1",
+        "nodes[0].former_keys[1].public_key: value is the same as nodes[0].public_key",
+        "nodes[1].public_key: value is the same as nodes[0].former_keys[0].public_key",
     ]
 
 
@@ -436,12 +448,12 @@ def test_a_former_node_needs_a_unique_name_and_unique_keys_with_until() -> None:
         former_node("node-8", keys=[]),
     ]
     assert [fault.partition("; ")[0] for fault in faults_of(sample(former_nodes=former))] == [
-        "former_nodes[1].keys[1].until: is missing",
-        "former_nodes[2].keys: has 0 entries",
-        "former_nodes[1].keys[0].public_key: belongs to 'node-2', not node-0",
-        "former_nodes[0].name: is the same as nodes[0].name",
-        "former_nodes[0].keys[0].public_key: is the same as nodes[0].public_key",
-        "former_nodes[1].keys[0].public_key: is the same as nodes[1].public_key",
+        "former_nodes[1].keys[1].until: required key is missing",
+        "former_nodes[2].keys: list has 0 entries",
+        "former_nodes[1].keys[0].public_key: this key belongs to 'node-2', not node-0",
+        "former_nodes[0].name: value is the same as nodes[0].name",
+        "former_nodes[0].keys[0].public_key: value is the same as nodes[0].public_key",
+        "former_nodes[1].keys[0].public_key: value is the same as nodes[1].public_key",
     ]
 
 
@@ -456,13 +468,13 @@ def test_quorums_count_only_voters(without_vote: list[int], voters: int, commit_
 
 def test_the_master_must_be_a_voter_and_one_voter_is_required() -> None:
     assert faults_of(with_node(0, voter=False)) == [
-        "nodes[0].voter: is false, but node-1 is the master; set it to true, or choose a voter as the master"
+        "nodes[0].voter: value is false, but node-1 is the master; set it to true, or choose a voter as the master"
     ]
     worker = with_node(0, voter=False) | {"role": "worker"}
     assert parse(worker, env={}).voters == 2
     for node in worker["nodes"]:
         node["voter"] = False
-    assert faults_of(worker) == ["nodes[0].voter: is false for every node; make at least one node a voter"]
+    assert faults_of(worker) == ["nodes[0].voter: value is false for every node; make at least one node a voter"]
     assert faults_of(with_node(0, voter=0)) == ["nodes[0].voter: invalid value: 0; use true or false, without quotes"]
 
 
@@ -513,10 +525,10 @@ def test_the_token_comes_from_the_environment_and_is_not_in_the_repr() -> None:
 @pytest.mark.parametrize(
     ("variable", "value", "wrong", "remedy"),
     [
-        ("PORT", "http", "'http' is not a port", "1 to 65535, or unset it"),
-        ("PORT", "", "'' is not a port", "unset it"),
-        ("PORT", "65536", "'65536' is not a port", "1 to 65535"),
-        ("PORT", "\u0663", "is not a port", "1 to 65535"),
+        ("PORT", "http", "'http' is not a port number", "1 to 65535, or unset it"),
+        ("PORT", "", "'' is not a port number", "unset it"),
+        ("PORT", "65536", "'65536' is not a port number", "1 to 65535"),
+        ("PORT", "\u0663", "is not a port number", "1 to 65535"),
         ("MACHINE_ID", "Node 1", "'Node 1' is not a valid name", "a-z"),
         ("MACHINE_ID", "", "is empty", "set a value"),
         ("MACHINE_ID", "node-9", "node-9 is not listed under nodes", "use one of these names"),

@@ -1,4 +1,4 @@
-"""All options share one syntax for durations."""
+"""Test that all options use the same duration syntax."""
 
 from __future__ import annotations
 

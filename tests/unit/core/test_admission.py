@@ -1,4 +1,4 @@
-"""Posts from arrival to answer: the queue, duplicates of every kind, deadlines, and what happens on a refusal."""
+"""Tests for post admission on the master: queuing, deduplication, deadlines and rejection."""
 
 from __future__ import annotations
 

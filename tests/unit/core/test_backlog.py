@@ -1,4 +1,4 @@
-"""How far a writer may run ahead of the workers."""
+"""Tests for the limit on how far a writer may run ahead of the workers."""
 
 import pytest
 

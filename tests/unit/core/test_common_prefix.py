@@ -1,4 +1,4 @@
-"""The search for the last size at which two logs agree, in about log2(n) comparisons."""
+"""Tests for finding the common prefix of two logs in about log2(n) comparisons."""
 
 from __future__ import annotations
 

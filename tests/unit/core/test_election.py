@@ -1,4 +1,4 @@
-"""When a worker campaigns, and when a master steps down. The nodes are n1, n2 and n3."""
+"""Tests for the conditions under which a worker campaigns or a master steps down, using nodes n1, n2 and n3."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which callers a node accepts."""
+"""Tests for the rules by which a node accepts or rejects a peer."""
 
 from __future__ import annotations
 

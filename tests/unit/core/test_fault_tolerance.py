@@ -1,4 +1,4 @@
-"""The number of spare voters is never more than the cluster survives."""
+"""Test that the reported fault tolerance never exceeds the number of failures that the cluster can survive."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Guesses at another author's record are limited before they are compared."""
+"""Test that attempts to guess another author's record are limited before any content is compared."""
 
 from __future__ import annotations
 

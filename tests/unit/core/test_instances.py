@@ -1,4 +1,4 @@
-"""Two processes with the name n2, as n1 sees them."""
+"""Tests for duplicate instance detection, in which node n1 sees two processes named n2."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The newest batches in memory: which ones are kept, and how they are found."""
+"""Tests for lookup and eviction in the in-memory cache of recent batches."""
 
 from __future__ import annotations
 

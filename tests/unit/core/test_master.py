@@ -1,7 +1,7 @@
-"""The master's machine after its epoch has begun: group commit, write concerns, the commit size, workers, the disk.
+"""Tests for the active master's state machine: group commit, write concerns, commit size, workers and disk events.
 
-Most tests begin with ``MasterScript().opened()``: nodes n1 (the master), n2 and n3, whose logs are the epoch's first
-record.
+Most tests start from ``MasterScript().opened()``, which sets up master n1 and workers n2 and n3. Each log contains only
+the epoch's first record.
 """
 
 from __future__ import annotations
@@ -517,5 +517,5 @@ def test_new_limits_and_timeouts_apply_from_the_next_event() -> None:
 
 def test_new_settings_cannot_change_the_nodes() -> None:
     script = opened()
-    with pytest.raises(InvariantError, match="the nodes changed"):
+    with pytest.raises(InvariantError, match="the node list changed"):
         script.feed(Reconfigured(replace(script.machine.settings, workers=("n2",)), keyring()))

@@ -1,4 +1,4 @@
-"""What the monitors of three nodes find. The simulation's drills show what the master does with it."""
+"""Tests for fault detection by the monitors of three nodes. The simulation drills cover how the master reacts."""
 
 from __future__ import annotations
 
@@ -191,7 +191,7 @@ def test_a_node_that_is_down_is_no_problem_of_the_others(nodes: Nodes) -> None:
 def test_the_node_whose_settings_differ_from_the_others_reports_it(nodes: Nodes) -> None:
     nodes.settings["n3"] = replace(nodes.settings["n3"], digests=("a=1", "b=2", "of a later release=1"))
     assert nodes.run(4) == {"n3": ["settings_differ"]}
-    assert nodes.text("n3") == "its settings do not match n1, n2: b"
+    assert nodes.text("n3") == "its settings differ from those on n1, n2: b"
 
 
 def test_only_settings_that_decide_a_failover_are_observed_as_different(nodes: Nodes) -> None:

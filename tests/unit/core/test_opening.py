@@ -1,4 +1,7 @@
-"""Opening an epoch: promises, missing records, first record. The test plays workers and disk."""
+"""Tests for starting an epoch: collecting promises, fetching missing records and committing the first record.
+
+The tests script the workers and the disk.
+"""
 
 from __future__ import annotations
 

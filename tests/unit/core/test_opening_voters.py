@@ -1,4 +1,4 @@
-"""Opening with other voters than the log names: which lists need a quorum, and when old lists no longer count."""
+"""Tests for starting an epoch after a voter change: which voter lists need a quorum, and when old lists are retired."""
 
 from __future__ import annotations
 

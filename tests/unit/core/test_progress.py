@@ -1,4 +1,4 @@
-"""The master's view of one worker: the phases of a session, the window, and batches from memory or disk."""
+"""Tests for the master's per-worker progress: session phases, the send window, and batches from memory or disk."""
 
 from __future__ import annotations
 

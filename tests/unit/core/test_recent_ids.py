@@ -1,4 +1,4 @@
-"""Recent ids give the right answer or "ask the disk": compared with a plain set under random use."""
+"""Tests for the recent ID cache, which must either agree with a plain set or defer to a disk lookup."""
 
 from __future__ import annotations
 

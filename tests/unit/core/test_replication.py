@@ -1,4 +1,4 @@
-"""A worker with a new data directory: it counts nowhere until the master tells it that it is whole."""
+"""Test that a worker with a new data directory counts toward no quorum until the master declares it recovered."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The rules of the stamps on one node, n1. The simulation's rollback drills show that they keep records."""
+"""Tests for the rollback counter rules on a single node. The simulation drills check that they prevent data loss."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The age of records, from which the master knows a worker's lag."""
+"""Tests for tracking record ages, from which the master computes a worker's lag."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""A switchover on the old master: it refuses posts, sends TimeoutNow, and steps down, or stays the master."""
+"""Tests for a switchover on the old master: rejecting posts, sending TimeoutNow, and stepping down or aborting."""
 
 from __future__ import annotations
 

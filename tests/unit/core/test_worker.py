@@ -1,7 +1,7 @@
-"""The worker's machine: which master it follows, what it refuses, and when it acknowledges.
+"""Tests for the worker's state machine: following a master, rejecting frames and acknowledging records.
 
-The test plays the masters and the disk.
-Streams are named after the master and numbered: n1#1, n1#2, n3#1.
+The tests script the masters and the disk. Each replication stream is named after its master and numbered, as in n1#1,
+n1#2 and n3#1.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Write concerns: the number of nodes for each one, and the tickets that wait."""
+"""Tests for resolving write concerns to node counts and releasing the tickets that wait for them."""
 
 from __future__ import annotations
 

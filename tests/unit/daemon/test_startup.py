@@ -1,4 +1,4 @@
-"""What a node reads before it starts: errors of the config first, then those of the files that it names."""
+"""Tests for loading files at startup. Config errors are reported before errors in the files that the config names."""
 
 from __future__ import annotations
 
@@ -98,7 +98,7 @@ def test_an_error_of_a_key_from_systemd_names_its_file(config: Path, tmp_path: P
     credential.write_text("no key")
     config.write_text(config.read_text().replace("key: node.key\n", ""))
     [key, *_] = faults_of(config, {"CREDENTIALS_DIRECTORY": str(credential.parent)})
-    assert key.startswith(f"key: {credential}: is accessible by group or others")
+    assert key.startswith(f"key: {credential}: file is accessible by group or others")
 
 
 # --- a start that waits -----------------------------------------------------------------------------------------------

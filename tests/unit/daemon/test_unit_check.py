@@ -1,4 +1,4 @@
-"""A check by root uses the settings of the unit that runs the config."""
+"""Test that a config check run as root uses the settings of the corresponding systemd unit."""
 
 import os
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""The processes of a local cluster. A fake daemon provides the failures that are rare in the real one."""
+"""Tests for process management in a development cluster, using a fake daemon to produce rare failures."""
 
 import os
 import signal

@@ -1,4 +1,4 @@
-"""The ``replicad dev`` commands, with a fake daemon."""
+"""Tests for the ``replicad dev`` commands, using a fake daemon."""
 
 import os
 import signal
@@ -212,7 +212,7 @@ def test_a_run_is_refused_while_nodes_of_an_earlier_run_are_alive(dev: Callable[
     output, _ = process.communicate()
 
     assert process.returncode == 3
-    assert f"node-2 (pid {cluster.pid('node-2')}); to stop them: kill {cluster.pid('node-2')}" in output
+    assert f"node-2 (pid {cluster.pid('node-2')}); stop them with `kill {cluster.pid('node-2')}`" in output
     assert set(cluster.running()) == {"node-2"}
 
 
@@ -255,7 +255,7 @@ def test_start_without_a_cluster_says_how_to_make_one(dev: Callable[..., Dev]) -
     process = dev("start", "node-1")
     output, _ = process.communicate()
     assert process.returncode == 3
-    assert "contains no cluster; to create one: replicad dev --dir" in output
+    assert "contains no cluster; create one with `replicad dev --dir" in output
 
 
 @pytest.mark.parametrize("command", [[], ["start", "node-1"]])

@@ -1,4 +1,4 @@
-"""The directory of a local cluster."""
+"""Tests for the directory layout of a development cluster."""
 
 import os
 import subprocess
@@ -120,7 +120,7 @@ def test_settings_appear_in_every_config(tmp_path: Path) -> None:
 
 
 def test_a_directory_without_a_cluster_says_how_to_create_one(tmp_path: Path) -> None:
-    with pytest.raises(OperatorError, match="contains no cluster; to create one: replicad dev --dir"):
+    with pytest.raises(OperatorError, match="contains no cluster; create one with `replicad dev --dir"):
         layout.load(tmp_path)
 
 

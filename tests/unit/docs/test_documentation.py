@@ -1,4 +1,4 @@
-"""Tables, links, commands and event names in the documentation agree with the code."""
+"""Check that the tables, links, commands and event names in the documentation match the code."""
 
 import re
 import shlex

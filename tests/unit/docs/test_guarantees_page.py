@@ -1,4 +1,4 @@
-"""docs/understand/guarantees.md: cited tests and invariants exist, and every guarantee has a test."""
+"""Check that docs/understand/guarantees.md cites existing tests and invariants, and a test for every guarantee."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The man pages cover every key, option, command, exit code and event, and render without groff warnings."""
+"""Check that the man pages cover every key, option, command, exit code and event, and render without warnings."""
 
 from __future__ import annotations
 
@@ -97,7 +97,8 @@ def test_every_command_is_listed_with_its_options_and_help(path: str) -> None:
             assert " ".join((parameter.help or "").split("  [")[0].split()) in page
     words = " ".join(page.split())
     for paragraph in (command.help or "").split("\n\n"):
-        assert " ".join(paragraph.split()) in words.replace(".PP ", "")
+        rendered = paragraph.replace("`", "")  # code spans are set in bold instead
+        assert " ".join(rendered.split()) in words.replace(".PP ", "")
     for example in re.findall(r"^  (replicad-cli .*)$", command.epilog or "", re.MULTILINE):
         assert example in page
     assert context.command_path in page

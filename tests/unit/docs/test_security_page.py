@@ -1,4 +1,4 @@
-"""The threat model names tests that exist, and every row has a test or a reason."""
+"""Check that the tests cited in the threat model exist, and that every row cites a test or explains why not."""
 
 from __future__ import annotations
 

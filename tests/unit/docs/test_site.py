@@ -1,4 +1,4 @@
-"""The steps of `make docs` before and after Sphinx."""
+"""Tests for the steps that `make docs` runs before and after Sphinx."""
 
 import re
 import tomllib

@@ -1,4 +1,4 @@
-"""Bodies that are damaged, binary, hostile, or files. tests/property/test_sources.py has the intact ones."""
+"""Tests for corrupt, binary and malicious request bodies, and file uploads. See also tests/property/test_sources.py."""
 
 from __future__ import annotations
 
@@ -151,7 +151,7 @@ def as_zip(content: bytes) -> bytes:
 )
 def test_binary_data_is_one_exact_entry_of_a_batch_and_is_refused_as_a_file(body: bytes) -> None:
     assert entries_of(LINES, body) == [Entry(None, body, {"unrecognized": "binary"}, flaw=Flaw.BINARY)]
-    with pytest.raises(ValueError, match="unpack it first"):
+    with pytest.raises(ValueError, match="unpack the file"):
         entries_of(partial(LINES, file="name"), body)
 
 
@@ -176,9 +176,9 @@ def test_a_file_has_the_same_entries_however_it_arrives_and_after_it_has_grown(e
 
 
 def test_a_file_is_refused_if_it_needs_another_each() -> None:
-    with pytest.raises(ValueError, match="no array at each="):
+    with pytest.raises(ValueError, match="no array at the each= pointer"):
         entries_of(partial(BATCH, file="name", array_pointer=("records",)), b'{"Records": [{"id": 1}]}')
-    with pytest.raises(ValueError, match=r"its first entry exceeds .* each="):
+    with pytest.raises(ValueError, match=r"the first entry exceeds .* each="):
         entries_of(partial(BATCH, file="name"), b'{"Records": ["%b"]}' % (b"x" * (16 << 20)))
 
 

@@ -1,4 +1,4 @@
-"""Which errors of a node the gateway hides from its callers, and which node it takes for the master."""
+"""Tests for how the gateway tracks the master, and which node errors it hides from its clients."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Concurrent posts share a call, and every error of a batch keeps its meaning."""
+"""Test that the gateway combines concurrent posts into one RPC and still reports their errors accurately."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A node of release 0.4 ignores a query, its clock and its streams. The gateway must not pass on what it finds."""
+"""Test that the gateway rejects results from 0.4 nodes, which ignore the query, clock and stream filters."""
 
 from __future__ import annotations
 

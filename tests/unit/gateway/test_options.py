@@ -1,4 +1,4 @@
-"""The options of replicad-gateway, and how it determines the client of a request."""
+"""Tests for replicad-gateway's options, and for identifying the client behind a request."""
 
 import os
 import subprocess

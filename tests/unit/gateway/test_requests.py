@@ -1,4 +1,4 @@
-"""The headers and the query of HTTP requests."""
+"""Tests for parsing HTTP request headers and query strings."""
 
 from __future__ import annotations
 

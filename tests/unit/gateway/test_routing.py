@@ -1,4 +1,4 @@
-"""To which stream the gateway posts, and what it tells the nodes about its client."""
+"""Tests for the gateway's choice of target stream, and the client information that it forwards to nodes."""
 
 from __future__ import annotations
 

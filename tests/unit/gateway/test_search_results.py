@@ -1,4 +1,4 @@
-"""Counts and explanations, as the gateway makes them of the nodes' responses."""
+"""Tests for how the gateway builds counts and explanations from node responses."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ async def test_the_values_of_a_count_are_bounded() -> None:
         explanation=pb.Explanation(), rows=[pb.CountRow(value="x" * (MAX_VALUE_CHARS + 1), count=1)]
     )
     options = CountOptions(pb.CountRequest(by=["a"]), top=1, buckets=None)
-    with pytest.raises(BadRequest, match="characters of values"):
+    with pytest.raises(BadRequest, match="characters of field values"):
         await count_parts(Mock(count=AsyncMock(return_value=response)), "token", options)
 
 

@@ -1,4 +1,4 @@
-"""The parsers of the gateway's sources, and the ids of their entries."""
+"""Tests for the gateway's source parsers and the record IDs that they derive."""
 
 from __future__ import annotations
 
@@ -333,7 +333,7 @@ def test_an_otlp_record_that_cannot_be_decoded_is_kept_and_costs_no_other() -> N
 )
 def test_a_request_that_is_not_otlp_is_never_a_success(body: bytes) -> None:
     for parser in (OTLP_JSON, OTLP_PROTOBUF):
-        with pytest.raises(ValueError, match=r"unexpected (end|data)|no array|unknown fields|not a valid|a value"):
+        with pytest.raises(ValueError, match=r"unexpected (end|data)|no array|unknown fields|not a valid|invalid JSON"):
             entries_of(parser, body)
 
 

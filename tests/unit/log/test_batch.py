@@ -1,4 +1,4 @@
-"""Batches, and the bytes that their signature covers, which must never change."""
+"""Tests for batches and their signed byte format, which must never change."""
 
 from __future__ import annotations
 

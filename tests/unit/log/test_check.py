@@ -1,4 +1,4 @@
-"""The checks of a batch: each refusal has its own reason, and never changes the caller's tree."""
+"""Tests for batch verification. Each rejection has a distinct reason and leaves the caller's tree unchanged."""
 
 from __future__ import annotations
 

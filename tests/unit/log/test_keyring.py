@@ -1,4 +1,4 @@
-"""Which key of a node is valid for which batch, and the errors for the others."""
+"""Tests for deciding which of a node's keys is valid for a batch, and the errors for invalid keys."""
 
 from __future__ import annotations
 

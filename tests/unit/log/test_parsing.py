@@ -1,4 +1,4 @@
-"""A message with unread trailing bytes is refused with every protobuf runtime."""
+"""Test that a message with trailing bytes is rejected under every protobuf runtime."""
 
 import pytest
 

@@ -1,7 +1,8 @@
-"""Merkle proofs, checkpoints, policies and receipts.
+"""Tests for Merkle proofs, checkpoints, policies and receipts.
 
-tests/vectors has a receipt and checkpoints of a log of 70,000 records, which Go's x/mod/sumdb accepts.
-tests/integration/web_ui/test_browser_verifier.py gives each receipt and policy of these tests to the browser, too.
+tests/vectors contains a receipt and checkpoints for a 70,000-record log, which Go's x/mod/sumdb accepts.
+tests/integration/web_ui/test_browser_verifier.py also runs every receipt and policy from these tests through the
+browser verifier.
 """
 
 from __future__ import annotations

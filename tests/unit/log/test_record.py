@@ -1,4 +1,4 @@
-"""Records and leaves, whose bytes must never change; canonical headers; valid ids."""
+"""Tests for the record and leaf formats, which must never change, and for canonical headers and ID validation."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Making a batch from messages: leaves, root, tiles and signature."""
+"""Tests for sealing messages into a batch: leaves, root, tiles and signature."""
 
 from __future__ import annotations
 

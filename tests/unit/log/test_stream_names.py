@@ -1,4 +1,4 @@
-"""Which stream an id has, and which streams a limit includes."""
+"""Tests for deriving a stream name from an ID and matching it against a token's stream patterns."""
 
 from __future__ import annotations
 

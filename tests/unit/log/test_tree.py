@@ -1,4 +1,4 @@
-"""The tree compared with a literal implementation of RFC 6962, and with the vectors of certificate transparency."""
+"""Check the Merkle tree against a literal RFC 6962 implementation and the Certificate Transparency test vectors."""
 
 from __future__ import annotations
 

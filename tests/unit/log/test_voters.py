@@ -1,4 +1,4 @@
-"""Lists of voters: the payload of an epoch's first record, which lists are in force, and the status texts."""
+"""Tests for voter lists: their encoding in an epoch's first record, which lists are in force, and status messages."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The ``extra`` of a logging call in the payload."""
+"""Tests for including a logging call's ``extra`` fields in the payload."""
 
 from __future__ import annotations
 

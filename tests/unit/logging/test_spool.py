@@ -1,4 +1,4 @@
-"""The files of a spool."""
+"""Tests for the logging handler's spool files."""
 
 from __future__ import annotations
 

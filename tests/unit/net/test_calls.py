@@ -1,4 +1,4 @@
-"""A task's cancellation must not get lost, or stopped dialers and closed clients would reconnect."""
+"""Test that RPC helpers propagate task cancellation; otherwise stopped dialers and closed clients would reconnect."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Connecting to a name: the system resolver, then one address after another."""
+"""Tests for connecting to a host name by resolving it and trying each address in turn."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Callers share the time of the event loop, and threads."""
+"""Tests for fair sharing of event loop time and threads among callers."""
 
 from __future__ import annotations
 

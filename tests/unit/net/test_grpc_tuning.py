@@ -1,4 +1,4 @@
-"""The environment variables that replicad sets for gRPC's C core."""
+"""Tests for the environment variables that replicad sets for gRPC's C core."""
 
 import os
 import subprocess

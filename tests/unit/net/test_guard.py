@@ -1,4 +1,4 @@
-"""Failed authentications: delays, bounded state, and callers that are never delayed."""
+"""Tests for throttling failed authentication attempts: delays, bounded memory and exempt callers."""
 
 from __future__ import annotations
 

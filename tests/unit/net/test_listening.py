@@ -1,4 +1,4 @@
-"""The node's ports: reserving file descriptors for the node's files."""
+"""Tests for listening sockets, including the connection limit that reserves file descriptors for the node."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which calls wait for quota, and for how long."""
+"""Tests for queuing requests that exceed their quota."""
 
 from __future__ import annotations
 

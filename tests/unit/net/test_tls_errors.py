@@ -1,4 +1,4 @@
-"""How the handshake errors of gRPC's C core (releases 1.51 and 1.85) are explained."""
+"""Tests for translating TLS handshake errors from gRPC's C core (1.51 and 1.85) into readable messages."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The disk thread: requests run in order, and closing loses none."""
+"""Test that the disk thread runs requests in order and completes all of them before closing."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Errors about keys that signed a node's log but are missing from its config."""
+"""Tests for the errors reported when a key that signed a node's log is missing from its config."""
 
 from __future__ import annotations
 

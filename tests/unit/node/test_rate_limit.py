@@ -1,4 +1,4 @@
-"""Token buckets: all-or-nothing admission of frames, debt, and retry delays."""
+"""Tests for token bucket rate limiting: all-or-nothing frame admission, debt and retry delays."""
 
 from __future__ import annotations
 

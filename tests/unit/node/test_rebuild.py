@@ -1,4 +1,4 @@
-"""A rebuilt log comes from the intact parts of the old file and from other nodes, which a function fakes."""
+"""Tests for rebuilding a log from the intact parts of the old file and from fake peers."""
 
 from __future__ import annotations
 

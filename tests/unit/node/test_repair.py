@@ -1,4 +1,4 @@
-"""A log with a damaged end is repaired before the start, or the error gives the remedy."""
+"""Test that a corrupt log tail is repaired at startup, or else reported with a remedy."""
 
 from __future__ import annotations
 

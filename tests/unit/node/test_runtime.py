@@ -1,4 +1,4 @@
-"""The runtime around a machine, with a real disk thread and a store that the test makes fail."""
+"""Tests for the runtime that drives the state machine, using a real disk thread and a store with injected failures."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""When a scrub checks and repairs. Damage that it cannot repair does not block its other work."""
+"""Tests for scheduling scrubs and repairs. Irreparable corruption must not block the remaining work."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""packaging/check-release.sh, in a small repository."""
+"""Tests for packaging/check-release.sh, using a small git repository."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The summary of scripts/test_molecule.sh for a failed scenario. A fake Molecule prints a log."""
+"""Tests for the failure summary that scripts/test_molecule.sh prints, using a fake Molecule."""
 
 from __future__ import annotations
 

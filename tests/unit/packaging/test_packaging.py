@@ -1,4 +1,4 @@
-"""Values that the packaging repeats agree with the code."""
+"""Check that values duplicated in the packaging files match the code."""
 
 import ast
 import importlib

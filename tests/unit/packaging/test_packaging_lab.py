@@ -1,4 +1,4 @@
-"""The errors of the test host lab for a host that does not start. No real host is started."""
+"""Tests for the errors that the packaging lab reports when a host fails to start. No real hosts are used."""
 
 from __future__ import annotations
 

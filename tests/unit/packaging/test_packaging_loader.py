@@ -1,4 +1,4 @@
-"""The problems that tests/packaging/loader.py detects in a log."""
+"""Tests for the log checks in tests/packaging/loader.py."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Every Debian package rejects upgrades from releases before 0.5."""
+"""Test that every Debian package rejects upgrades from releases before 0.5."""
 
 import os
 import re

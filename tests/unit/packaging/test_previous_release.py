@@ -1,4 +1,4 @@
-"""packaging/previous-release.sh, in small git repositories."""
+"""Tests for packaging/previous-release.sh, using small git repositories."""
 
 from __future__ import annotations
 

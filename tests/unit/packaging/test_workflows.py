@@ -1,4 +1,4 @@
-"""What actionlint cannot know about the workflows for GitHub."""
+"""Checks on the GitHub workflows that actionlint does not cover."""
 
 import re
 import tomllib

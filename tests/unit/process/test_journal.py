@@ -1,4 +1,4 @@
-"""The journal: detection, record fields, and the fallback to plain lines."""
+"""Tests for logging to the systemd journal: detection, entry fields and the fallback to plain text."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Log lines: one per event for any content, in both formats, also for libraries."""
+"""Test that every log event, including library output, produces exactly one line in both log formats."""
 
 from __future__ import annotations
 

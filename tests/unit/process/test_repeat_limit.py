@@ -1,4 +1,4 @@
-"""Events that peers and clients can repeat at will: a burst is logged, then one line every ten minutes with a count."""
+"""Tests for rate limiting remotely triggered log events: an initial burst, then one summary every ten minutes."""
 
 from __future__ import annotations
 

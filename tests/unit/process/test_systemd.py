@@ -1,4 +1,4 @@
-"""sd_notify over a real datagram socket, and without one."""
+"""Tests for sd_notify, with and without a real notification socket."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The fields and the time of a record, also from a hostile writer."""
+"""Tests for extracting fields and event times from records, including malicious ones."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Patterns, ranges and networks on the values of a field, and the times of events."""
+"""Tests for matching field values against patterns, ranges and networks, and for parsing event times."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A query does what it appears to ask, or fails and names the way."""
+"""Tests for the query parser. A query must either mean what it appears to mean or fail with a suggested fix."""
 
 from __future__ import annotations
 

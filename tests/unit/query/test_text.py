@@ -1,4 +1,4 @@
-"""Texts that people search for, with the payloads that they must and must not find."""
+"""Tests for text search, using realistic search terms and the payloads that they must and must not match."""
 
 # ruff: noqa: RUF001 - letters that look like others are the subject
 

@@ -1,4 +1,4 @@
-"""The cost of words, and large payloads. tests/unit/query/test_text.py has what a text finds."""
+"""Tests for the cost of word splitting, including large payloads. See test_text.py for matching behavior."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Loading certificates: matching files are accepted, and each mismatch is reported with a remedy."""
+"""Tests for certificate loading: consistent files are accepted, and each mismatch is reported with a remedy."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def test_an_empty_key_file_is_an_error_for_nodes_and_clients(shown: TlsIdentity)
     """A renewal may have emptied the file before it writes the new key. gRPC ends the process for an empty key."""
     assert shown.key is not None
     shown.key.write_bytes(b"")
-    assert any(f"{shown.key}: is corrupt or not a PEM private key" in fault for fault in faults(shown))
+    assert any(f"{shown.key}: file is corrupt or not a PEM private key" in fault for fault in faults(shown))
     with pytest.raises(ConfigError, match="is corrupt or not a PEM private key"):
         certificates.load_client(str(shown.ca), str(shown.certificate), str(shown.key), now_s=time.time())
 
@@ -79,7 +79,7 @@ def test_all_errors_are_reported_at_once_with_their_config_keys(shown: TlsIdenti
     told = faults(shown)
     assert [fault.split(": ")[0] for fault in told] == ["tls.certificate", "tls.key", "tls.ca"]
     assert "contains no PEM certificate" in told[0]
-    assert "no such key file; create one: replicad-cli pki issue node node-1" in told[1]
+    assert "no such key file; create a certificate with `replicad-cli pki issue node node-1" in told[1]
     assert "corrupt or incomplete" in told[2]
 
 
@@ -112,7 +112,7 @@ def test_a_directory_in_place_of_a_file_is_reported(shown: TlsIdentity, which: i
     path = paths(shown)[which]
     path.unlink()
     path.mkdir(mode=0o700)
-    assert "is not a regular file" in faults(shown)[0]
+    assert "not a regular file" in faults(shown)[0]
 
 
 def test_a_dead_end_intermediate_does_not_hide_a_valid_chain(tmp_path: Path) -> None:
@@ -162,7 +162,7 @@ def test_a_key_readable_by_others_is_refused_unless_it_is_a_credential(shown: Tl
     key = paths(shown)[1]
     share_with_group(key, mode)
     (fault,) = faults(shown)
-    assert f"mode {mode:04o}); chmod 600 {key}" in fault
+    assert f"mode {mode:04o}); run `chmod 600 {key}" in fault
     if mode == 0o640:
         env = {"CREDENTIALS_DIRECTORY": str(key.parent)}
         certificates.load(files(shown), name="node-1", now_s=time.time(), env=env)
@@ -272,7 +272,7 @@ def test_key_types_that_fail_grpc_handshakes_are_rejected(tmp_path: Path) -> Non
     for key, is_usable in cases:
         pem = ca_certificate(name, name, key.public_key(), key).public_bytes(Encoding.PEM)
         file.write_bytes(pem + key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
-        with nullcontext() if is_usable else pytest.raises(ConfigError, match="gRPC cannot use"):
+        with nullcontext() if is_usable else pytest.raises(ConfigError, match="not supported by gRPC"):
             certificates.load_client(str(file), str(file), str(file), now_s=NOW.timestamp())
         assert plugin("modules.host_info").has_unusable_key(pem.decode()) != is_usable  # the upgrade's preflight check
 

@@ -1,4 +1,4 @@
-"""Fernet key files and variables. An error names the location and the remedy, never the key."""
+"""Tests for loading Fernet keys from files and variables. Errors state the location and remedy, but never the key."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def test_an_invalid_key_file_is_refused_with_a_remedy(tmp_path: Path) -> None:
     assert f"generate-fernet --out {tmp_path / 'none'}" in refusal(tmp_path / "none")
     assert "not a regular file" in refusal(tmp_path)
     assert "contains no key" in refusal(key_file(tmp_path, "# nothing\n\n"))
-    assert "more than 16384 bytes" in refusal(key_file(tmp_path, "#" * 20_000))
+    assert "exceeds the maximum size of 16384 bytes" in refusal(key_file(tmp_path, "#" * 20_000))
     many = "\n".join(fernet_keys.generate() for _ in range(65))
     assert "too many Fernet keys (65, maximum 64)" in refusal(key_file(tmp_path, many))
     os.mkfifo(tmp_path / "fifo")

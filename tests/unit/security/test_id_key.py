@@ -1,4 +1,4 @@
-"""The file of the id key, and its fingerprint."""
+"""Tests for the ID key file and its fingerprint."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""The key files of a rotation: each step is idempotent and resumes after an interruption."""
+"""Test that each key rotation step updates the key files idempotently and can resume after an interruption."""
 
 from __future__ import annotations
 
@@ -85,7 +85,7 @@ def test_another_key_at_the_archive_path_is_not_overwritten(files: KeyFiles) -> 
     files.prepare()
     other = files.path.with_name(f"node.key.old-{files.current().key_id}")
     generate("node-1", other)
-    with pytest.raises(KeyFileError, match="contains a key that does not match its name"):
+    with pytest.raises(KeyFileError, match="does not match the ID in the file name"):
         files.activate()
     assert files.following() is not None
 

@@ -1,4 +1,4 @@
-"""The keyring built from a config's current and former nodes."""
+"""Tests for building the keyring from a config's current and former nodes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The private CA: certificate contents, no lost or overwritten files, and idempotent steps."""
+"""Tests for the private CA: certificate contents, idempotency, and protection against lost or overwritten files."""
 
 from __future__ import annotations
 
@@ -165,7 +165,9 @@ def test_a_differing_certificate_is_replaced_only_with_force(ca: Authority, dire
     issue(ca)
     before = contents(directory)
     for kind, hosts in ((NODE, ("other",)), (CLIENT, ())):
-        with pytest.raises(OperatorError, match=r"node-1\.crt exists: node, names node-1, h, expires .*--force"):
+        with pytest.raises(
+            OperatorError, match=r"node-1\.crt already exists: node .* node-1, h, valid until .*--force"
+        ):
             ca.issue("node-1", kind=kind, hosts=hosts, days=30, now=now(), force=False)
     assert contents(directory) == before
     entry, made = ca.issue("node-1", kind=NODE, hosts=("other",), days=30, now=now(), force=True)
@@ -241,7 +243,7 @@ def test_a_damaged_or_missing_ca_is_reported_and_never_recreated(directory: Path
     with pytest.raises(OperatorError, match="is corrupt"):
         Authority.open(directory)
     (directory / "ca.key").unlink()
-    with pytest.raises(OperatorError, match="contains no CA; create one: replicad-cli pki init"):
+    with pytest.raises(OperatorError, match="contains no CA; create one with `replicad-cli pki init"):
         Authority.open(directory)
     with pytest.raises(OperatorError, match=r"exists, but ca\.key is missing"):
         Authority.create(directory, name="x", days=1, now=now())

@@ -1,4 +1,4 @@
-"""Any valid certificate path is accepted, whatever else the chain and the CA bundle contain."""
+"""Test that any valid certificate path is accepted, regardless of what else the chain and CA bundle contain."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Authorization: the rules of the tokens file, tokens and certificates, and refusals."""
+"""Tests for authorization: tokens file rules, token and certificate principals, and access denials."""
 
 from __future__ import annotations
 
@@ -58,12 +58,12 @@ FAULTS = {
     "a role misspelt": (entry(roles=["writr"]), "did you mean writer?"),
     "a token": (
         entry(hash=f"{TOKEN_PREFIX}secret"),
-        "principals[0].hash: is a token (not shown), but must be its hash",
+        "principals[0].hash: expected a hash but found a token (not shown)",
     ),
     "a token as a key": (entry(token="secret"), "principals[0].token: a token (not shown) must not be in this file"),
     "half a hash": (entry(hash="sha256:12"), "must be sha256: followed by 64 lowercase hex digits"),
-    "neither": (entry(hash=None), "principals[0]: has neither a hash nor a certificate"),
-    "both": (entry(certificate="shop.example"), "principals[0]: has both a hash and a certificate"),
+    "neither": (entry(hash=None), "principals[0]: entry has neither a hash nor a certificate"),
+    "both": (entry(certificate="shop.example"), "principals[0]: entry has both a hash and a certificate"),
     "a certificate as node": (entry(hash=None, certificate="x", roles=["node"]), "remove the role"),
     "a node's certificate": (entry(hash=None, certificate="node-1"), "is the name of a node in the config"),
     "a node's name": (entry(name="node-1"), "principals[0].name: node-1 is the name of a node in the config"),

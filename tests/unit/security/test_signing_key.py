@@ -1,4 +1,4 @@
-"""Key files and vkey lines: the published example, file permissions, and errors with their remedies."""
+"""Tests for signing key files and vkey lines: the published example, file permissions and error messages."""
 
 from __future__ import annotations
 
@@ -159,7 +159,7 @@ def test_existing_files_are_never_overwritten(what: str, tmp_path: Path) -> None
 
 def test_a_missing_directory_is_reported_with_the_command_to_create_it(tmp_path: Path) -> None:
     text = refusal(lambda: generate("node-1", tmp_path / "no" / "node.key"))
-    assert text.endswith(f"its directory does not exist; create it: mkdir -p {tmp_path}/no")
+    assert text.endswith(f"parent directory does not exist; create it with `mkdir -p {tmp_path}/no`")
 
 
 def test_an_unwritable_path_is_reported(tmp_path: Path) -> None:
@@ -189,7 +189,7 @@ def pem_of(key: ed25519.Ed25519PrivateKey | ec.EllipticCurvePrivateKey, passphra
 
 def test_a_missing_key_is_reported_with_the_command_to_create_it(tmp_path: Path) -> None:
     text = refusal(lambda: load_signer(tmp_path / "node.key", "node-1", env={}))
-    assert "no such key file; create one: replicad-cli keys generate node-1" in text
+    assert "no such key file; create one with `replicad-cli keys generate node-1" in text
 
 
 @pytest.mark.parametrize("mode", [0o640, 0o604, 0o660, 0o644, 0o620, 0o601, 0o440])
@@ -198,7 +198,7 @@ def test_a_key_accessible_to_others_is_refused(mode: int, tmp_path: Path) -> Non
     generate("node-1", path)
     share_with_group(path, mode)
     text = refusal(lambda: load_signer(path, "node-1", env={}))
-    assert f"(mode {mode:04o}); chmod 600 {path}, and create a new key if it may have been exposed" in text
+    assert f"(mode {mode:04o}); run `chmod 600 {path}`, and create a new key if this one may have been exposed" in text
 
 
 @pytest.mark.parametrize("mode", [0o600, 0o400, 0o700])
@@ -252,7 +252,7 @@ def test_a_directory_or_a_fifo_is_refused_at_once(tmp_path: Path) -> None:
     (tmp_path / "directory").mkdir(mode=0o700)
     os.mkfifo(tmp_path / "fifo", 0o600)
     for name in ("directory", "fifo"):
-        assert "is not a regular file" in refusal(lambda name=name: load_signer(tmp_path / name, "node-1", env={}))  # type: ignore[misc]
+        assert "not a regular file" in refusal(lambda name=name: load_signer(tmp_path / name, "node-1", env={}))  # type: ignore[misc]
 
 
 def test_a_path_through_a_file_is_unreadable(tmp_path: Path) -> None:

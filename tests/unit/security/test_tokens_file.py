@@ -1,4 +1,4 @@
-"""The tokens file: permissions, and edits that preserve manual changes."""
+"""Tests for tokens file permissions, and for editing the file without losing manual changes."""
 
 from __future__ import annotations
 
@@ -139,7 +139,7 @@ def test_a_path_that_is_not_a_file_is_reported_with_a_remedy(tmp_path: Path, wha
 def test_a_missing_directory_is_reported_with_a_remedy(tmp_path: Path) -> None:
     path = tmp_path / "missing" / "tokens.yaml"
     with pytest.raises(
-        OperatorError, match=f"^{path}: its directory does not exist; create it: mkdir -p {path.parent}$"
+        OperatorError, match=f"^{path}: parent directory does not exist; create it with `mkdir -p {path.parent}`$"
     ):
         tokens_file.add(path, Principal("shop", frozenset({Role.WRITER}), hash=hash_of("x")))
 

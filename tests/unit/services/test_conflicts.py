@@ -1,4 +1,4 @@
-"""Guessing through ID conflicts is slow, and honest writers stay within their timeouts."""
+"""Test that guessing content through ID conflicts is throttled without making legitimate writers time out."""
 
 from __future__ import annotations
 

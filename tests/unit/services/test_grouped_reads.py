@@ -1,4 +1,4 @@
-"""Reads that share a call to a thread still have their own results."""
+"""Test that reads grouped into a single thread call each receive their own result."""
 
 from __future__ import annotations
 

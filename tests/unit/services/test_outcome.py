@@ -1,4 +1,4 @@
-"""Looking up an id while a new master truncates or replaces its record."""
+"""Tests for looking up an ID while a new master truncates or replaces its record."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The parts of a list give a client exactly the records that it has asked for."""
+"""Test that the parts of a list response contain exactly the requested records."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How soon one round of cosigning follows another."""
+"""Tests for the pacing of cosigning rounds."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What becomes of a problem that a service yields."""
+"""Tests for how a problem reported by a service appears in logs, metrics and the verdict."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Backup and restore of real logs that a writer has open. The result is a complete file or none."""
+"""Tests for backup and restore of real logs that are open for writing. No incomplete file may be left behind."""
 
 from __future__ import annotations
 
@@ -168,7 +168,7 @@ def test_truncation_and_appends_during_a_backup_are_not_reported_as_damage(
 
     monkeypatch.setattr(LogReader, "read", read)
     with pytest.raises(
-        CorruptionError, match="truncated during the backup, as when a former master rejoins; try again"
+        CorruptionError, match="truncated during the backup, which can happen when a former master rejoins; try again"
     ):
         backup_of(node, outside / "one", read_bytes=1)
     assert names(outside) == []

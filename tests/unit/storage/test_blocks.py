@@ -1,4 +1,4 @@
-"""Records are stored in compressed blocks, and are read back as the batches that the master signed."""
+"""Test that records stored in compressed blocks are read back as the batches that the master signed."""
 
 from __future__ import annotations
 

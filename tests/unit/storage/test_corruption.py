@@ -1,4 +1,4 @@
-"""Disk corruption is detected on read, and intact data stays readable."""
+"""Test that disk corruption is detected on read and that intact data stays readable."""
 
 from __future__ import annotations
 

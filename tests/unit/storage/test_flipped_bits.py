@@ -1,7 +1,7 @@
-"""A flipped bit anywhere in log.db gives the right answer or an error, and then a repair.
+"""Test that a flipped bit anywhere in log.db yields either a correct result or an error followed by a repair.
 
-The log is small, but so are its pages, buckets and spans, so most tables have interior pages. The right answers are
-those of the store in memory. The repairs are the node's own; only the other node is a fake.
+The log is small, but so are its pages, buckets and spans, so most tables have interior pages. The in-memory store
+provides the expected results. Repairs use the real node code; only the peer is faked.
 """
 
 from __future__ import annotations

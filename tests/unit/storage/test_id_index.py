@@ -1,4 +1,4 @@
-"""The index of ids finds each id, or fails: it never says that a stored id is new."""
+"""Test that an ID index lookup either finds a stored ID or fails, but never reports it as new."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The membership on disk: the mark of a new cluster, and the stamps."""
+"""Tests for the membership state on disk: the bootstrap flag and the rollback counters."""
 
 from __future__ import annotations
 

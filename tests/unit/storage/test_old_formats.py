@@ -1,6 +1,6 @@
-"""Files written by release 0.4 are rejected untouched, and work again once 0.5 has converted them.
+"""Test that files from release 0.4 are rejected unmodified, and accepted once 0.5 has converted them.
 
-The vectors were produced by those releases. Each contains ten records, the first with a version 1 leaf.
+The test vectors were produced by those releases. Each contains ten records, the first with a version 1 leaf.
 """
 
 from __future__ import annotations

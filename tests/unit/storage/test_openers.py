@@ -1,4 +1,4 @@
-"""A log is not replaced while another program has it open."""
+"""Test that a log file is not replaced while another program has it open."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The quarantine: truncated records are first stored in full, and can be read back unchanged."""
+"""Test that records are quarantined in full before truncation and can be read back unchanged."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Finding the end of each key's last batch, in a real data directory that a writer has open."""
+"""Tests for finding the last batch signed by each key, in a real data directory that is open for writing."""
 
 from __future__ import annotations
 

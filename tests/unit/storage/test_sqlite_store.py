@@ -1,4 +1,4 @@
-"""Behavior specific to the SQLite store: files, processes, the schema and the WAL."""
+"""Tests for behavior specific to the SQLite store: files, processes, the schema and the WAL."""
 
 from __future__ import annotations
 

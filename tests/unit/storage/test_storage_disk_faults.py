@@ -1,4 +1,4 @@
-"""Full and failing disks: errors, remaining data and recovery. Uses real file systems if possible."""
+"""Tests for full and failing disks: errors, surviving data and recovery. Uses real file systems where possible."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The contract of replicad.storage.store, tested on both stores."""
+"""Test that both stores implement the contract in replicad.storage.store."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The index by time gives the answers of the store in memory, with any clock and with any of its rows lost."""
+"""Test that the time index matches the in-memory store, regardless of clock behavior or lost index rows."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Offline verification: a valid log passes, and an invalid one is reported with its first bad offset."""
+"""Tests for offline verification: a valid log passes, and an invalid one is reported with its first bad offset."""
 
 from __future__ import annotations
 
@@ -345,7 +345,7 @@ def test_a_block_that_would_fill_the_memory_is_not_decompressed(directory: Path,
 
 @pytest.mark.parametrize(
     ("values", "reason"),
-    [({"size": 565}, "the stored size is 565"), ({"size": 571}, "is missing"), ({"greatest_id": "a"}, "an ID above")],
+    [({"size": 565}, "the stored size is 565"), ({"size": 571}, "is missing"), ({"greatest_id": "a"}, "sorts after")],
 )
 def test_a_state_that_does_not_fit_the_log_is_found(directory: Path, values: dict[str, Any], reason: str) -> None:
     with closing(sqlite3.connect(directory / "log.db")) as database, database:

@@ -1,4 +1,4 @@
-"""Other callers may wait unseen behind a crowd of new posts, so its principal must rest."""
+"""Test that a principal is throttled while it opens many posts, because other callers may be queued behind them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The error of a call that a worker has forwarded."""
+"""Tests for errors from requests that a worker forwards to the master."""
 
 from __future__ import annotations
 

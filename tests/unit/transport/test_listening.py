@@ -1,4 +1,4 @@
-"""The addresses that a node listens on, and its errors if it cannot. A service manager may retry."""
+"""Tests for binding a node's listen addresses, and for bind errors, which a service manager may retry."""
 
 from __future__ import annotations
 
@@ -37,7 +37,9 @@ async def test_a_node_listens_on_every_usable_address_of_its_name() -> None:
 
 @pytest.mark.usefixtures("_two_addresses")
 async def test_an_unresolvable_listen_address_is_reported() -> None:
-    with pytest.raises(BusyError, match=r"cannot resolve log-9: Name or .*; or set listen to an IP address"):
+    with pytest.raises(
+        BusyError, match=r"cannot resolve log-9: Name or .*; alternatively, set listen to an IP address"
+    ):
         await _listen(lambda _: 1, "log-9:1", "listen")
 
 

@@ -1,4 +1,4 @@
-"""How a dialer stops, with fake connections. The integration tests cover its normal work."""
+"""Tests for stopping a peer dialer, using fake connections. The integration tests cover normal operation."""
 
 from __future__ import annotations
 

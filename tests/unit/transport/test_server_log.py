@@ -1,4 +1,4 @@
-"""Which of gRPC's own server log messages a node filters out."""
+"""Tests for filtering gRPC's own server log messages."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A running node's TLS, without a network: reloading changed files, and expiry warnings."""
+"""Tests for TLS file reloading and expiry warnings in a running node, without a network."""
 
 from __future__ import annotations
 
@@ -228,7 +228,7 @@ async def test_a_call_whose_ca_was_removed_is_refused(stage: Stage, tmp_path: Pa
     await stage.reload(stage.config())
     assert stage.removed == 1
     assert [stage.tls.trusts(peer_pem(Call(each).auth_context())) for each in (mine, theirs)] == [True, False]
-    with pytest.raises(Unauthorized, match="its CA was removed from the bundle"):
+    with pytest.raises(Unauthorized, match="its CA was removed from the CA bundle"):
         stage.tls.admit(Call(theirs))
     stage.tls.admit(Call(mine))
 

@@ -1,4 +1,4 @@
-"""Records as CSV for spreadsheets."""
+"""Tests for formatting records as spreadsheet-safe CSV."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Records as JSON."""
+"""Tests for formatting records as JSON."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The table of methods agrees with the files in proto/."""
+"""Check that the RPC table matches the definitions in proto/."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""No invisible character lets a name pass for another in CSV or on the command line."""
+"""Test that invisible characters cannot be used to spoof a name in CSV or CLI output."""
 
 from __future__ import annotations
 

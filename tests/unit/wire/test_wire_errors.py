@@ -1,4 +1,4 @@
-"""Errors keep their class and their applied state on the wire."""
+"""Test that errors keep their class and ``applied`` state across the wire."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Frames between nodes: round trips and malformed input."""
+"""Tests for encoding replication frames: round trips and malformed input."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Validation of posts. A refusal names the invalid message and the remedy."""
+"""Tests for post validation. A rejection must identify the invalid message and suggest a fix."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The statuses and the pages of the public API."""
+"""Tests for statuses and pagination in the public API."""
 
 from __future__ import annotations
 

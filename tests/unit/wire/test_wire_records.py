@@ -1,4 +1,4 @@
-"""Bodies and list responses: encoding, bulk decoding, and refusal of inconsistent lists."""
+"""Tests for batch bodies and list responses: encoding, bulk decoding and rejection of inconsistent lists."""
 
 from __future__ import annotations
 

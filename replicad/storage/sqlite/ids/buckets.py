@@ -48,7 +48,7 @@ class Buckets:
         return [(hashed[0] << 8 | hashed[1]) % buckets for hashed in hashes]
 
     def encode(self, row: int, flush: int, entries: bytes) -> bytes:
-        """Encode a row as written by the given flush."""
+        """Encode a bucket row's entries with a checksum and the round number of ``flush``."""
         rest = ((flush - 1) // self._round_records).to_bytes(_ROUND_BYTES) + entries
         return zlib.crc32(rest, self._seed ^ row).to_bytes(_CHECKSUM_BYTES) + rest
 
@@ -67,17 +67,22 @@ class Buckets:
         return entries
 
     def fetch(self, connection: sqlite3.Connection, flushes: Mapping[int, int]) -> dict[int, bytes | None]:
-        """Read rows, given each one's last flush, and decode them with :meth:`entries_of`. Missing rows map to None."""
+        """Read bucket rows and return their entries, or None for each row that is missing, corrupt or stale.
+
+        ``flushes`` maps each row number to the log size at which the row was last flushed.
+        """
         if not flushes:
             return {}
         stored = fetch_rows(connection, TABLE, sorted(flushes))  # sorted so that each page is read once
         return {row: self.entries_of(row, flush, stored.get(row, b"")) for row, flush in flushes.items()}
 
     def undo_flushes(self, connection: sqlite3.Connection, truncated: range) -> None:
-        """Undo the flushes triggered by the truncated offsets. Raises CorruptionError if the table is malformed.
+        """Undo the bucket flushes that occurred when the truncated records were appended.
 
         The replacement records will repeat these flushes. If a corrupt table then kept an old row alongside the new
         one, the old row would pass validation and make those records' IDs appear unused.
+
+        Raises CorruptionError if the table is malformed.
         """
         missing: set[int] = set()
         for flush in range(next_border(truncated.start), truncated.stop + 1, schedule.FLUSH_RECORDS):

@@ -46,7 +46,10 @@ def hashes_of(secret: bytes, texts: Iterable[bytes]) -> list[bytes]:
 
 
 def locators_of(secret: bytes, ids: Sequence[bytes], first_offset: int) -> list[bytes]:
-    """Return the locators for consecutive records within a single flush interval."""
+    """Return the index entries for consecutive records, each prefixed with its bucket selector.
+
+    The records must all lie within one flush interval.
+    """
     first_position = first_offset % _OFFSET_RANGE * 2
     positions = count(first_position + OF_ID, 2)
     locators = list(map(_HASH_AND_POSITION.pack, hashes_of(secret, ids), positions))
@@ -62,7 +65,10 @@ def kind_at(entries: bytes, at: int) -> int:
 
 
 def offset_at(entries: bytes, at: int, *, near: int) -> int:
-    """Return the offset of the entry at byte position ``at``, choosing the high bits that put it nearest ``near``."""
+    """Return the log offset stored in the entry at byte position ``at``.
+
+    Entries store only the low 31 bits, so the result is the matching offset that is closest to ``near``.
+    """
     low_bits = int.from_bytes(entries[at + TAG_BYTES : at + ENTRY_BYTES]) >> 1
     lowest = near - _OFFSET_RANGE // 2
     return lowest + (low_bits - lowest) % _OFFSET_RANGE
@@ -89,13 +95,13 @@ def are_in_order(entries: bytes, offsets: range) -> bool:
 
 
 def bytes_below(entries: bytes, flush: int, *, near: int) -> int:
-    """Return the total size of the entries with offsets below ``flush``."""
+    """Return the total size in bytes of the entries with offsets below ``flush``."""
     starts = range(0, len(entries), ENTRY_BYTES)
     return ENTRY_BYTES * bisect_left(starts, flush, key=lambda at: offset_at(entries, at, near=near))
 
 
 def limit_keys(entries: bytes) -> bytes:
-    """Limit the entries added to a bucket in one round to the newest MAX_KEY_OFFSETS per key.
+    """Keep only the newest MAX_KEY_OFFSETS entries per source key among those being flushed to a bucket.
 
     This keeps a bucket from growing without bound if a sender uses the same key for every event. Retention deletes the
     oldest records first, so a lookup that finds fewer than MAX_KEY_OFFSETS retained records has found them all.

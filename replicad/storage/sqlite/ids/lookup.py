@@ -31,7 +31,7 @@ _FETCH_ROWS = 1024  # rows per query, about 2 MB
 
 
 class _Match(NamedTuple):
-    """A stored row's entries, or a bucket's waiting entries, that may contain the requested tag."""
+    """A list of index entries, from disk or memory, that may contain a match for the requested hash."""
 
     entries: bytes
     stop: int  # exclusive upper bound on valid offsets, also used to recover their high bits
@@ -41,7 +41,7 @@ class Lookup:
     """A bulk hash lookup. Create it before the read transaction starts, then call :meth:`fetch`."""
 
     def __init__(self, waiting: WaitingEntries, hashes: list[bytes]) -> None:
-        """Search the waiting entries. ``hashes`` may also contain locators."""
+        """Search the unflushed, in-memory entries for ``hashes``. Only the first HASH_BYTES of each hash are used."""
         self._buckets = waiting.buckets
         self._tags = [hashed[BUCKET_BYTES:HASH_BYTES] for hashed in hashes]
         self._bucket_numbers = waiting.buckets.buckets_of(hashes)
@@ -59,7 +59,10 @@ class Lookup:
             self._matches[index].append(_Match(copies[self._bucket_numbers[index]], self._size))
 
     def fetch(self, connection: sqlite3.Connection, *, begin: int) -> None:
-        """Search the stored rows. Raises IdIndexCorruptionError for a corrupt row, or CorruptionError."""
+        """Search the bucket rows on disk.
+
+        Raises IdIndexCorruptionError if a row is corrupt, or CorruptionError if the table itself is.
+        """
         self._begin = begin
         schedule = self._buckets.schedule
         indexes: defaultdict[int, list[int]] = defaultdict(list)  # bucket -> indexes of its hashes
@@ -102,7 +105,10 @@ def lookup_of(waiting: WaitingEntries, texts: Sequence[str]) -> Lookup:
 
 
 def confirmed_ids(connection: sqlite3.Connection, lookup: Lookup, ids: Sequence[str]) -> dict[str, int]:
-    """Confirm a fetched lookup's candidates against the records and return their offsets. Raises CorruptionError."""
+    """Return the offset of each ID found by ``lookup``, reading the records to rule out hash collisions.
+
+    Call :meth:`Lookup.fetch` first. Raises CorruptionError.
+    """
     candidates = {(offset, ids[index]) for index in lookup.matching() for offset in lookup.offsets(index, OF_ID)}
     # Offsets are ascending, so the newer record wins if an ID was reused after expiring.
     return {record_id: offset for offset, record_id in _confirmed(connection, candidates)}
@@ -165,7 +171,7 @@ class IndexCheck(Lookup):
                 yield self._bucket_numbers[index], offset
 
     def duplicates(self, connection: sqlite3.Connection, *, unique_from: int) -> Iterator[Corruption]:
-        """Report each record that repeats the ID of an earlier record at or after offset ``unique_from``."""
+        """Report each record whose ID duplicates an earlier one. Records below ``unique_from`` are ignored."""
         for index, locator in enumerate(self._locators):
             if kind_at(locator, BUCKET_BYTES) != OF_ID:
                 continue

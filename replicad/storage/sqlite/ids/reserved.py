@@ -82,7 +82,7 @@ def _last_in(
 
 
 def complete_from(connection: sqlite3.Connection) -> int:
-    """Return the offset from which all IDs are unique and indexed at their own offsets.
+    """Return the offset from which IDs are guaranteed to be unique, so that every record has an index entry.
 
     Once the master has deleted expired records, it allows their IDs to be reused. If this node has not yet deleted
     those records, an ID can appear twice in its log, in which case the index points to the newer record.
@@ -120,9 +120,10 @@ def delete(connection: sqlite3.Connection, ids: Sequence[str]) -> None:
 
 
 def check_separate(connection: sqlite3.Connection) -> None:
-    """Raise CorruptionError if a corrupt page pointer cross-links the two tables, which shows up as duplicate rows.
+    """Raise CorruptionError if a corrupt page pointer links ``ids`` and ``ids_copy`` to the same page.
 
-    A repair would write through that pointer and corrupt both tables identically. This scans both tables in full.
+    A repair would write through that pointer and corrupt both tables identically. The symptom is duplicate rows, so
+    this check scans both tables in full.
     """
     totals, totals_of_copy = (connection.execute(_TOTALS.format(table=table)).fetchone() for table in TABLES)
     if totals == totals_of_copy:  # fast path that avoids sorting

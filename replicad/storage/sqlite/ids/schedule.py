@@ -34,19 +34,22 @@ class Schedule:
         return self.round_records * self.generation_rounds
 
     def rows_at(self, flush: int) -> range:
-        """Return the row numbers written by a flush."""
+        """Return the numbers of the rows that are flushed when the log reaches size ``flush``."""
         offset = flush - FLUSH_RECORDS
         first_bucket = offset % self.round_records // FLUSH_RECORDS * FLUSH_BUCKETS
         first_row = offset // self.generation_records * self.buckets + first_bucket
         return range(first_row, first_row + FLUSH_BUCKETS)
 
     def first_flush(self, row: int) -> int:
-        """Return the flush that creates a row."""
+        """Return the log size at which a row is first written."""
         generation, bucket = divmod(row, self.buckets)
         return generation * self.generation_records + (bucket // FLUSH_BUCKETS + 1) * FLUSH_RECORDS
 
     def last_flush(self, bucket: int, size: int) -> int:
-        """Return the bucket's latest flush at log size ``size``, or a value <= 0 if it has never been flushed."""
+        """Return the log size at which the bucket was last flushed, given the current ``size``.
+
+        The result is zero or negative if the bucket has never been flushed.
+        """
         flush_in_round = (bucket // FLUSH_BUCKETS + 1) * FLUSH_RECORDS
         return size - (size - flush_in_round) % self.round_records
 
@@ -56,10 +59,10 @@ class Schedule:
         return self.rows_at(next_flush)[bucket % FLUSH_BUCKETS]
 
     def required_rows(self, buckets: set[int] | range, *, begin: int, size: int) -> dict[int, int]:
-        """Map each row that must exist for these buckets to its latest flush, for a log spanning ``[begin, size)``.
+        """Return the rows that must exist for these buckets in a log that spans offsets ``[begin, size)``.
 
-        A row last flushed at or before ``begin`` refers only to deleted records. It is not required, because a node
-        that joined at that offset never wrote it.
+        The result maps each row number to the log size at its latest flush. A row last flushed at or before ``begin``
+        refers only to deleted records. It is not required, because a node that joined at that offset never wrote it.
         """
         round_records = self.round_records
         generation_records = self.generation_records

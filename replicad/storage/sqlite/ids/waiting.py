@@ -50,7 +50,7 @@ class WaitingEntries:
     """
 
     def __init__(self, connection: sqlite3.Connection, *, begin: int, size: int) -> None:
-        """Restore the waiting entries of a log that spans offsets ``[begin, size)``. Raises CorruptionError."""
+        """Restore the unflushed entries of a log that spans offsets ``[begin, size)``. Raises CorruptionError."""
         self.buckets = Buckets(connection)
         self.size = size
         self.has_uncommitted = False
@@ -60,7 +60,7 @@ class WaitingEntries:
         self._replay(connection, begin)
 
     def _replay(self, connection: sqlite3.Connection, begin: int) -> None:
-        """Replay the last round's appends in memory."""
+        """Rebuild the in-memory entries from the journal, falling back to the records where necessary."""
         secret = self.buckets.secret
         start = max(begin, self.size - self._schedule.round_records)
         flushes = range(next_border(start), self.size + 1, FLUSH_RECORDS)
@@ -112,16 +112,17 @@ class WaitingEntries:
                 self._flush(flush, stored, change)
             start = flush
         if flushes:
-            # Truncating to the commit size requires the preceding round. Keep at most two rounds, because a backup does
-            # not set its commit size until it finishes.
+            # After a truncation to the commit size, the journal rows from the preceding round are needed. Keep at most
+            # two rounds, because a backup does not set its commit size until it finishes.
             round_records = self._schedule.round_records
             change.expired_flush = max(commit_size, new.end - round_records) - round_records
         return change
 
     def _entries_before(self, connection: sqlite3.Connection, flushes: range, begin: int) -> dict[int, bytes | None]:
-        """Load the entries of the rows that these flushes extend, pruning most entries for deleted records.
+        """Load the existing entries of the bucket rows that are about to be flushed.
 
-        Corrupt rows map to None, and rows that start out empty are omitted.
+        Most entries for deleted records are pruned. Corrupt rows map to None, and rows that start out empty are
+        omitted.
         """
         schedule = self._schedule
         previous_flushes: dict[int, int] = {}
@@ -141,7 +142,10 @@ class WaitingEntries:
         return stored
 
     def _flush(self, flush: int, stored: dict[int, bytes | None], change: IndexChange) -> None:
-        """Add one flush's rows to ``change``. Also update ``stored``, because an append can span several rounds."""
+        """Add the bucket and journal rows for one flush to ``change``.
+
+        ``stored`` is updated too, because a large append can flush the same bucket more than once.
+        """
         schedule = self._schedule
         for row in schedule.rows_at(flush):
             bucket = row % schedule.buckets
@@ -159,7 +163,7 @@ class WaitingEntries:
         self._locators_since_flush = b""
 
     def committed(self, change: IndexChange) -> None:
-        """Discard the entries that the append flushed."""
+        """Remove the flushed entries from memory once the append's transaction has committed."""
         self.size = change.size  # must come first, so that a reader that misses an entry here expects it on disk
         for bucket, length in change.written_bytes.items():
             del self.by_bucket[bucket][:length]

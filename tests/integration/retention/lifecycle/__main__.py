@@ -1,4 +1,7 @@
-"""Run lives of a log. A seed repeats the steps; keys, salts and the timing of the nodes differ each time."""
+"""Run randomized lifecycle tests of retention, archiving and restore.
+
+A seed reproduces the sequence of steps, but keys, salts and node timing differ between runs.
+"""
 
 from __future__ import annotations
 
@@ -25,15 +28,15 @@ LENGTH = 25
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.integration.retention.lifecycle", description=__doc__)
     parser.add_argument("--seed", type=int, default=0, help="the first seed")
-    parser.add_argument("--seeds", type=int, default=1, help="how many")
-    parser.add_argument("--steps", type=str.split, help="these steps instead of random ones")
-    parser.add_argument("--bug", choices=BUGS, help="plant the bug of this rule")
+    parser.add_argument("--seeds", type=int, default=1, help="number of seeds to run")
+    parser.add_argument("--steps", type=str.split, help="space-separated steps to run instead of random ones")
+    parser.add_argument("--bug", choices=BUGS, help="inject a bug that violates this rule")
     options = parser.parse_args()
     for name, value in BUGS.get(options.bug, {}).items():
         pytest.MonkeyPatch().setattr(name, value)
     machine = Machine()
     for seed in range(options.seed, options.seed + options.seeds):
-        machine.passed_s += HOUR_S + -time.time() % (24 * HOUR_S)  # files end at midnight, so each life begins at 1:00
+        machine.passed_s += HOUR_S + -time.time() % (24 * HOUR_S)  # start at 01:00, because files roll over at midnight
         with TemporaryDirectory() as directory:
             life = Life(machine, Path(directory), seed)
             steps = life.rng.choices(list(STEPS), list(STEPS.values()), k=LENGTH)

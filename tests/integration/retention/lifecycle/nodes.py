@@ -1,7 +1,7 @@
-"""Real nodes and the real command lines in one process, with clocks and retention that a test steps.
+"""Run real nodes and CLI commands in a single process, with clocks and retention under the test's control.
 
-A process for each node and command would take a second for each step. This changes the modules of the product and
-``time`` for the whole process, so it runs only in ``python -m tests.integration.retention.lifecycle``.
+Spawning a process per node and command would add a second to every step. This module patches replicad's modules and
+``time`` process-wide, so use it only through ``python -m tests.integration.retention.lifecycle``.
 """
 
 from __future__ import annotations
@@ -53,12 +53,12 @@ _node_name: ContextVar[str] = ContextVar("node_name")
 
 
 class Machine(asyncio.SelectorEventLoop):
-    """The event loop of all nodes, in a thread of its own, and the wall clocks."""
+    """The event loop that all nodes share, running in a background thread. It also controls the wall clocks."""
 
     def __init__(self) -> None:
         super().__init__()
-        self.passed_s = 0.0  # for everybody
-        self.nodes_ahead_s = 0.0  # of the main thread, in which the auditor runs
+        self.passed_s = 0.0  # offset added to every clock
+        self.nodes_ahead_s = 0.0  # how far the nodes are ahead of the main thread, where the auditor runs
         self.terminators: dict[str, Callable[[], object]] = {}
         self.retainers: dict[str, Retainer] = {}
         real_time = time.time
@@ -88,7 +88,7 @@ class Machine(asyncio.SelectorEventLoop):
 
 
 class Cluster:
-    """Two nodes, of which the second has a vote only at times."""
+    """A two-node cluster whose second node can switch between voter and non-voter."""
 
     client: Client
 
@@ -126,22 +126,22 @@ class Cluster:
             assert running.result(PATIENCE_S) == 0
 
     def edit_nodes(self, change: Callable[[list[dict[str, Any]]], None]) -> None:
-        """Change the list ``nodes`` in all configs."""
+        """Apply ``change`` to the ``nodes`` list in every config file."""
         for node in self.nodes:
             config = yaml.safe_load(node.config_file.read_text())
             change(config["nodes"])
             node.config_file.write_text(yaml.safe_dump(config))
 
     def copy_data(self, source: str, destination: str) -> None:
-        """Replace a directory of each stopped node by a copy of another one."""
+        """On each node, replace the ``destination`` directory with a copy of ``source``. Nodes must be stopped."""
         for node in self.nodes:
             shutil.rmtree(node.directory / destination, ignore_errors=True)
             shutil.copytree(node.directory / source, node.directory / destination)
 
     def run_retention(self) -> None:
-        """Let each node mark and vote, then the master propose, then each node drop."""
+        """Run a full retention cycle: the nodes mark and vote, the master proposes, and the nodes delete."""
         for _ in range(3):
-            self.client.checkpoint()  # all voters have the commit size on disk then
+            self.client.checkpoint()  # ensures that all voters have persisted the commit size
             for name in self._running:
                 retainer = self._machine.retainers[name]
                 retainer._proposer._poll_at = 0.0

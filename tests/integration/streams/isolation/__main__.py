@@ -1,4 +1,4 @@
-"""Run the daemon of tests/integration/streams/isolation/node.py."""
+"""Entry point for the patched daemon in node.py."""
 
 import os
 import sys

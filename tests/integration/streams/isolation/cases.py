@@ -1,7 +1,8 @@
-"""The questions for each gRPC method and each HTTP route. A test fails until a new method or route has some here.
+"""Test requests for every gRPC method and HTTP route. A test fails if a method or route is missing here.
 
-The first question of each case must succeed if the token may use the method or route at all. Otherwise a case with a
-mistake would only compare two equal errors. The further ones aim at the records and consumers of others.
+The first request of each case must succeed whenever the token is allowed to use the method or route. Without this rule,
+a faulty case would pass by comparing two identical errors. The remaining requests probe other tenants' records and
+consumers.
 """
 
 from __future__ import annotations
@@ -24,10 +25,10 @@ from tests.integration.streams.isolation.world import HISTORY, Request
 from tests.support.sources import RECORDED, VECTORS
 
 OWN_CONSUMERS = ("by-grpc", "by-http")
-OTHER_CONSUMERS = ("archive", "payroll")  # only the first log has these names
-LAST_WORD = "finis"  # the payload of the last record of each own stream in a scene
+OTHER_CONSUMERS = ("archive", "payroll")  # these names exist only in the first log
+LAST_WORD = "finis"  # payload of the record that ends a scene in each of OWN_STREAMS
 
-_BUCKET_DAYS = 3650  # so that both logs have their arrivals in the same bucket
+_BUCKET_DAYS = 3650  # wide enough that both logs' arrival times fall into the same bucket
 _READER = {Role.READER}
 _WRITER = {Role.WRITER}
 _EITHER = _READER | _WRITER
@@ -40,34 +41,34 @@ class Posted(NamedTuple):
 
 
 class Stage(NamedTuple):
-    """A scene whose records are in the logs."""
+    """A scene that has been posted to both logs."""
 
     scene: Scene
-    start: int  # the offset of its first record
-    own: Posted  # the last record of the scope's stream; anna has posted it
-    others: Sequence[Posted]  # some records of others, as the first log has them
-    versions: dict[str, str]  # of OWN_CONSUMERS
+    start: int  # offset of the scene's first record
+    own: Posted  # the last record in the scope's stream, posted by anna
+    others: Sequence[Posted]  # a sample of other tenants' records, as stored in the first log
+    versions: dict[str, str]  # current version of each of OWN_CONSUMERS
 
     @property
     def ids(self) -> list[str]:
-        """Ids and keys to look up."""
+        """IDs and keys to look up."""
         own = [self.own.message.id, "billing:order", "billing:missing"]
         return [*own, *(other.message.id for other in self.others), "hr:order", "order", "replicad:epoch:1"]
 
     @property
     def offsets(self) -> list[int]:
-        """Offsets to look up. The log begins with replicad's own records, which name the consumers of others."""
+        """Offsets to look up, including the initial system records, which name other tenants' consumers."""
         return [self.own.offset, *(other.offset for other in self.others), 0, 1, 1 << 40]
 
     def messages(self, method: str) -> list[pb.Message]:
-        """Return a new message; then, for own records and those of others, a duplicate and an id conflict."""
+        """Return a new message, followed by a duplicate and an ID conflict for ``own`` and each of ``others``."""
         messages = [pb.Message(id=f"{self.scene.scope.stream}:{method}-{self.start}")]
         for posted in [self.own, *self.others]:
             messages += [posted.message, pb.Message(id=posted.message.id, payload=b"a guess")]
         return messages
 
     def commits(self, own_consumer: str) -> Iterator[dict[str, Any]]:
-        """Yield the fields of commits: for an own consumer, and for those of others with and without their version."""
+        """Yield commit arguments for ``own_consumer``, then for other consumers with right and wrong versions."""
         yield {"name": own_consumer, "position": self.own.offset, "version": self.versions[own_consumer]}
         for name in OTHER_CONSUMERS:
             for number in range(3):
@@ -75,12 +76,12 @@ class Stage(NamedTuple):
 
 
 class HttpCase(NamedTuple):
-    roles: set[Role]  # with one of them, a limited token may use the route
+    roles: set[Role]  # a stream-limited token needs one of these to use the route
     requests: list[Request]
 
 
 def search_requests(search: Search, start: int) -> dict[Rpc[Any, Any], Any]:
-    """Return the request of each method that has a filter."""
+    """Express ``search`` as a request for each method that accepts a filter."""
     common: dict[str, Any] = {"filter": search.filter, "from_offset": start}
     level = pb.LEVEL_LINEARIZABLE if search.is_linearizable else pb.LEVEL_COMMITTED
     every_ms = _BUCKET_DAYS * 86_400_000 if "clock" in search.filter else 0
@@ -136,7 +137,7 @@ def rpc_cases(stage: Stage) -> dict[Rpc[Any, Any], list[Any]]:
 
 
 def filter_query(search: Search) -> str:
-    """Return the filter as the query of a URL."""
+    """Encode the search filter as a URL query string."""
     match = pb.Filter(**search.filter)
     options = {
         "q": match.query,
@@ -206,7 +207,7 @@ def _consumer_cases(stage: Stage) -> dict[str, HttpCase]:
 
 
 def gateway_cases(stage: Stage) -> dict[str, HttpCase]:
-    """Return the case of each route of the gateway."""
+    """Return the test case for each gateway route."""
     ids = [quote(record_id, safe="") for record_id in stage.ids]
     for_anyone = (*page_files(), "/livez", "/readyz", "/openapi.json", "/v1/policy")
     return {
@@ -224,6 +225,6 @@ def gateway_cases(stage: Stage) -> dict[str, HttpCase]:
 
 
 def metrics_port_cases(node: str) -> dict[str, HttpCase]:
-    """Return the case of each path of a node's metrics port."""
+    """Return the test case for each path on a node's metrics port."""
     roles = {"/metrics": _NOBODY, "/livez": _EITHER, "/readyz": _EITHER, "/syncz": _EITHER}
     return {path: HttpCase(roles[path], [Request(path, server=node)]) for path in roles}

@@ -1,4 +1,4 @@
-"""Hide what differs between any two clusters: times, hashes, keys and signatures. All else is compared."""
+"""Mask values that always differ between clusters (times, hashes, keys, signatures), so the rest can be compared."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from typing import Any
 from replicad.log.receipt import FIRST_LINE, parse_receipt
 from replicad.log.record import parse_leaf
 
-#: Fields of messages and of JSON, and HTTP headers. Only their values are hidden.
+#: Protobuf fields, JSON fields and HTTP headers whose values are masked. Their presence is still compared.
 _FIELDS = frozenset({"time", "Date", "root", "key_id", "public_keys", "consistency_proof"})
-#: These are left out, because a message has no field whose value happens to be 0.
+#: These fields are removed entirely, because protobuf omits a field whose value happens to be 0.
 _MEASUREMENTS = frozenset({"lag_ms", "uptime_ms", "heard_ms", "scrubbed_ms", "rss_bytes", "Content-Length"})
-#: Parts of the formats that are text.
+#: Patterns to mask within text formats.
 _PARTS = {
     "hash": re.compile(r"^[\w+/]{43}=$", re.M),
     "signature": re.compile(r"(?<= )[\w+/]{90,}=*$", re.M),
@@ -22,7 +22,7 @@ _PARTS = {
 
 
 def masked(value: Any) -> Any:
-    """Return a decoded answer without what must differ."""
+    """Return a copy of a decoded response with cluster-specific values masked."""
     if isinstance(value, list):
         return list(map(masked, value))
     if isinstance(value, str):
@@ -31,7 +31,7 @@ def masked(value: Any) -> Any:
         return value
     fields = {}
     for name, field in value.items():
-        is_clock = name == "time_ms" and "node" in value  # in a count, it is the start of a bucket
+        is_clock = name == "time_ms" and "node" in value  # in a count response, time_ms is a bucket's start
         if name in _FIELDS or is_clock:
             fields[name] = f"<{name}>"
         elif name not in _MEASUREMENTS:
@@ -42,7 +42,7 @@ def masked(value: Any) -> Any:
 def _masked_text(text: str) -> str:
     if "\n" not in text:
         return text
-    if text.startswith(FIRST_LINE):  # the rest of a receipt's leaf is its time, and salted hashes
+    if text.startswith(FIRST_LINE):  # keep only the leaf's ID and author; its timestamp and salted hashes differ
         leaf = parse_leaf(parse_receipt(text).leaf)
         text = re.sub("^extra .*", f"extra {leaf.id} {leaf.author}", text, flags=re.M)
     for name, pattern in _PARTS.items():

@@ -1,11 +1,11 @@
-"""The daemon for tests/integration/streams/isolation/twins.py, and the leaks that can be planted in it.
+"""The patched daemon that twins.py runs, with deliberate leaks that tests can switch on.
 
-It differs from an installed node in three ways:
+It differs from a production node in three ways:
 
-1. A search ends after a few blocks, and its CPU time does not count as work. So a small log has many pages.
-   Leaks through time are not tested.
-2. Its index has small groups, so that a small log has columns.
-3. Its metrics port asks for a token, as it does if it is not on loopback.
+1. A search returns after a few blocks, and CPU time does not count toward its work limit, so even a small log produces
+   many pages. Timing side channels are not tested.
+2. The index uses small groups, so that columns are built even for a small log.
+3. The metrics port requires a token, as it would on a non-loopback address.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ async def _search_all_streams(kind: type, collect: Any, self: Any, collector: An
 
 
 async def _test_the_stream_last(collect: Any, self: Any, collector: Any, *args: Any, **options: Any) -> Any:
-    """Return the right records, after work that depends on the others."""
+    """Filter by stream too late: the results are correct, but the work done depends on other streams."""
     if isinstance(collector, PageFiller):
         streams = options["streams"]
         add = collector.add
@@ -59,7 +59,7 @@ async def _test_the_stream_last(collect: Any, self: Any, collector: Any, *args: 
 
 
 async def _remember_fields_by_name(unmet: Any, self: Any, needs: Any, streams: Streams, share: Any) -> Any:
-    """Leak only if a token of the same name without a limit has asked first."""
+    """Cache fields by principal name, which leaks if an unrestricted token with the same name queried first."""
     return await unmet(self, needs, _streams_by_name.setdefault(share.principal, streams), share)
 
 
@@ -78,9 +78,9 @@ async def _look_up_the_id_first(result_of: Any, self: Any, call: Any) -> Any:
 class PlantedLeak(NamedTuple):
     owner: type
     method: str
-    wrapper: Callable[..., Any]  # gets the true method, and its arguments
-    routes: tuple[str, ...]  # each must show the leak
-    shown_by: str  # a part of the difference
+    wrapper: Callable[..., Any]  # called with the original method and its arguments
+    routes: tuple[str, ...]  # the leak must be detected on each of these
+    shown_by: str  # text expected in the diff
 
 
 _LISTS = (rpcs.LIST.path, rpcs.TAIL.path, "/v1/records")
@@ -99,7 +99,7 @@ LEAKS = {
 
 @contextmanager
 def planted(name: str, nodes: Sequence[DevNode]) -> Iterator[None]:
-    """Give running nodes one of LEAKS for a while."""
+    """Enable one of LEAKS on running nodes while the context is active."""
     switches = [_switch(node.config_file, name) for node in nodes]
     for switch in switches:
         switch.touch()
@@ -125,7 +125,8 @@ def _wrap(owner: type, name: str, wrapper: Callable[..., Any], *, when: Callable
 
 def _with_short_calls(init: Any, self: Answers, runtime: Any, reader: Any, index: Any, _: SearchLimits) -> None:
     init(self, runtime, reader, index, _SHORT_CALLS)
-    # A short search for fields would continue with each response of a tail, and their number depends on the time.
+    # Let field discovery finish in one call. Otherwise it would resume with each tail response, and the number of those
+    # depends on timing.
     self._recent_fields = RecentFields(
         runtime, Searching(runtime, reader, index, replace(_NO_PAUSE, call_work=1 << 60))
     )

@@ -1,6 +1,7 @@
-"""What Hypothesis chooses: the records that are added to both logs, and the searches that follow.
+"""Hypothesis strategies for scenes: records to add to both logs, and searches to run afterward.
 
-All streams use the same few words, fields and keys, and so do the searches. So most searches match records of others.
+All streams and searches share a small set of words, fields and keys, so most searches would also match other tenants'
+records.
 """
 
 from __future__ import annotations
@@ -14,7 +15,8 @@ from hypothesis import strategies as st
 from replicad.v1 import log_pb2 as pb
 
 OWN_STREAMS = ("billing", "tenant.a", "tenant.a.b")
-#: How the ids of others begin. The last ones are in no stream; "billing%3A" is from a source's key with a colon.
+#: ID prefixes of records that must stay hidden. Those on the second line belong to no stream; "billing%3A" results from
+#: a source key that contains a colon.
 OTHER_PREFIXES = (
     *("hr:", "tenant:", "tenantx.a:", "tenant-a:", "billing2:", "billing.x:", "x.tenant.a:", "hr:billing:"),
     *("", "Billing:", "billing", "billing%3A", "tenant.*:"),
@@ -22,11 +24,11 @@ OTHER_PREFIXES = (
 
 
 class Scope(NamedTuple):
-    """The streams of a limited token."""
+    """The streams that a stream-limited token can access."""
 
     patterns: tuple[str, ...]
-    stream: str  # one of them
-    id_start: str  # a regular expression, so that the test does not rely on the code under test
+    stream: str  # one stream that matches the patterns
+    id_start: str  # regex for visible IDs, so that the test does not rely on the code under test
 
     def includes(self, record_id: str) -> bool:
         return re.match(self.id_start, record_id) is not None
@@ -40,14 +42,14 @@ SCOPES = (
 
 
 class Run(NamedTuple):
-    """Consecutive records that differ only in their ids."""
+    """Consecutive records that differ only in their IDs."""
 
     prefix: str
     payload: str
     headers: dict[str, str]
     author: str = "anna"
     records: int = 1
-    has_key: bool = False  # they are a source's events with the key "order"
+    has_key: bool = False  # use the ID format of source events with the key "order"
 
     @property
     def is_own(self) -> bool:
@@ -58,21 +60,21 @@ class Run(NamedTuple):
 
 
 class Search(NamedTuple):
-    """A filter, and the options of the calls that have it."""
+    """A filter and the request options to use with it."""
 
-    filter: dict[str, Any]  # the fields of the message Filter
+    filter: dict[str, Any]  # fields of the Filter message
     by: tuple[str, ...] = ()
     limit: int = 1000
     newest_first: bool = False
     scan: bool = False
-    is_linearizable: bool = False  # a worker forwards it
+    is_linearizable: bool = False  # workers forward such requests to the master
 
 
 class Scene(NamedTuple):
     scope: Scope
     runs: list[Run]
     searches: list[Search]
-    is_blank: bool = False  # in the second log, the payloads of others have no structure, and their ids no stream
+    is_blank: bool = False  # in the second log, hidden records have zeroed payloads and belong to no stream
 
 
 _OWN_PAYLOADS = (
@@ -81,7 +83,8 @@ _OWN_PAYLOADS = (
     "paid by mira",
     "",
 )
-# These have what the notes of an answer are about: other fields, other kinds and cases of values, and no time.
+# These payloads could influence search hints: they have extra fields, values of a different type or case, or no event
+# time.
 _OTHER_PAYLOADS = (
     json.dumps({"verb": "refund", "salary": 9000, "user": {"grade": "boss"}}),
     json.dumps({"verb": "Fired", "boss": {"name": "mira"}, "ip": "192.0.2.7", "time": "2020-05-01T10:00:00Z"}),
@@ -172,7 +175,7 @@ def _runs_of_each_kind() -> list[Run]:
     ]
 
 
-#: Has each kind of record, so that a short run does not depend on luck.
+#: Covers every kind of record, so that a short run does not depend on random choices.
 FULL_SCENE = Scene(
     SCOPES[1],
     _runs_of_each_kind(),

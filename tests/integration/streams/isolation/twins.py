@@ -1,11 +1,14 @@
-"""Two clusters whose logs differ only in what a limited token must not see, and the comparison of their answers.
+"""Test stream isolation by comparing the responses of two nearly identical clusters.
 
-The first log gets the records of a scene as they are. The second gets those of other streams *disguised*, at the same
-offsets: ids, authors, headers and payloads have other letters, and payloads have other lengths. The consumers of others
-are disguised too. The questions use the first log's words. If a node looks at the wrong record, it finds something only
-there.
+The two logs differ only in data that a stream-limited token must not see, so any difference in the responses is a leak.
 
-The logs grow from scene to scene, because new clusters would take seconds. So Hypothesis cannot shrink a failure.
+The first log stores a scene's records unchanged. In the second, other tenants' records have the same offsets but are
+*disguised*: the letters in their IDs, authors, headers and payloads are substituted, and the payloads are padded. Other
+tenants' consumers are disguised too. Requests use the original words, so a node that examines a hidden record finds a
+match only in the first log.
+
+The clusters are reused across scenes because starting new ones takes seconds. As a result, Hypothesis cannot shrink a
+failing example.
 """
 
 from __future__ import annotations
@@ -44,31 +47,32 @@ T = TypeVar("T")
 
 _ROTATED = [part[len(part) // 2 :] + part[: len(part) // 2] for part in (ascii_lowercase, ascii_uppercase, digits)]
 _DISGUISE = str.maketrans(ascii_letters + digits, "".join(_ROTATED))
-#: Added to disguised payloads in turn. The large ones split the blocks of the index and of the store.
+#: Padding sizes that disguised payloads cycle through. The large ones shift block boundaries in the index and store.
 _PADDING_BYTES = (*range(45), 17_000, 66_000)
-#: These also report a slow disk or a late answer. Such a difference passes, and a leak does not.
+#: These routes also report slow disks and late responses. A mismatch is retried, because such differences are transient
+#: whereas a leak persists.
 _HEALTH = (rpcs.STATUS.path, rpcs.FULL_STATUS.path, "/v1/status", "/readyz", "/syncz")
 
 
 class Leak(AssertionError):
-    """The two clusters have answered a limited token differently."""
+    """The two clusters responded differently to a stream-limited token."""
 
 
 class Question(NamedTuple):
-    route: str  # or the path of a method
+    route: str  # HTTP route or gRPC method path
     asked: Call | Request
     changes_log: bool
     is_allowed: bool
-    is_first: bool  # of its case
+    is_first: bool  # whether this is the first request of its case
 
 
 def disguised(text: str) -> str:
-    """Return a text of the same length and form, with other letters and digits."""
+    """Substitute the letters and digits in ``text``, preserving its length and structure."""
     return text.translate(_DISGUISE)
 
 
 def questions(stage: Stage, roles: str) -> Iterator[Question]:
-    """Yield the questions of all cases: to both nodes, to the gateway, and to the metrics ports."""
+    """Yield every test request for both nodes, the gateway and the metrics ports."""
     for rpc, requests in cases.rpc_cases(stage).items():
         is_allowed = rpc.needs_no_token or (rpc in rpcs.FOR_LIMITED and not ROLES[roles].isdisjoint(rpc.roles))
         changes_log = rpc.is_post or rpc is rpcs.COMMIT_CONSUMER
@@ -83,7 +87,7 @@ def questions(stage: Stage, roles: str) -> Iterator[Question]:
 
 
 class Twins:
-    """The two clusters."""
+    """The pair of clusters whose responses are compared."""
 
     def __init__(self, first: World, second: World, threads: Executor) -> None:
         self.first = first
@@ -113,7 +117,7 @@ class Twins:
         return Stage(scene, start, last[f"{scene.scope.stream}:"], others, versions)
 
     def _post(self, world: World, runs: dict[int, Run], *, is_blank: bool) -> None:
-        """Post a record for each offset. Both logs get the same batches."""
+        """Post a record for each offset, using the same batch boundaries in both logs."""
         for (author, is_own), group in groupby(runs, lambda offset: (runs[offset].author, runs[offset].is_own)):
             offsets = list(group)
             messages = [_message(runs[offset], offset) for offset in offsets]
@@ -127,15 +131,15 @@ class Twins:
             assert not response.HasField("error"), response
 
     def compare(self, stage: Stage, roles: str, *routes: str) -> None:
-        """Ask both clusters the questions of these routes, or of all, with a limited token. Raises Leak."""
+        """Compare the clusters' responses to a stream-limited token on ``routes`` (default: all). Raises Leak."""
         token = LIMITED_TOKENS[roles, stage.scene.scope]
-        # Changes come last: the worker and the index follow them at their own pace.
+        # Send writes last, because the worker and the index apply them asynchronously.
         for question in sorted(questions(stage, roles), key=lambda question: question.changes_log):
             if routes and question.route not in routes:
                 continue
             answer = self._same_answer(question, token)
             if not question.is_allowed:
-                # A source gets 503, so that its sender keeps the events.
+                # Source routes respond with 503 so that the shipper keeps its events.
                 assert answer.code == (503 if question.route in SOURCES else 403), f"{question.asked}: {answer}"
             elif question.is_first:
                 assert answer.code in (200, 201), f"{question.asked}: {answer}"
@@ -146,7 +150,7 @@ class Twins:
             return [Answer(answer.code, masked(answer.parts)) for answer in answers]
 
         if not question.changes_log:
-            # Whatever a node or the gateway remembers by the name anna now is about all streams.
+            # Use anna's unrestricted token first, so that any cache keyed by name holds data from all streams.
             self.in_both(lambda world: world.warm_up(question.asked, AUTHOR_TOKENS["anna"]))
         first, second = ask()
         deadline = time.monotonic() + PATIENCE_S
@@ -173,7 +177,7 @@ def _disguised_message(message: pb.Message, *, is_blank: bool) -> pb.Message:
 
 
 def _add_consumers(world: World, spelled: Callable[[str], str]) -> None:
-    """Add anna's consumers, and others that the status warns of: they are late, and report a broken archive."""
+    """Add anna's consumers, plus hidden ones that cause status warnings by lagging and reporting an archive fault."""
     start = pb.Place(start=True)
     for name in map(spelled, OTHER_CONSUMERS):
         added = world.call(rpcs.ADD_CONSUMER, name=name, place=start, owner=spelled("boss"), warn_after_ms=1)

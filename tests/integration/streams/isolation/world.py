@@ -1,4 +1,4 @@
-"""A master, a worker and a gateway, and plain calls to them: no library retries, checks or hides anything."""
+"""A master, a worker and a gateway, accessed without the client library so that responses are seen unaltered."""
 
 from __future__ import annotations
 
@@ -32,13 +32,13 @@ from tests.support.nodes import TOKEN, running_cluster
 from tests.support.tuned_node import set_tuning
 from tests.support.waiting import PATIENCE_S, eventually_true
 
-MASTER = "node-1"  # has indexed all records but those of the last block
-WORKER = "node-2"  # has indexed nothing
+MASTER = "node-1"  # indexes everything except the last block
+WORKER = "node-2"  # indexes nothing
 GATEWAY = "gateway"
-HISTORY = "HISTORY"  # stands for the random part of a log's origin, in requests and answers
+HISTORY = "HISTORY"  # placeholder for the random suffix of a log's origin, in requests and responses
 
 ROLES = {"reader": {Role.READER}, "writer": {Role.WRITER}, "both": {Role.READER, Role.WRITER}}
-#: All have the name anna, and so has one of the tokens without a limit.
+#: All of these tokens are named anna, as is one of the unrestricted tokens.
 LIMITED_TOKENS = {(roles, scope): new_token() for roles in ROLES for scope in SCOPES}
 AUTHOR_TOKENS = {name: new_token() for name in ("anna", "boss", "naan", "obff")}
 
@@ -48,7 +48,7 @@ _TUNING = {"index_idle_s": 0.02, "consumer_pace_s": 0, "cosign_every_s": 0.01, "
 
 
 class Call(NamedTuple):
-    """A gRPC call. Its answer has all pages."""
+    """A gRPC request. All pages of its result are collected."""
 
     rpc: Rpc[Any, Any]
     request: Any
@@ -66,12 +66,12 @@ class Request(NamedTuple):
     body: bytes | None = None
     headers: Mapping[str, str] = {}
     server: str = GATEWAY
-    last_event: int | None = None  # server-sent events are read up to this offset; without one, not at all
+    last_event: int | None = None  # read server-sent events up to this offset; None skips them
 
 
 class Answer(NamedTuple):
-    code: int  # as in HTTP
-    parts: list[Any]  # the responses and the error of a call, or the headers and the body
+    code: int  # HTTP status code or its equivalent
+    parts: list[Any]  # an RPC's responses and error, or the HTTP headers and body
 
 
 class World:
@@ -82,7 +82,7 @@ class World:
         self._channels = channels
         self._http_addresses = {node.name: node.metrics_address for node in cluster.nodes}
         self._http_addresses[GATEWAY] = f"127.0.0.1:{gateway_port}"
-        self.size = 0  # at the last call of settle()
+        self.size = 0  # log size as of the last settle()
         self.settle()
         status = self.call(rpcs.FULL_STATUS)
         self._history = status.origin.rpartition("-")[2]
@@ -90,11 +90,11 @@ class World:
         self._placeholders |= {status.log_id: "LOG-ID", self._history: HISTORY}
 
     def call(self, rpc: Rpc[Any, Any], *, token: str = TOKEN, node: str = MASTER, **fields: Any) -> Any:
-        """Return the first response of a call that must succeed."""
+        """Send an RPC that is expected to succeed, and return its first response."""
         return next(self._responses(Call(rpc, rpc.request(**fields), node), token))
 
     def settle(self) -> None:
-        """Wait until nothing that an answer depends on changes by itself."""
+        """Wait for all background work that could affect a response."""
 
         def is_settled() -> bool:
             master = self.call(rpcs.FULL_STATUS)
@@ -104,11 +104,11 @@ class World:
             return bool(worker.commit_size == master.size and master.size - master.indexed < _INDEX_BLOCK_RECORDS)
 
         eventually_true(is_settled, what="the worker and the index have caught up")
-        self.call(rpcs.LIST_CONSUMERS)  # renews those in the status
-        self.call(rpcs.CHECKPOINT)  # receipts use the newest one
+        self.call(rpcs.LIST_CONSUMERS)  # refreshes the consumers shown in the status
+        self.call(rpcs.CHECKPOINT)  # receipts use the latest checkpoint
 
     def ask(self, question: Call | Request, token: str) -> Answer:
-        """Return the decoded answer, with placeholders for this cluster's addresses and the name of its log."""
+        """Return the decoded response, with placeholders for this cluster's addresses, log ID and history."""
         answer = self._ask_node(question, token) if isinstance(question, Call) else self._ask_http(question, token)
         text = json.dumps(answer.parts)
         for value, placeholder in self._placeholders.items():
@@ -116,7 +116,7 @@ class World:
         return Answer(answer.code, json.loads(text))
 
     def warm_up(self, question: Call | Request, token: str) -> None:
-        """Ask for the first response, and ignore it."""
+        """Send the request and discard its first response."""
         if isinstance(question, Request):
             self._ask_http(question._replace(last_event=None), token)
             return
@@ -137,7 +137,7 @@ class World:
         return Answer(200, parts)
 
     def _pages(self, call: Call, token: str) -> Iterator[Any]:
-        """Yield the responses, and call again while they say that more follows."""
+        """Yield the responses for all pages, following ``has_more``."""
         request = deepcopy(call.request)
         if isinstance(request, pb.CommitConsumerRequest):
             request.version = request.version.replace(HISTORY, self._history)
@@ -153,7 +153,7 @@ class World:
                 request.from_offset = response.next_offset
 
     def _responses(self, call: Call, token: str) -> Iterator[Any]:
-        """Yield the responses of one call. Of a call that never ends, yield those that need no new record."""
+        """Yield the responses to one RPC. For an endless stream, stop before it would wait for new records."""
         rpc = call.rpc
         channel = self._channels[call.node]
         request = call.request.SerializeToString()
@@ -178,7 +178,7 @@ class World:
             headers = {"Authorization": f"Bearer {token}", **request.headers}
             connection.request(request.method, request.target.replace(HISTORY, self._history), request.body, headers)
             with connection.getresponse() as response:
-                # "Connection: close" says only that the body had not arrived when the request was refused.
+                # Ignore "Connection: close", which only means that the request was rejected before its body arrived.
                 del response.headers["Connection"]
                 return Answer(response.status, [dict(response.headers), _body(request, response)])
 
@@ -224,7 +224,7 @@ def running_world(directory: Path, *, command: Sequence[str], archiver: str) -> 
     settings = {
         "tokens_file": str(directory / "tokens.yaml"),
         "retention": {"keep": "365d", "wait_for": [archiver]},
-        "timeouts": {"failover": "60s", "suspect": "60s", "unhealthy": "120s"},  # no answer is stale on a busy machine
+        "timeouts": {"failover": "60s", "suspect": "60s", "unhealthy": "120s"},  # tolerate delays on a busy machine
         "tuning": _TUNING,
     }
     with ExitStack() as stack:

@@ -1,4 +1,4 @@
-"""The HTTP server of the metrics port, with callers that misbehave."""
+"""Tests for the metrics HTTP server, including misbehaving clients."""
 
 from __future__ import annotations
 

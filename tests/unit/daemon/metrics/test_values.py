@@ -1,4 +1,4 @@
-"""The values of metrics, their text, and their page in the documentation."""
+"""Tests for metric values, their text format and their documentation page."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which events become audit records, and how they are queued."""
+"""Tests for turning events into audit records and queuing them."""
 
 from __future__ import annotations
 

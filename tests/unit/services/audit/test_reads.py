@@ -1,4 +1,4 @@
-"""When counted reads become records, and that no limit loses a count."""
+"""Tests for aggregating reads into audit records. No count may be lost when a limit is reached."""
 
 from __future__ import annotations
 

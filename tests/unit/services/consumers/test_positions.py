@@ -1,4 +1,4 @@
-"""The lag of a consumer, and what it lets retention drop."""
+"""Tests for consumer lag, and for how consumer positions limit what retention may delete."""
 
 from __future__ import annotations
 

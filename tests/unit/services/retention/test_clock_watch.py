@@ -1,4 +1,4 @@
-"""When retention does not trust the clock."""
+"""Tests for pausing retention when the clock cannot be trusted."""
 
 from __future__ import annotations
 

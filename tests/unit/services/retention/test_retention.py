@@ -1,4 +1,4 @@
-"""A log that begins after offset 0: in both stores, in backups, and with damage. And which records have expired."""
+"""Tests for record expiry, and for logs with a nonzero start offset in both stores, in backups and under corruption."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The three steps of retention, each alone: marks, votes and dropping."""
+"""Tests for each retention step in isolation: marking, voting and deleting."""
 
 from __future__ import annotations
 

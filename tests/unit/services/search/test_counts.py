@@ -1,4 +1,4 @@
-"""Counts from the columns of the index, their limits, and the explanation of an answer."""
+"""Tests for counts computed from index columns, their limits, and result explanations."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What costly queries and payloads can take from a node, and that this changes no answer."""
+"""Tests for resource limits on expensive queries and payloads. The limits must not change any results."""
 
 from __future__ import annotations
 

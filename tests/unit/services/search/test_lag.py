@@ -1,4 +1,4 @@
-"""When the indexer hurries, and when its lag is a problem."""
+"""Tests for when the indexer speeds up to reduce its lag, and when that lag is reported as a problem."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The search index: its words, its files, and what it does with damaged or foreign ones."""
+"""Tests for the search index: its terms, its files, and handling of files that are corrupt or belong to another log."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A search that is limited to streams keeps to them, says so, and does no work that depends on the others."""
+"""Test that a stream-limited search stays within its streams, reports them, and does no work that depends on others."""
 
 from __future__ import annotations
 
