@@ -33,7 +33,7 @@ from benchmarks.indexing import UNINDEXED, DiskUsage, disk_usage
 from benchmarks.others import duck_db
 from benchmarks.others.postgresql import WORDS, PostgreSql, Server, primary
 from benchmarks.others.replicad import Replicad
-from replicad.cli.output import columns_text
+from replicad.cli.tables import columns_text
 from replicad.client import Client, NewMessage, Posted
 from replicad.dev import DevCluster, create, free_ports
 from replicad.security.roles import hash_of, new_token

@@ -26,7 +26,7 @@ from benchmarks.others.postgresql import PostgreSql  # noqa: E402
 from benchmarks.others.redis import Redis  # noqa: E402
 from benchmarks.others.replicad import Replicad  # noqa: E402
 from benchmarks.others.system import BenchmarkError, Results, Size, System  # noqa: E402
-from replicad.cli.output import columns_text  # noqa: E402
+from replicad.cli.tables import columns_text  # noqa: E402
 from replicad.errors import OperatorError  # noqa: E402
 
 WORKLOADS = ("W1", "W2", "W8/1", "W8/64", "W9", "W9/indexed", "W10")

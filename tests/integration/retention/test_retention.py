@@ -121,7 +121,10 @@ async def test_grpc_and_http_name_the_begin(story: Story, tmp_path: Path) -> Non
     cluster, begin = story.clocks.cluster, story.begin
     async with raw_logs(cluster) as logs:
         log = PublicLog(logs["node-2"])
-        for page in (await log.call("List", limit=1), await log.call("Tail").read()):
+        everything = {"include_system": True}  # the record at the start offset may be a system record
+        listed = await log.call("List", limit=1, filter=everything)
+        tailed = await log.call("Tail", filter=everything).read()
+        for page in (listed, tailed):
             assert page.begin == page.records[0].offset == begin
         for call in (
             log.call("List", from_offset=0),
